@@ -31,6 +31,8 @@ const CHECKS: &[Check] = &[
             "--exclude",
             "millstream-sql",
             "--exclude",
+            "millstream-postgres",
+            "--exclude",
             "millstream-function",
             "--exclude",
             "millstream-wasm",
