@@ -2,8 +2,8 @@
 
 #![cfg(test)]
 
-#[path = "file/kit.rs"]
-mod kit;
+#[path = "file/harness.rs"]
+mod harness;
 #[path = "file/rotation.rs"]
 mod rotation;
 #[path = "file/text.rs"]
@@ -11,7 +11,7 @@ mod text;
 
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
-use kit::{Node, key, read, spec, state, until};
+use harness::{Node, key, read, spec, state, until};
 use millstream_record::Columns;
 use millstream_task::State;
 use serde_json::{Value, json};

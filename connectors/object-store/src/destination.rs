@@ -22,14 +22,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Parsed destination URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// A folder on the node.
     Folder(PathBuf),
     /// A bucket and a prefix for all keys.
     S3 { bucket: String, prefix: String },
 }
 
-impl Place {
+impl Location {
     /// Parses a URL. The error says what was expected.
     pub fn parse(url: &str) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file://") {
@@ -51,7 +51,7 @@ impl Place {
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Folder(folder) => write!(f, "file://{}", folder.display()),
@@ -63,17 +63,17 @@ impl std::fmt::Display for Place {
 /// An open destination.
 pub(crate) struct Destination {
     store: Arc<dyn ObjectStore>,
-    place: Place,
+    place: Location,
     disk: Arc<dyn Disk>,
 }
 
 impl Destination {
     /// Opens the destination. A missing folder is created.
     pub async fn open(settings: &Settings, disk: Arc<dyn Disk>) -> Result<Self, OperatorError> {
-        let place = Place::parse(&settings.url)
+        let place = Location::parse(&settings.url)
             .map_err(|expected| OperatorError::new(ErrorKind::Invalid, format!("settings.url: expected {expected}")))?;
         let store: Arc<dyn ObjectStore> = match &place {
-            Place::Folder(folder) => {
+            Location::Folder(folder) => {
                 let failed = |error: String| {
                     OperatorError::new(
                         ErrorKind::Unavailable,
@@ -83,7 +83,7 @@ impl Destination {
                 disk.create_dir_all(folder).await.map_err(|error| failed(error.to_string()))?;
                 Arc::new(LocalFileSystem::new_with_prefix(folder).map_err(|error| failed(error.to_string()))?)
             }
-            Place::S3 { bucket, .. } => {
+            Location::S3 { bucket, .. } => {
                 Arc::new(s3(settings, bucket).map_err(|error| explain("could not open the object store", &error))?)
             }
         };
@@ -126,7 +126,7 @@ impl Destination {
             .try_take_while(|object| {
                 // S3 lists in order and allows an early end. A folder has no order, but it is listed completely anyway.
                 let ours = object.location.filename().is_some_and(|name| name.starts_with(&begin));
-                let go_on = ours || matches!(self.place, Place::Folder(_));
+                let go_on = ours || matches!(self.place, Location::Folder(_));
                 async move { Ok(go_on) }
             })
             .try_collect()
@@ -138,15 +138,15 @@ impl Destination {
 
     fn path(&self, folder: &str, name: &str) -> Path {
         let prefix = match &self.place {
-            Place::Folder(_) => "",
-            Place::S3 { prefix, .. } => prefix,
+            Location::Folder(_) => "",
+            Location::S3 { prefix, .. } => prefix,
         };
         Path::from_iter(prefix.split('/').chain(folder.split('/')).chain([name]).filter(|part| !part.is_empty()))
     }
 
     /// Syncs a file and its folder to disk, because its offsets are committed next.
     async fn sync(&self, folder: &str, name: &str) -> Result<(), OperatorError> {
-        let Place::Folder(root) = &self.place else { return Ok(()) };
+        let Location::Folder(root) = &self.place else { return Ok(()) };
         let path = root.join(folder).join(name);
         let synced = async {
             self.disk.open(&path, OpenMode::Read).await?.sync().await?;
@@ -207,11 +207,11 @@ mod tests {
 
     #[test]
     fn urls_name_a_folder_or_a_bucket() {
-        assert_eq!(Place::parse("file:///a/b"), Ok(Place::Folder("/a/b".into())));
-        assert_eq!(Place::parse("s3://b"), Ok(Place::S3 { bucket: "b".into(), prefix: String::new() }));
-        assert_eq!(Place::parse("s3://b/x/y/"), Ok(Place::S3 { bucket: "b".into(), prefix: "x/y".into() }));
+        assert_eq!(Location::parse("file:///a/b"), Ok(Location::Folder("/a/b".into())));
+        assert_eq!(Location::parse("s3://b"), Ok(Location::S3 { bucket: "b".into(), prefix: String::new() }));
+        assert_eq!(Location::parse("s3://b/x/y/"), Ok(Location::S3 { bucket: "b".into(), prefix: "x/y".into() }));
         for url in ["file://a", "s3://", "gs://b", "/a"] {
-            assert!(Place::parse(url).is_err(), "{url}");
+            assert!(Location::parse(url).is_err(), "{url}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Settings of the object-store sink.
 
-use crate::destination::Place;
+use crate::destination::Location;
 use crate::template::Template;
 use millstream_connect::{Error, Problem};
 use schemars::JsonSchema;
@@ -106,8 +106,8 @@ impl Settings {
         let mut wrong = |field: &str, value: &str, expected: String| {
             problems.push(Problem { field: format!("settings.{field}"), value: Some(format!("{value:?}")), expected });
         };
-        match Place::parse(&self.url) {
-            Ok(Place::Folder(_)) => {
+        match Location::parse(&self.url) {
+            Ok(Location::Folder(_)) => {
                 let s3 = [
                     ("endpoint", &self.endpoint),
                     ("access_key_id", &self.access_key_id),
@@ -117,7 +117,7 @@ impl Settings {
                     wrong(field, "...", "nothing if the url is a folder".to_owned());
                 }
             }
-            Ok(Place::S3 { .. }) => {
+            Ok(Location::S3 { .. }) => {
                 if self.access_key_id.is_some() != self.secret_access_key.is_some() {
                     wrong("secret_access_key", "...", "both keys or none".to_owned());
                 }

@@ -17,7 +17,7 @@ pub type Answer<T> = Result<T, Refusal>;
 #[derive(Debug)]
 pub struct Refusal(pub Error);
 
-impl std::convert::From<Error> for Refusal {
+impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
         Self(error)
     }

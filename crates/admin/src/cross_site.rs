@@ -33,7 +33,7 @@ pub async fn refuse_cross_site(
     next: Next,
 ) -> Response {
     let has_body = request.body().size_hint().exact() != Some(0);
-    let asked = Asked { method: request.method(), uri: request.uri(), headers: request.headers(), has_body };
+    let asked = RequestOrigin { method: request.method(), uri: request.uri(), headers: request.headers(), has_body };
     let expected = || {
         let route = request.extensions().get::<MatchedPath>()?;
         types.get(route.as_str()).copied()
@@ -45,14 +45,14 @@ pub async fn refuse_cross_site(
 }
 
 /// Parts of a request that reveal its origin.
-struct Asked<'a> {
+struct RequestOrigin<'a> {
     method: &'a Method,
     uri: &'a Uri,
     headers: &'a HeaderMap,
     has_body: bool,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestOrigin<'a> {
     /// Rejects requests that a page of another site could have sent. `expected` is the content type that the route
     /// documents.
     fn check(&self, hosts: &Hosts, expected: impl FnOnce() -> Option<&'static str>) -> Result<(), Error> {
@@ -138,7 +138,7 @@ mod tests {
             headers.insert(name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
         }
         let uri = "/v1/rules/large/reset".parse().unwrap();
-        let asked = Asked { method: &method, uri: &uri, headers: &headers, has_body: words.contains(&"body") };
+        let asked = RequestOrigin { method: &method, uri: &uri, headers: &headers, has_body: words.contains(&"body") };
         let hosts = Hosts::new(["proxy.corp.example".to_owned()], false);
         asked.check(&hosts, || Some("application/json")).map_err(|error| error.message)
     }

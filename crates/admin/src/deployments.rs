@@ -3,8 +3,8 @@
 use crate::about::About;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
-use crate::from::From;
 use crate::ports::Node;
+use crate::position::TopicPosition;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -39,7 +39,7 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
                     Path((name, verb)): Path<(String, String)>,
                     body: axum::body::Bytes| async move { act(&node, key(name), &verb, &body).await };
     let logs = move |State(node): State<Arc<Node>>, Path(name): Path<String>| async move { logs(&node, &key(name)) };
-    let about = Words { kind: kind.word() };
+    let about = RouteDescriptions { kind: kind.word() };
     let one = format!("{path}/{{name}}");
     Api::default()
         .get(path, list, about.list())
@@ -50,11 +50,11 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
 }
 
 /// Descriptions of the routes of one kind.
-struct Words {
+struct RouteDescriptions {
     kind: &'static str,
 }
 
-impl Words {
+impl RouteDescriptions {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
             "records_in": 1200, "records_out": 340, "records_failed": 0, "lag": null, "error": null})
@@ -131,7 +131,7 @@ async fn act(node: &Node, key: DeploymentKey, verb: &str, body: &[u8]) -> Answer
         }
         "reset" => {
             let reset: Reset = parse(body)?;
-            node.host.reset(&key, From::parse(&reset.to)?.reset()).await?;
+            node.host.reset(&key, TopicPosition::parse(&reset.to)?.reset()).await?;
         }
         other => {
             return Err(not_found(format!(

@@ -13,7 +13,6 @@ mod connectors;
 mod console;
 mod cross_site;
 mod deployments;
-mod from;
 mod functions;
 mod groups;
 mod health;
@@ -22,6 +21,7 @@ mod hosts;
 mod meter;
 mod openapi;
 mod ports;
+mod position;
 mod query;
 mod records;
 mod registry;
@@ -40,7 +40,7 @@ pub use ports::{
     GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, PartitionDetail, QueryAnswer, Schemas,
     SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow,
 };
-pub use records::{Given, Headers, exact, parse_time};
+pub use records::{Headers, RequestContent, exact, parse_time};
 pub use traffic::Traffic;
 
 use axum::Router;

@@ -8,7 +8,7 @@ mod select;
 mod tail;
 mod translate;
 
-pub use self::content::{Given, Headers, exact};
+pub use self::content::{Headers, RequestContent, exact};
 pub use self::moment::parse as parse_time;
 
 use self::reader::{Cursor, Reader};
@@ -17,8 +17,8 @@ use self::translate::{Decode, Decoder};
 use crate::about::About;
 use crate::answer::{Answer, invalid, not_found};
 use crate::api::Api;
-use crate::from::From;
 use crate::ports::Node;
+use crate::position::TopicPosition;
 use crate::query::Query;
 use crate::sql::engine;
 use axum::body::Body as Stream;
@@ -194,8 +194,8 @@ impl Consume {
         // A negative offset counts from the end.
         let back = text.strip_prefix('-').and_then(|digits| digits.parse::<i64>().ok());
         let from = match (since, back) {
-            (Some(time), _) => From::Time(time),
-            (None, Some(_)) => From::Latest,
+            (Some(time), _) => TopicPosition::Time(time),
+            (None, Some(_)) => TopicPosition::Latest,
             (None, None) => begin(text, now)?,
         };
         let begin = from.offsets(topics, &source.name, partitions).await?;
@@ -215,15 +215,15 @@ impl Consume {
     }
 }
 
-/// Parses a start position: the forms of [`From`], the words of kcat and rpk, and all forms of times.
-fn begin(text: &str, now: TimestampMs) -> Result<From, Error> {
+/// Parses a start position: the forms of [`TopicPosition`], the words of kcat and rpk, and all forms of times.
+fn begin(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
     match text {
-        "beginning" | "start" => return Ok(From::Earliest),
-        "end" => return Ok(From::Latest),
+        "beginning" | "start" => return Ok(TopicPosition::Earliest),
+        "end" => return Ok(TopicPosition::Latest),
         _ => {}
     }
     let time = text.strip_prefix('@').unwrap_or(text);
-    From::parse(text).or_else(|error| moment::parse(time, now).map(From::Time).map_err(|_| error))
+    TopicPosition::parse(text).or_else(|error| moment::parse(time, now).map(TopicPosition::Time).map_err(|_| error))
 }
 
 /// Returns the records as a response. An error is its last line.

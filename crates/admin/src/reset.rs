@@ -1,7 +1,7 @@
 //! Reset of the committed offsets of a consumer group: parsing of the request, plan for each partition, and commit.
 
-use crate::from::From;
 use crate::ports::{GroupDetail, Node};
+use crate::position::TopicPosition;
 use millstream_task::{CommittedOffset, Error, TopicView, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -76,7 +76,7 @@ fn one_or_more<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>
 /// New position of the committed offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
-    Place(From),
+    Position(TopicPosition),
     /// Committed offset, or the end of the partition if there is none.
     Current,
     /// Distance from the committed offset.
@@ -95,9 +95,9 @@ impl Target {
         }
         if let Some(age) = age(text) {
             let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-            return Ok(Self::Place(From::Time(TimestampMs(now.0.saturating_sub(age)))));
+            return Ok(Self::Position(TopicPosition::Time(TimestampMs(now.0.saturating_sub(age)))));
         }
-        From::parse(text).map(Self::Place).map_err(|_| {
+        TopicPosition::parse(text).map(Self::Position).map_err(|_| {
             let message = format!(
                 "{text:?} is not a position in a topic: expected earliest, latest, current, an offset, a shift such as -100 or +100, an age such as 1h, or a time such as 2026-01-31T12:00:00Z"
             );
@@ -161,7 +161,7 @@ async fn plan(
 ) -> Result<Vec<Move>, Error> {
     let committed = topics.committed(group, partitions).await?;
     let placed = match target {
-        Target::Place(place) => place.offsets(topics, topic, partitions).await?,
+        Target::Position(place) => place.offsets(topics, topic, partitions).await?,
         Target::Current | Target::Shift(_) => Vec::new(),
     };
     let mut moves = Vec::with_capacity(partitions.len());
@@ -169,7 +169,7 @@ async fn plan(
         let bounds = topics.bounds(*partition).await?;
         let index = partition.partition.0;
         let new = match (target, old) {
-            (Target::Place(_), _) => placed.get(at).copied().unwrap_or(bounds.high_watermark),
+            (Target::Position(_), _) => placed.get(at).copied().unwrap_or(bounds.high_watermark),
             (Target::Current, _) => old.unwrap_or(bounds.high_watermark),
             (Target::Shift(by), Some(old)) => {
                 Offset(old.0.saturating_add(by)).clamp(bounds.log_start, bounds.high_watermark)
@@ -292,13 +292,13 @@ mod tests {
     #[test]
     fn every_target_is_read() {
         for (text, target) in [
-            ("earliest", Target::Place(From::Earliest)),
+            ("earliest", Target::Position(TopicPosition::Earliest)),
             ("current", Target::Current),
-            ("17", Target::Place(From::Offset(Offset(17)))),
+            ("17", Target::Position(TopicPosition::Offset(Offset(17)))),
             ("-100", Target::Shift(-100)),
             ("+5", Target::Shift(5)),
-            ("1h30m", Target::Place(From::Time(TimestampMs(10_000_000 - 5_400_000)))),
-            ("1970-01-01T00:00:01Z", Target::Place(From::Time(TimestampMs(1000)))),
+            ("1h30m", Target::Position(TopicPosition::Time(TimestampMs(10_000_000 - 5_400_000)))),
+            ("1970-01-01T00:00:01Z", Target::Position(TopicPosition::Time(TimestampMs(1000)))),
         ] {
             assert_eq!(Target::parse(text, NOW), Ok(target), "{text}");
         }

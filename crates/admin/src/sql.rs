@@ -191,10 +191,10 @@ mod tests {
     use http_body_util::BodyExt;
 
     /// A clock that does not advance.
-    struct Still;
+    struct FrozenClock;
 
     #[async_trait::async_trait]
-    impl Clock for Still {
+    impl Clock for FrozenClock {
         fn now(&self) -> millstream_types::TimestampMs {
             millstream_types::TimestampMs(0)
         }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     fn respond_to(pieces: Vec<Result<Bytes, Error>>, format: Format) -> (HeaderMap, String, HeaderMap) {
-        let response = block_on(respond(&Still, answer(pieces), format)).unwrap();
+        let response = block_on(respond(&FrozenClock, answer(pieces), format)).unwrap();
         let headers = response.headers().clone();
         let whole = block_on(response.into_body().collect()).unwrap();
         let trailers = whole.trailers().cloned().unwrap_or_default();
@@ -259,8 +259,8 @@ mod tests {
         let (_, body, trailers) = respond_to(pieces(), Format::Json);
         assert_eq!(body, "1\n{\"error\":{\"kind\":\"invalid\",\"message\":\"it broke\"}}\n");
         assert_eq!(trailers[FAILED], "invalid");
-        let response = block_on(respond(&Still, answer(pieces()), Format::Csv)).unwrap();
+        let response = block_on(respond(&FrozenClock, answer(pieces()), Format::Csv)).unwrap();
         assert!(block_on(response.into_body().collect()).is_err(), "CSV has no room for an error");
-        assert!(block_on(respond(&Still, answer(pieces().split_off(1)), Format::Csv)).is_err());
+        assert!(block_on(respond(&FrozenClock, answer(pieces().split_off(1)), Format::Csv)).is_err());
     }
 }

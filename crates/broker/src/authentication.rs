@@ -12,13 +12,13 @@ use kafka_protocol::messages::{ApiVersionsResponse, SaslAuthenticateResponse, Sa
 use millstream_metadata::Image;
 use millstream_net::{Answer, ConnectionContext, Part};
 use millstream_protocol::{ApiKey, Request, RequestKind, ResponseError, StrBytes};
-use millstream_sasl::{Conversation, Credential, Request as Asked, Rules, Scram, Users, Verdict};
+use millstream_sasl::{Conversation, Credential, Request as SaslRequest, Rules, Scram, Users, Verdict};
 use millstream_telemetry::catalogue::AUTHENTICATIONS;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
-use users::{Known, random};
+use users::{StaticUsers, random};
 
 /// SASL settings: the listeners that require authentication, and users in addition to those in the metadata.
 #[derive(Clone, Default)]
@@ -39,7 +39,7 @@ impl fmt::Debug for Sasl {
 /// Authentication state of the broker.
 pub(crate) struct Authentication {
     listeners: BTreeMap<String, Rules>,
-    known: Known,
+    known: StaticUsers,
     conversations: Mutex<HashMap<u64, Arc<Mutex<Conversation>>>>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) enum Admission<'a> {
 }
 
 /// Encoding of the response to a verdict. It matches the encoding of the request.
-enum Words<'a> {
+enum ResponseEncoding<'a> {
     Request(&'a Request),
     /// Tokens after a version 0 handshake have no header, and neither do their responses.
     Bare,
@@ -60,7 +60,7 @@ enum Words<'a> {
 
 /// Credential lookup in one metadata image.
 struct Lookup<'a> {
-    known: &'a Known,
+    known: &'a StaticUsers,
     image: Arc<Image>,
 }
 
@@ -79,7 +79,7 @@ impl Authentication {
     pub(crate) fn new(sasl: Sasl) -> Result<Self, Error> {
         // Deriving credentials takes milliseconds, so it is skipped if no listener requires authentication.
         let users = if sasl.listeners.is_empty() { Vec::new() } else { sasl.users };
-        Ok(Self { listeners: sasl.listeners, known: Known::new(&users)?, conversations: Mutex::default() })
+        Ok(Self { listeners: sasl.listeners, known: StaticUsers::new(&users)?, conversations: Mutex::default() })
     }
 
     pub(crate) fn forget(&self, connection: u64) {
@@ -104,8 +104,8 @@ impl Broker {
             (conversation.takes_bare_token(), conversation.user().is_some())
         };
         if is_bare {
-            let verdict = self.decide(connection, &conversation, &Asked::Authenticate(frame));
-            return Some(self.tell(connection, verdict, &Words::Bare));
+            let verdict = self.decide(connection, &conversation, &SaslRequest::Authenticate(frame));
+            return Some(self.tell(connection, verdict, &ResponseEncoding::Bare));
         }
         let api = frame.first_chunk().and_then(|key| ApiKey::try_from(i16::from_be_bytes(*key)).ok());
         let asks_who = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
@@ -113,32 +113,37 @@ impl Broker {
             return None;
         }
         let name = api.map_or_else(|| "an unknown request".to_owned(), |api| format!("{api:?}"));
-        let verdict = self.decide(connection, &conversation, &Asked::Other(&name));
-        Some(self.tell(connection, verdict, &Words::Bare))
+        let verdict = self.decide(connection, &conversation, &SaslRequest::Other(&name));
+        Some(self.tell(connection, verdict, &ResponseEncoding::Bare))
     }
 
     /// Decides whether a decoded request proceeds to its handler.
     pub(crate) fn admit<'a>(&'a self, connection: &'a ConnectionContext, request: &Request) -> Admission<'a> {
         let conversation = self.authentication.conversation(connection.id);
         let asked = match &request.body {
-            RequestKind::ApiVersions(_) => Asked::ApiVersions,
+            RequestKind::ApiVersions(_) => SaslRequest::ApiVersions,
             RequestKind::SaslHandshake(body) => match nonce() {
-                Ok(nonce) => Asked::Handshake { version: request.version, mechanism: &body.mechanism, nonce },
+                Ok(nonce) => SaslRequest::Handshake { version: request.version, mechanism: &body.mechanism, nonce },
                 Err(error) => {
                     return Admission::Answer(futures::future::ready(Answer::Close(error.to_string())).boxed());
                 }
             },
-            RequestKind::SaslAuthenticate(body) => Asked::Authenticate(&body.auth_bytes),
-            _ => Asked::Other("a request"),
+            RequestKind::SaslAuthenticate(body) => SaslRequest::Authenticate(&body.auth_bytes),
+            _ => SaslRequest::Other("a request"),
         };
         match self.decide(connection, &conversation, &asked) {
             // The handlers of SASL requests report that authentication was not needed.
             Verdict::Pass | Verdict::Needless => Admission::In(conversation.lock().user().cloned()),
-            verdict => Admission::Answer(self.tell(connection, verdict, &Words::Request(request))),
+            verdict => Admission::Answer(self.tell(connection, verdict, &ResponseEncoding::Request(request))),
         }
     }
 
-    fn decide(&self, connection: &ConnectionContext, conversation: &Mutex<Conversation>, asked: &Asked<'_>) -> Verdict {
+    fn decide(
+        &self,
+        connection: &ConnectionContext,
+        conversation: &Mutex<Conversation>,
+        asked: &SaslRequest<'_>,
+    ) -> Verdict {
         let Some(rules) = self.authentication.listeners.get(&*connection.listener) else {
             return Verdict::Close(format!("the listener {} has no authentication rules", connection.listener));
         };
@@ -163,7 +168,7 @@ impl Broker {
         &'a self,
         connection: &'a ConnectionContext,
         verdict: Verdict,
-        words: &Words<'_>,
+        words: &ResponseEncoding<'_>,
     ) -> BoxFuture<'a, Answer> {
         let mechanisms = || {
             let rules = self.authentication.listeners.get(&*connection.listener);
@@ -210,9 +215,9 @@ impl Broker {
     }
 }
 
-impl Words<'_> {
+impl ResponseEncoding<'_> {
     fn answer<T: Into<millstream_protocol::ResponseKind>>(&self, body: T) -> Answer {
-        let Words::Request(request) = self else { return Answer::NoReply };
+        let ResponseEncoding::Request(request) = self else { return Answer::NoReply };
         match millstream_protocol::encode_kind(&body.into(), request.version, request.correlation_id) {
             Ok(frame) => Answer::Reply(vec![Part::Bytes(frame)]),
             Err(error) => Answer::Close(error.to_string()),
@@ -223,11 +228,11 @@ impl Words<'_> {
     fn out_of_turn(&self) -> Answer {
         let (code, reason) = (ResponseError::IllegalSaslState.code(), "it arrived during an authentication");
         let answer = match self {
-            Words::Request(Request { body: RequestKind::SaslHandshake(_), .. }) => {
+            ResponseEncoding::Request(Request { body: RequestKind::SaslHandshake(_), .. }) => {
                 self.answer(SaslHandshakeResponse::default().with_error_code(code))
             }
-            Words::Request(_) => self.answer(ApiVersionsResponse::default().with_error_code(code)),
-            Words::Bare => Answer::NoReply,
+            ResponseEncoding::Request(_) => self.answer(ApiVersionsResponse::default().with_error_code(code)),
+            ResponseEncoding::Bare => Answer::NoReply,
         };
         match answer {
             Answer::Reply(parts) => Answer::Last(parts, reason.to_owned()),
@@ -237,12 +242,12 @@ impl Words<'_> {
 
     fn token(&self, token: Vec<u8>, session_ms: u64) -> Answer {
         match self {
-            Words::Request(request) => {
+            ResponseEncoding::Request(request) => {
                 let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);
                 let answer = SaslAuthenticateResponse::default().with_auth_bytes(token.into());
                 self.answer(if request.version >= 1 { answer.with_session_lifetime_ms(session_ms) } else { answer })
             }
-            Words::Bare => {
+            ResponseEncoding::Bare => {
                 let mut frame = BytesMut::with_capacity(4 + token.len());
                 frame.put_u32(u32::try_from(token.len()).unwrap_or(u32::MAX));
                 frame.put_slice(&token);

@@ -27,7 +27,7 @@ pub(crate) fn of<'a>(image: &'a Image, listener: &str, broker: BrokerId) -> Opti
 
 /// Leader and offline replicas of a partition, as returned to a client of one listener.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct PartitionLeadership {
     /// Leader, or `NONE` if the client cannot reach it.
     pub(crate) leader: BrokerId,
     /// Reason why the client cannot reach the leader.
@@ -44,7 +44,7 @@ impl Broker {
         listener: &str,
         replica: TopicPartition,
         state: &Partition,
-    ) -> Standing {
+    ) -> PartitionLeadership {
         let is_offline =
             |id: BrokerId| !image.is_alive(id) || (id == self.settings.node && self.partitions.is_offline(replica));
         let error = match () {
@@ -53,7 +53,11 @@ impl Broker {
             () => None,
         };
         let leader = if error.is_some() { BrokerId::NONE } else { state.leader };
-        Standing { leader, error, offline: state.replicas.iter().copied().filter(|id| is_offline(*id)).collect() }
+        PartitionLeadership {
+            leader,
+            error,
+            offline: state.replicas.iter().copied().filter(|id| is_offline(*id)).collect(),
+        }
     }
 }
 

@@ -75,7 +75,7 @@ impl Client<'_> {
 
 /// Entity whose usage is summed up: a user, a client id or both, depending on the quota.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Whose {
+struct QuotaEntity {
     used: Used,
     user: Option<String>,
     client: Option<String>,
@@ -84,8 +84,8 @@ struct Whose {
 /// Measured clients and muted connections.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
-    sensors: Mutex<HashMap<Whose, Rate>>,
-    buckets: Mutex<HashMap<Whose, mutations::Bucket>>,
+    sensors: Mutex<HashMap<QuotaEntity, Rate>>,
+    buckets: Mutex<HashMap<QuotaEntity, mutations::Bucket>>,
     muted: Mutex<HashMap<u64, Duration>>,
     /// Number of entries in `muted`. It is usually 0, so that requests need not take the lock.
     muted_count: AtomicUsize,
@@ -160,10 +160,10 @@ impl Charge {
     }
 }
 
-fn whose(used: Used, client: Client<'_>, limit: Limit) -> Whose {
+fn whose(used: Used, client: Client<'_>, limit: Limit) -> QuotaEntity {
     let user = limit.per_user.then(|| client.user.to_owned());
     let client = limit.per_client.then(|| client.id.to_owned());
-    Whose { used, user, client }
+    QuotaEntity { used, user, client }
 }
 
 #[cfg(test)]

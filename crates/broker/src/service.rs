@@ -11,7 +11,7 @@ use crate::handlers::produce::Produced;
 use crate::handlers::{acls, delegation_tokens, sasl};
 use crate::meters::Meters;
 use crate::quotas::{Client, Mutations, Quotas, Used};
-use crate::shares::{Around, Registry, ShareAssembly, ShareSessions, watch_locks};
+use crate::shares::{Registry, RegistryPorts, ShareAssembly, ShareSessions, watch_locks};
 use async_trait::async_trait;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::{CLUSTER_LISTENER, Image};
@@ -141,7 +141,7 @@ impl Service {
         let Deps { runtime, metrics, quorum, partitions, coordinator } = deps;
         let sessions = Mutex::new(Sessions::new(settings.fetch_session_slots));
         let share_sessions = Arc::new(Mutex::new(ShareSessions::new(settings.share_sessions)));
-        let shares = Registry::new(Around {
+        let shares = Registry::new(RegistryPorts {
             runtime: runtime.clone(),
             metrics: metrics.clone(),
             coordinator: coordinator.clone(),
@@ -341,14 +341,17 @@ impl Broker {
         match body {
             RequestKind::Produce(request) => Reply::produced(self.produce(call, request).await),
             RequestKind::Fetch(request) => Reply::Fetched(Box::pin(self.fetch(call, request)).await),
-            other => Box::pin(self.dispatch_other(call, other)).await,
+            other => Box::pin(self.dispatch_any(call, other)).await,
         }
     }
 
-    /// Dispatches all APIs except Produce and Fetch.
-    async fn dispatch_other(&self, call: &Call<'_>, body: RequestKind) -> Reply {
+    /// Maps every API to its handler. The match is exhaustive, so that an API without a handler does not compile.
+    #[expect(clippy::too_many_lines, reason = "a table with one line per API")]
+    async fn dispatch_any(&self, call: &Call<'_>, body: RequestKind) -> Reply {
         use RequestKind as R;
         match body {
+            R::Produce(request) => Reply::produced(self.produce(call, request).await),
+            R::Fetch(request) => Reply::Fetched(Box::pin(self.fetch(call, request)).await),
             R::ApiVersions(request) => self.api_versions(call, &request).into(),
             R::Metadata(request) => self.metadata(call, request).await.into(),
             R::ListOffsets(request) => self.list_offsets(call, request).await.into(),
@@ -397,14 +400,6 @@ impl Broker {
             R::PushTelemetry(request) => self.push_telemetry(call, &request).into(),
             R::ListConfigResources(request) => self.list_config_resources(call, &request).into(),
             R::DescribeTopicPartitions(request) => self.describe_topic_partitions(call, request).into(),
-            other => self.dispatch_access(call, other).await,
-        }
-    }
-
-    /// Dispatches the APIs for authentication, authorization and quotas.
-    async fn dispatch_access(&self, call: &Call<'_>, body: RequestKind) -> Reply {
-        use RequestKind as R;
-        match body {
             R::DescribeAcls(_) => acls::describe_acls().into(),
             R::CreateAcls(request) => acls::create_acls(&request).into(),
             R::DeleteAcls(request) => acls::delete_acls(&request).into(),
@@ -416,14 +411,6 @@ impl Broker {
             R::SaslAuthenticate(_) => sasl::authenticate_needless().into(),
             R::DescribeUserScramCredentials(request) => self.describe_user_scram_credentials(request).into(),
             R::AlterUserScramCredentials(request) => self.alter_user_scram_credentials(request).await.into(),
-            shares => self.dispatch_shares(call, shares).await,
-        }
-    }
-
-    /// Dispatches the remaining APIs, those of share groups. A test sends a request for every supported API.
-    async fn dispatch_shares(&self, call: &Call<'_>, body: RequestKind) -> Reply {
-        use RequestKind as R;
-        match body {
             R::ShareFetch(request) => Reply::Shared(self.share_fetch(call, request).await),
             R::ShareAcknowledge(request) => self.share_acknowledge(call, request).await.into(),
             R::InitializeShareGroupState(request) => self.initialize_share_states(request).await.into(),
@@ -436,7 +423,6 @@ impl Broker {
             R::DescribeShareGroupOffsets(request) => self.describe_share_group_offsets(request.message).await.into(),
             R::AlterShareGroupOffsets(request) => self.alter_share_group_offsets(request).await.into(),
             R::DeleteShareGroupOffsets(request) => self.delete_share_group_offsets(request).await.into(),
-            other => Reply::Close(format!("{:?} is not about share groups; this is a bug in Millstream", other.api())),
         }
     }
 }

@@ -22,11 +22,11 @@ mod session;
 mod writes;
 
 pub(crate) use answer::{ShareAssembly, endpoint, leader};
-pub(crate) use fetch::{Got, Taking};
+pub(crate) use fetch::{AcquireLimits, AcquireResult};
 pub(crate) use locks::watch_locks;
 pub(crate) use opened::Opened;
 pub(crate) use options::ShareOptions;
-pub(crate) use registry::{Around, Registry};
+pub(crate) use registry::{Registry, RegistryPorts};
 pub(crate) use session::{
     Context as SessionContext, FINAL_EPOCH, Member, Partition, Refused, Request as SessionRequest,
     Sessions as ShareSessions,

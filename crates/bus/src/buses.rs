@@ -3,7 +3,7 @@
 use crate::cloud_event::CloudEvent;
 use crate::error::Error;
 use crate::receive::receive;
-use crate::seen::{Limits, Seen};
+use crate::recent_ids::{Limits, RecentIds};
 use bytes::Bytes;
 use millstream_record::{Columns, Limits as RecordLimits, split};
 use millstream_runtime::Runtime;
@@ -59,12 +59,12 @@ pub struct Buses {
     topics: Arc<dyn Topics>,
     config: Config,
     /// Keyed by topic id, so that a recreated bus starts without remembered ids.
-    known: Mutex<BTreeMap<TopicId, Arc<Known>>>,
+    known: Mutex<BTreeMap<TopicId, Arc<BusHistory>>>,
 }
 
 /// Remembered events of one bus.
-struct Known {
-    seen: Mutex<Seen>,
+struct BusHistory {
+    seen: Mutex<RecentIds>,
     turns: Vec<AsyncMutex<()>>,
     rebuilt: OnceCell<()>,
 }
@@ -99,7 +99,8 @@ impl Buses {
         let known = self.known(topic.id);
         known.rebuilt.get_or_try_init(|| self.rebuild(&topic, &known)).await?;
 
-        let identities: Vec<String> = events.iter().map(|event| Seen::identity(event.source(), event.id())).collect();
+        let identities: Vec<String> =
+            events.iter().map(|event| RecentIds::identity(event.source(), event.id())).collect();
         // The locks are always taken in the same order, which prevents deadlocks.
         let turns: BTreeSet<usize> = identities.iter().map(|identity| turn_of(identity)).collect();
         let mut held = Vec::with_capacity(turns.len());
@@ -149,7 +150,7 @@ impl Buses {
         self.topics.append(partition, &records).await.map(|_| ())
     }
 
-    fn known(&self, topic: TopicId) -> Arc<Known> {
+    fn known(&self, topic: TopicId) -> Arc<BusHistory> {
         let mut all = self.known.lock();
         if !all.contains_key(&topic) {
             // Remove deleted buses. Requests that still use one hold their own reference.
@@ -158,8 +159,8 @@ impl Buses {
         }
         let window_ms = i64::try_from(self.config.window.as_millis()).unwrap_or(i64::MAX);
         let limits = Limits { window_ms, ids: self.config.ids_max, bytes: self.config.id_bytes_max };
-        let new = || Known {
-            seen: Mutex::new(Seen::new(limits)),
+        let new = || BusHistory {
+            seen: Mutex::new(RecentIds::new(limits)),
             turns: (0..TURNS).map(|_| AsyncMutex::new(())).collect(),
             rebuilt: OnceCell::new(),
         };
@@ -167,7 +168,7 @@ impl Buses {
     }
 
     /// Reads the events of the window back from the topic after a restart.
-    async fn rebuild(&self, topic: &TopicView, known: &Known) -> Result<(), TaskError> {
+    async fn rebuild(&self, topic: &TopicView, known: &BusHistory) -> Result<(), TaskError> {
         let window_ms = i64::try_from(self.config.window.as_millis()).unwrap_or(i64::MAX);
         let since = TimestampMs(self.runtime.clock.now().0.saturating_sub(window_ms));
         let mut found = Vec::new();
@@ -234,7 +235,7 @@ fn identity_in(value: &[u8]) -> Option<String> {
         id: String,
     }
     let event: Identified = serde_json::from_slice(value).ok()?;
-    Some(Seen::identity(&event.source, &event.id))
+    Some(RecentIds::identity(&event.source, &event.id))
 }
 
 fn turn_of(identity: &str) -> usize {

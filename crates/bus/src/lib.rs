@@ -15,10 +15,10 @@ mod error;
 mod lanes;
 mod operator;
 mod receive;
+mod recent_ids;
 mod retry_queue;
 mod retry_topic;
 mod rules;
-mod seen;
 mod spec;
 mod transform;
 
@@ -28,5 +28,5 @@ pub use error::Error;
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
 pub use retry_topic::RETRY_TOPIC;
 pub use rules::{Rules, test};
-pub use spec::{DEAD_LETTER_TOPIC, Http, Input, Retry, RuleSpec, Start, Target};
+pub use spec::{DEAD_LETTER_TOPIC, Http, Input, Retry, RuleSpec, Target};
 pub use transform::Transform;

@@ -5,7 +5,7 @@ use crate::dispatch::{Dispatch, Route};
 use crate::error::Error;
 use crate::operator::RuleOperator;
 use crate::retry_topic::{Owner, RetryTopic};
-use crate::spec::{Checked, Http, Input, RuleSpec, Start, Target};
+use crate::spec::{Checked, Http, Input, RuleSpec, Target};
 use async_trait::async_trait;
 use millstream_pattern::{Event, Matcher};
 use millstream_runtime::Runtime;
@@ -89,7 +89,7 @@ impl Kind for Rules {
             dead_letter_topic: Some(spec.dead_letter_topic().to_owned()),
             guarantee,
             commit_interval: None,
-            from_earliest: spec.from == Start::Earliest,
+            start_at: spec.from,
             batch_bytes_max: BATCH_BYTES,
             operator: Box::new(move |partition| {
                 let route = delivery.clone().map(|delivery| Route {

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::transform::{Compiled, Transform};
 use bytes::Bytes;
 use millstream_pattern::Pattern;
-use millstream_task::{Deployment, secret};
+use millstream_task::{Deployment, StartAt, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -41,7 +41,7 @@ pub struct RuleSpec {
     pub dead_letter_topic: Option<String>,
     /// Start position of a new rule.
     #[serde(default)]
-    pub from: Start,
+    pub from: StartAt,
 }
 
 /// Input of a rule.
@@ -97,17 +97,6 @@ impl Default for Retry {
     fn default() -> Self {
         Self { attempts: 185, max_age_seconds: 86_400 }
     }
-}
-
-/// Start position of a new rule.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Start {
-    /// First available event, so that no event is missed. Functions start there too.
-    #[default]
-    Earliest,
-    /// End of the input: only new events.
-    Latest,
 }
 
 const fn timeout_ms() -> u64 {

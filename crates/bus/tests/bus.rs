@@ -3,8 +3,8 @@
 
 #[path = "bus/endpoint.rs"]
 mod endpoint;
-#[path = "bus/kit.rs"]
-mod kit;
+#[path = "bus/harness.rs"]
+mod harness;
 #[path = "bus/put.rs"]
 mod put;
 #[path = "bus/rules.rs"]

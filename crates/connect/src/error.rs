@@ -73,7 +73,7 @@ impl Error {
     }
 }
 
-impl std::convert::From<Error> for millstream_task::Error {
+impl From<Error> for millstream_task::Error {
     fn from(error: Error) -> Self {
         Self::new(error.kind(), error.to_string())
     }

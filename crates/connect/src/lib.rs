@@ -16,7 +16,7 @@ pub use connector::{About, ConnectorType, Direction, Sink, SinkContext, Source, 
 pub use error::Error;
 pub use problem::Problem;
 pub use registry::Connectors;
-pub use spec::{From, Spec};
+pub use spec::Spec;
 
 pub use millstream_task::secret::{Environment, SECRET_PREFIX};
 pub use millstream_task::{

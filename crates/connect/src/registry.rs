@@ -32,7 +32,10 @@ impl Connectors {
     /// Creates an empty registry. `environment` resolves secrets in settings.
     #[must_use]
     pub fn new(runtime: Runtime, topics: Arc<dyn Topics>, environment: Environment) -> Self {
-        let spec_schema = schemars::schema_for!(Spec).to_value();
+        let mut spec_schema = schemars::schema_for!(Spec).to_value();
+        // `errors` is the former name of `on_error`, and stored specs have it.
+        spec_schema["properties"]["errors"] = spec_schema["properties"]["on_error"].clone();
+        spec_schema["properties"]["errors"]["deprecated"] = Value::Bool(true);
         Self { runtime, topics, environment, types: BTreeMap::new(), spec_schema }
     }
 
@@ -151,7 +154,7 @@ impl Connectors {
     fn source_plan(&self, connector: String, spec: Spec, tasks: Vec<String>, make: typed::MakeSource) -> SourcePlan {
         let runtime = self.runtime.clone();
         let dead_letter_topic = spec.dead_letters(&connector);
-        let (topics, policy) = (spec.topics, spec.errors);
+        let (topics, policy) = (spec.topics, spec.on_error);
         SourcePlan {
             outputs: topics.clone(),
             partitions: spec.partitions,
@@ -173,7 +176,7 @@ impl Connectors {
     }
 
     fn sink_plan(&self, connector: String, spec: &Spec, make: typed::MakeSink, secrets: Secrets) -> Plan {
-        let (runtime, topics, policy) = (self.runtime.clone(), self.topics.clone(), spec.errors);
+        let (runtime, topics, policy) = (self.runtime.clone(), self.topics.clone(), spec.on_error);
         Plan {
             inputs: spec.topics.clone(),
             outputs: Vec::new(),
@@ -182,7 +185,7 @@ impl Connectors {
             // Records that a sink has delivered cannot be taken back.
             guarantee: Guarantee::AtLeastOnce,
             commit_interval: None,
-            from_earliest: spec.from == crate::From::Earliest,
+            start_at: spec.from,
             batch_bytes_max: SINK_BATCH_BYTES_MAX,
             operator: Box::new(move |partition: TopicPartition| {
                 let topic = topics.topics().into_iter().find(|topic| topic.id == partition.topic).ok_or_else(|| {

@@ -1,20 +1,9 @@
 //! Spec of a connector deployment: type, topics, error policy, and settings of the type.
 
-use millstream_task::ErrorPolicy;
+use millstream_task::{ErrorPolicy, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-
-/// Initial position of a sink without a committed offset.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum From {
-    /// Start of the log.
-    #[default]
-    Earliest,
-    /// End of the log.
-    Latest,
-}
 
 /// Spec of a connector deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -32,28 +21,17 @@ pub struct Spec {
     pub partitions: i32,
     /// Handling of records that cannot be processed: "fail" stops the connector, "skip" counts and skips the record,
     /// "dead-letter" writes it to the dead-letter topic with its cause.
-    #[serde(default)]
-    #[schemars(with = "Policy")]
-    pub errors: ErrorPolicy,
+    #[serde(default, alias = "errors")]
+    pub on_error: ErrorPolicy,
     /// Topic for dead letters. The default is the connector's name followed by "-dead-letters".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
     /// Initial position of a sink.
     #[serde(default)]
-    pub from: From,
+    pub from: StartAt,
     /// Settings of the connector type.
     #[serde(default)]
     pub settings: Map<String, Value>,
-}
-
-/// Shape of [`ErrorPolicy`] for the JSON Schema.
-#[derive(JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[expect(dead_code, reason = "it only lends its shape to the JSON Schema")]
-enum Policy {
-    Fail,
-    Skip,
-    DeadLetter,
 }
 
 const fn one() -> i32 {
@@ -64,7 +42,7 @@ impl Spec {
     /// Returns the dead-letter topic if the error policy needs one.
     #[must_use]
     pub fn dead_letters(&self, connector: &str) -> Option<String> {
-        (self.errors == ErrorPolicy::DeadLetter)
+        (self.on_error == ErrorPolicy::DeadLetter)
             .then(|| self.dead_letter_topic.clone().unwrap_or_else(|| format!("{connector}-dead-letters")))
     }
 }

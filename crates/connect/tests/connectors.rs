@@ -77,11 +77,11 @@ impl SourceWorker for EchoWorker {
 }
 
 #[derive(Default, Clone)]
-struct Ear(Arc<Mutex<Vec<String>>>);
+struct RecordingSink(Arc<Mutex<Vec<String>>>);
 
-struct EarWorker(Ear, String);
+struct RecordingWorker(RecordingSink, String);
 
-impl Sink for Ear {
+impl Sink for RecordingSink {
     type Settings = Settings;
 
     fn about(&self) -> About {
@@ -89,12 +89,12 @@ impl Sink for Ear {
     }
 
     fn worker(&self, _: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
-        Ok(Box::new(EarWorker(self.clone(), format!("{}-{}", context.topic, context.partition))))
+        Ok(Box::new(RecordingWorker(self.clone(), format!("{}-{}", context.topic, context.partition))))
     }
 }
 
 #[async_trait]
-impl Operator for EarWorker {
+impl Operator for RecordingWorker {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let heard = input
             .values
@@ -105,7 +105,7 @@ impl Operator for EarWorker {
     }
 }
 
-fn connectors(ear: &Ear) -> Connectors {
+fn connectors(ear: &RecordingSink) -> Connectors {
     let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
     let environment = |name: &str| (name == "MILLSTREAM_SECRET_WORD").then(|| "hush".to_owned());
     Connectors::new(runtime, Arc::new(MemoryTopics::new()), Arc::new(environment))
@@ -114,7 +114,7 @@ fn connectors(ear: &Ear) -> Connectors {
 }
 
 fn complaint(spec: Value) -> String {
-    connectors(&Ear::default()).check(&spec).unwrap_err().to_string()
+    connectors(&RecordingSink::default()).check(&spec).unwrap_err().to_string()
 }
 
 #[tokio::test]
@@ -158,7 +158,7 @@ async fn every_wrong_field_is_named_with_its_value_and_what_was_expected() {
 
 #[tokio::test]
 async fn types_are_listed_with_the_schema_and_docs_of_their_settings() {
-    let types = connectors(&Ear::default()).types();
+    let types = connectors(&RecordingSink::default()).types();
     assert_eq!(types.iter().map(|known| known.name.as_str()).collect::<Vec<_>>(), ["ear", "echo"]);
     assert_eq!(types[1].settings.pointer("/properties/count/description"), Some(&json!("How many.")));
     assert_eq!(types[1].settings.pointer("/additionalProperties"), Some(&json!(false)));
@@ -167,7 +167,7 @@ async fn types_are_listed_with_the_schema_and_docs_of_their_settings() {
 #[tokio::test(start_paused = true)]
 async fn a_source_and_a_sink_run_in_the_task_host() {
     let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
-    let (topics, ear) = (Arc::new(MemoryTopics::new()), Ear::default());
+    let (topics, ear) = (Arc::new(MemoryTopics::new()), RecordingSink::default());
     let environment = |name: &str| (name == "MILLSTREAM_SECRET_WORD").then(|| "hush".to_owned());
     let kinds = Connectors::new(runtime.clone(), topics.clone(), Arc::new(environment))
         .with_source(Echo)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Outcome of a write.
 pub(crate) struct Settled<S: Shard> {
     pub(crate) ticket: Ticket,
-    pub(crate) alone: Option<S::Alone>,
+    pub(crate) alone: Option<S::TransactionalWrite>,
     pub(crate) outcome: Result<(), S::WriteError>,
 }
 

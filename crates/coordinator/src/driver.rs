@@ -1,11 +1,11 @@
-//! Task of one led partition: loads the log, then writes the shard's decisions, runs its errands and fires its timers
+//! Task of one led partition: loads the log, then writes the shard's decisions, runs its jobs and fires its timers
 //! until it is stopped.
 
 use crate::append::append;
 use crate::config::{APPEND_BYTES_MAX, RELOAD_BACKOFF, RELOAD_BACKOFF_MAX, SLEEP_MAX};
 use crate::load;
 use crate::port::{LogError, OffsetsLog};
-use crate::shard::{Errands, Shard};
+use crate::shard::{JobRunner, Shard};
 use crate::slot::Slot;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -20,7 +20,7 @@ pub(crate) struct Driver<S: Shard> {
     pub(crate) log: Arc<dyn OffsetsLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: S::Config,
-    pub(crate) errands: Arc<dyn Errands<S>>,
+    pub(crate) jobs: Arc<dyn JobRunner<S>>,
     /// Incremented when a partition is loaded or unloaded.
     pub(crate) changes: Arc<watch::Sender<u64>>,
 }
@@ -60,7 +60,7 @@ impl<S: Shard> Driver<S> {
     /// loaded again.
     async fn drive(&self) -> LogError {
         let mut flight = None;
-        let mut errands = FuturesUnordered::new();
+        let mut jobs = FuturesUnordered::new();
         loop {
             if flight.is_none() {
                 let writes = self.slot.take_writes(APPEND_BYTES_MAX);
@@ -68,8 +68,8 @@ impl<S: Shard> Driver<S> {
                     flight = Some(append(self.log.clone(), writes, self.clock.now()).boxed());
                 }
             }
-            for errand in self.slot.take_errands() {
-                errands.push(self.errands.run(errand, &self.slot, &self.log, &self.clock));
+            for job in self.slot.take_errands() {
+                jobs.push(self.jobs.run(job, &self.slot, &self.log, &self.clock));
             }
             let nap = self.slot.until_next_timer().min(SLEEP_MAX);
             let landed = async {
@@ -87,7 +87,7 @@ impl<S: Shard> Driver<S> {
                         Err(cause) => return cause,
                     }
                 }
-                Some(()) = errands.next() => {}
+                Some(()) = jobs.next() => {}
                 () = self.slot.wake.notified() => {}
                 () = self.clock.sleep(nap) => self.slot.tick(),
             }

@@ -5,8 +5,8 @@ use crate::error::{Error, JoinRefused};
 use crate::port::OffsetsLog;
 use crate::service::Inner;
 use millstream_group::{
-    Beaten, ByTopic, CommitRequest, ConsumerHeartbeatRequest, FetchRequest, FetchedOffset, HeartbeatRequest,
-    JoinRequest, Joined, LeaveRequest, Left, OffsetCommit, PartitionResult, Reply, SyncRequest, Synced,
+    ByTopic, CommitRequest, ConsumerHeartbeatRequest, FetchRequest, FetchedOffset, HeartbeatRequest, HeartbeatResponse,
+    JoinRequest, Joined, LeaveRequest, LeaveResult, OffsetCommit, PartitionResult, Reply, SyncRequest, Synced,
 };
 use millstream_types::{PartitionIndex, ProducerEpoch, ProducerId};
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka.
-    pub async fn consumer_heartbeat(&self, mut request: ConsumerHeartbeatRequest) -> Result<Beaten, Error> {
+    pub async fn consumer_heartbeat(&self, mut request: ConsumerHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
         request.random = self.inner.runtime.random.next_u128();
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
@@ -131,7 +131,7 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka. Each member also has its own result.
-    pub async fn leave(&self, request: LeaveRequest) -> Result<Vec<Left>, Error> {
+    pub async fn leave(&self, request: LeaveRequest) -> Result<Vec<LeaveResult>, Error> {
         let group = request.group.as_str();
         let begun =
             self.inner.groups.slot_of(group)?.begin(group, |shard, waiter, now| shard.leave(&request, waiter, now))?;

@@ -6,11 +6,11 @@
 
 mod admin;
 mod append;
-mod board;
 mod config;
 mod driver;
 mod error;
 mod handle;
+mod led_partitions;
 mod load;
 mod markers;
 pub mod memory;

@@ -1,10 +1,10 @@
 //! Writes the markers at the end of a transaction, with retries until each partition has its marker.
 
-use crate::board::Board;
 use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
+use crate::led_partitions::LedPartitions;
 use crate::owner::OFFSETS_TOPIC;
 use crate::port::{MarkError, OffsetsLog, Participants};
-use crate::shard::{Alone, Errands};
+use crate::shard::{JobRunner, TransactionalWrite};
 use crate::slot::Slot;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// the shard knows all earlier offsets when the transaction ends.
 #[derive(Clone)]
 pub(crate) struct Markers {
-    pub(crate) groups: Arc<Board<millstream_group::Shard>>,
+    pub(crate) groups: Arc<LedPartitions<millstream_group::Shard>>,
     pub(crate) participants: Arc<dyn Participants>,
 }
 
@@ -35,7 +35,7 @@ impl Markers {
         let retry = |why: &str| MarkError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"));
         let slot = self.groups.slot(index).ok_or_else(|| retry("this node does not lead it now"))?;
         let producer = Producer { id: marker.producer, epoch: marker.epoch };
-        let alone = Some(Alone::Marker(*marker, version));
+        let alone = Some(TransactionalWrite::Marker(*marker, version));
         let begun = slot.begin_for("", alone, |shard, waiter, _| shard.end_transaction(producer, waiter));
         match begun.map_err(|error| retry(&error.to_string()))?.await {
             Ok(Reply::Ended(Ok(()))) => Ok(()),
@@ -80,7 +80,7 @@ impl Markers {
     }
 }
 
-impl Errands<Shard> for Markers {
+impl JobRunner<Shard> for Markers {
     fn run(
         &self,
         ending: Ending,

@@ -1,12 +1,12 @@
 //! The coordinator of one node, with a board for each internal topic.
 
-use crate::board::{Board, Surroundings};
 use crate::config::Config;
 use crate::handle::Handle;
+use crate::led_partitions::{LedPartitions, ShardPorts};
 use crate::markers::Markers;
 use crate::port::{Controller, Participants};
 use crate::producers::ProducerIdSource;
-use crate::shard::{GroupErrands, GroupSurroundings, Pruner};
+use crate::shard::{GroupContext, GroupJobRunner, Pruner};
 use millstream_group::{ClusterWatch, GroupState};
 use millstream_runtime::Runtime;
 use millstream_telemetry::{Counter, Gauge, Metrics, catalogue};
@@ -21,18 +21,18 @@ impl Service {
     #[must_use]
     pub fn start(runtime: Runtime, config: Config, ports: Ports, metrics: &Metrics) -> Handle {
         let Ports { controller, participants, cluster } = ports;
-        let around = Surroundings {
+        let around = ShardPorts {
             runtime: runtime.clone(),
             controller: controller.clone(),
             changes: Arc::new(watch::channel(0).0),
         };
         let rebalances = metrics.counter(&catalogue::GROUP_REBALANCES, &[]);
-        let shares = Arc::new(Board::new(around.clone(), config.shares, Arc::new(Pruner)));
-        let errands = GroupErrands { rebalances, cluster: cluster.clone(), shares: shares.clone() };
-        let decided_by = GroupSurroundings { config: config.group, cluster };
-        let groups = Arc::new(Board::new(around.clone(), decided_by, Arc::new(errands)));
+        let shares = Arc::new(LedPartitions::new(around.clone(), config.shares, Arc::new(Pruner)));
+        let jobs = GroupJobRunner { rebalances, cluster: cluster.clone(), shares: shares.clone() };
+        let decided_by = GroupContext { config: config.group, cluster };
+        let groups = Arc::new(LedPartitions::new(around.clone(), decided_by, Arc::new(jobs)));
         let markers = Markers { groups: groups.clone(), participants };
-        let transactions = Board::new(around, config.transactions, Arc::new(markers.clone()));
+        let transactions = LedPartitions::new(around, config.transactions, Arc::new(markers.clone()));
         Handle::new(Arc::new(Inner {
             groups,
             transactions,
@@ -59,9 +59,9 @@ pub struct Ports {
 
 /// State that all handles share.
 pub(crate) struct Inner {
-    pub(crate) groups: Arc<Board<millstream_group::Shard>>,
-    pub(crate) transactions: Board<millstream_txn::Shard>,
-    pub(crate) shares: Arc<Board<millstream_group::share::StateShard>>,
+    pub(crate) groups: Arc<LedPartitions<millstream_group::Shard>>,
+    pub(crate) transactions: LedPartitions<millstream_txn::Shard>,
+    pub(crate) shares: Arc<LedPartitions<millstream_group::share::StateShard>>,
     pub(crate) markers: Markers,
     pub(crate) producer_ids: ProducerIdSource,
     pub(crate) controller: Arc<dyn Controller>,

@@ -1,5 +1,5 @@
 //! State of one led partition of an internal topic, as seen by the slot and the driver. Decisions return writes,
-//! replies and errands.
+//! replies and jobs.
 //!
 //! The modules below implement [`Shard`] for each kind of coordinator. They share the code for waiting, queues, writes,
 //! loading and timers.
@@ -8,7 +8,7 @@ mod groups;
 mod shares;
 mod transactions;
 
-pub(crate) use groups::{Alone, GroupErrands, Surroundings as GroupSurroundings};
+pub(crate) use groups::{GroupContext, GroupJobRunner, TransactionalWrite};
 pub(crate) use shares::Pruner;
 
 use crate::error::Error;
@@ -56,10 +56,10 @@ impl Refusal {
 }
 
 /// Effects of a decision.
-pub(crate) struct Asked<S: Shard> {
+pub(crate) struct ShardEffects<S: Shard> {
     pub(crate) writes: Vec<S::Write>,
     pub(crate) replies: Vec<(Waiter, S::Reply)>,
-    pub(crate) errands: Vec<S::Errand>,
+    pub(crate) jobs: Vec<S::Job>,
 }
 
 /// A queued write.
@@ -87,9 +87,9 @@ pub(crate) trait Shard: Sized + Send + 'static {
     type Reply: Send + 'static;
     type WriteError: Copy + From<Refusal> + Send + Sync + 'static;
     /// Transactional producer of a write that needs its own append.
-    type Alone: Copy + Debug + Send + Sync + 'static;
+    type TransactionalWrite: Copy + Debug + Send + Sync + 'static;
     /// Work for a separate task, such as writing transaction markers.
-    type Errand: Send + 'static;
+    type Job: Send + 'static;
 
     fn open(config: &Self::Config, epoch: LeaderEpoch) -> Self;
     fn decode(key: &[u8], value: Option<&[u8]>, at: TimestampMs) -> Result<Self::Change, impl Display>;
@@ -109,20 +109,20 @@ pub(crate) trait Shard: Sized + Send + 'static {
     /// Handles the outcome of a write that needed its own append.
     fn written_alone(
         &mut self,
-        alone: Self::Alone,
+        alone: Self::TransactionalWrite,
         ticket: Ticket,
         outcome: Result<(), Self::WriteError>,
         now: Now,
     ) -> Self::Effects;
 
-    fn asked(effects: Self::Effects) -> Asked<Self>;
+    fn asked(effects: Self::Effects) -> ShardEffects<Self>;
     fn unavailable(name: &str, why: Unavailable) -> Error;
 
     /// Appends a write that needs its own append.
     async fn append_alone(
         log: &dyn OffsetsLog,
         write: &Self::Write,
-        alone: Self::Alone,
+        alone: Self::TransactionalWrite,
         now: TimestampMs,
     ) -> Result<(), LogError>;
     /// Converts an error after which the log is unchanged. Returns the error itself if the outcome is unknown.
@@ -131,11 +131,11 @@ pub(crate) trait Shard: Sized + Send + 'static {
     }
 }
 
-/// Runs the errands of a shard while this node leads its partition.
-pub(crate) trait Errands<S: Shard>: Send + Sync + 'static {
+/// Runs the jobs of a shard while this node leads its partition.
+pub(crate) trait JobRunner<S: Shard>: Send + Sync + 'static {
     fn run(
         &self,
-        errand: S::Errand,
+        job: S::Job,
         slot: &Arc<Slot<S>>,
         log: &Arc<dyn OffsetsLog>,
         clock: &Arc<dyn Clock>,

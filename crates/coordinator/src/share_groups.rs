@@ -1,16 +1,16 @@
 //! Requests to share groups (KIP-932) from members and administrators, and the resulting changes of share partition
 //! state.
 
-use crate::board::Board;
 use crate::config::{SHARE_WORK_MAX, SHARE_WORKERS};
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::led_partitions::LedPartitions;
 use crate::slot::Slot;
 use futures::{StreamExt, stream};
 use millstream_group::share::{ShareKey, StateEffects, StateReply, StateShard};
 use millstream_group::{
-    AlterShares, AlteredTopic, Beaten, ConsumerDescription, DeletedTopic, Error as GroupError, Partitions, Reply,
-    Shard as Groups, ShareHeartbeatRequest, ShareWork, ShareWorked,
+    AlterShares, AlteredTopic, ConsumerDescription, DeletedTopic, Error as GroupError, HeartbeatResponse, Partitions,
+    Reply, Shard as Groups, ShareHeartbeatRequest, ShareWork, ShareWorkResult,
 };
 use millstream_runtime::Clock;
 use millstream_types::{Now, Waiter};
@@ -22,7 +22,7 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka.
-    pub async fn share_heartbeat(&self, request: ShareHeartbeatRequest) -> Result<Beaten, Error> {
+    pub async fn share_heartbeat(&self, request: ShareHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
         let begun = slot.begin(&group, |shard, waiter, now| shard.share_heartbeat(request, waiter, now))?;
@@ -95,7 +95,7 @@ impl Handle {
 /// Changes the share partition state as a group requests, and reports the result to the group.
 pub(crate) async fn work(
     work: ShareWork,
-    shares: Arc<Board<StateShard>>,
+    shares: Arc<LedPartitions<StateShard>>,
     slot: Arc<Slot<Groups>>,
     clock: Arc<dyn Clock>,
 ) {
@@ -135,9 +135,9 @@ pub(crate) async fn work(
 async fn delete(
     group: &Arc<str>,
     partitions: &Partitions,
-    shares: &Arc<Board<StateShard>>,
+    shares: &Arc<LedPartitions<StateShard>>,
     clock: &Arc<dyn Clock>,
-) -> ShareWorked {
+) -> ShareWorkResult {
     let all = partitions.iter().flat_map(|(topic, of)| of.iter().map(|partition| key(group, *topic, *partition)));
     let keys: Vec<ShareKey> = all.collect();
     let delete = |key: ShareKey| {
@@ -161,9 +161,9 @@ async fn within_time(
     keys: Vec<ShareKey>,
     outcomes: impl futures::Stream<Item = (ShareKey, Result<(), Error>)>,
     clock: &Arc<dyn Clock>,
-) -> ShareWorked {
-    let mut worked = ShareWorked::default();
-    let ShareWorked { done, failed } = &mut worked;
+) -> ShareWorkResult {
+    let mut worked = ShareWorkResult::default();
+    let ShareWorkResult { done, failed } = &mut worked;
     let all = outcomes.for_each(|(key, outcome)| {
         match outcome {
             Ok(()) => {
@@ -193,7 +193,7 @@ async fn within_time(
 }
 
 async fn store(
-    shares: &Board<StateShard>,
+    shares: &LedPartitions<StateShard>,
     key: &ShareKey,
     decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
 ) -> Result<(), Error> {

@@ -2,7 +2,7 @@
 
 use crate::config::QUEUED_BYTES_MAX;
 use crate::error::Error;
-use crate::shard::{Asked, Shard, Stored, Unavailable};
+use crate::shard::{Shard, ShardEffects, Stored, Unavailable};
 use millstream_record::StoredRecord;
 use millstream_runtime::Clock;
 use millstream_types::{Now, PartitionIndex, Ticket, Waiter};
@@ -16,7 +16,7 @@ pub(crate) struct Slot<S: Shard> {
     index: PartitionIndex,
     clock: Arc<dyn Clock>,
     state: Mutex<State<S>>,
-    /// Wakes the driver after a write or errand was queued or a timer may have become earlier.
+    /// Wakes the driver after a write or job was queued or a timer may have become earlier.
     pub(crate) wake: Notify,
     /// Wakes requests that wait for a change of the shard's state by others.
     pub(crate) moved: Notify,
@@ -25,7 +25,7 @@ pub(crate) struct Slot<S: Shard> {
 pub(crate) struct Queued<S: Shard> {
     pub(crate) write: S::Write,
     /// Transactional producer of a write that needs its own append.
-    pub(crate) alone: Option<S::Alone>,
+    pub(crate) alone: Option<S::TransactionalWrite>,
 }
 
 impl<S: Shard> Queued<S> {
@@ -45,14 +45,14 @@ struct State<S: Shard> {
     waiter_count: u64,
     queue: VecDeque<Queued<S>>,
     queued_bytes: usize,
-    /// Bounded: there are at most a few errands for each entry of the shard.
-    errands: Vec<S::Errand>,
+    /// Bounded: there are at most a few jobs for each entry of the shard.
+    jobs: Vec<S::Job>,
 }
 
 impl<S: Shard> State<S> {
-    /// Queues writes and errands, and sends replies. A reply without a receiver is discarded.
-    fn absorb(&mut self, effects: S::Effects, alone: Option<S::Alone>) {
-        let Asked { writes, replies, errands } = S::asked(effects);
+    /// Queues writes and jobs, and sends replies. A reply without a receiver is discarded.
+    fn absorb(&mut self, effects: S::Effects, alone: Option<S::TransactionalWrite>) {
+        let ShardEffects { writes, replies, jobs } = S::asked(effects);
         for write in writes {
             let alone = alone.filter(|_| write.is_alone());
             let queued = Queued { write, alone };
@@ -64,7 +64,7 @@ impl<S: Shard> State<S> {
                 let _ = answer.send(reply);
             }
         }
-        self.errands.extend(errands);
+        self.jobs.extend(jobs);
     }
 }
 
@@ -79,7 +79,7 @@ impl<S: Shard> Slot<S> {
             waiter_count: 0,
             queue: VecDeque::new(),
             queued_bytes: 0,
-            errands: Vec::new(),
+            jobs: Vec::new(),
         };
         Self { index, clock, state: Mutex::new(state), wake: Notify::new(), moved: Notify::new() }
     }
@@ -108,7 +108,7 @@ impl<S: Shard> Slot<S> {
     pub(crate) fn begin_for(
         &self,
         name: &str,
-        alone: Option<S::Alone>,
+        alone: Option<S::TransactionalWrite>,
         decide: impl FnOnce(&mut S, Waiter, Now) -> S::Effects,
     ) -> Result<oneshot::Receiver<S::Reply>, Error> {
         let now = self.now();
@@ -191,7 +191,7 @@ impl<S: Shard> Slot<S> {
         }
         state.queue.clear();
         state.queued_bytes = 0;
-        state.errands.clear();
+        state.jobs.clear();
         // The shard has answered the requests that it knows. The others notice that their sender was dropped.
         state.waiters.clear();
         drop(state);
@@ -204,7 +204,12 @@ impl<S: Shard> Slot<S> {
     }
 
     /// Handles the outcome of the writes up to `ticket`.
-    pub(crate) fn settle(&self, ticket: Ticket, alone: Option<S::Alone>, outcome: Result<(), S::WriteError>) {
+    pub(crate) fn settle(
+        &self,
+        ticket: Ticket,
+        alone: Option<S::TransactionalWrite>,
+        outcome: Result<(), S::WriteError>,
+    ) {
         self.decide(|shard, now| match alone {
             Some(alone) => shard.written_alone(alone, ticket, outcome, now),
             None => shard.written(ticket, outcome, now),
@@ -250,7 +255,7 @@ impl<S: Shard> Slot<S> {
         taken
     }
 
-    pub(crate) fn take_errands(&self) -> Vec<S::Errand> {
-        std::mem::take(&mut self.state.lock().errands)
+    pub(crate) fn take_errands(&self) -> Vec<S::Job> {
+        std::mem::take(&mut self.state.lock().jobs)
     }
 }

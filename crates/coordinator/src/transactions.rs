@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::owner::OFFSETS_TOPIC;
 use crate::port::{MarkError, OffsetsLog};
-use crate::shard::Alone;
+use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
 use millstream_txn::{
     AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker, NO_SEQUENCE, Now,
@@ -181,7 +181,7 @@ impl Handle {
             self.join_transaction(transactor, &[partition].into_iter().collect()).await?;
         }
         let producer = Producer { id: producer, epoch };
-        let alone = Some(Alone::Offsets(producer, guard));
+        let alone = Some(TransactionalWrite::Offsets(producer, guard));
         let begun = slot.begin_for(&group, alone, |shard, waiter, now| {
             shard.commit_in_transaction(request, producer, waiter, now)
         })?;

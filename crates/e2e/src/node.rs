@@ -20,7 +20,7 @@ pub fn binary() -> PathBuf {
     path
 }
 
-fn serve(folder: &tempfile::TempDir, way: &Way, kafka: &str, http: &str) -> Command {
+fn serve(folder: &tempfile::TempDir, way: &StartOptions, kafka: &str, http: &str) -> Command {
     let mut command = match way.runner.split_first() {
         None => Command::new(binary()),
         Some((program, args)) => {
@@ -42,14 +42,14 @@ fn serve(folder: &tempfile::TempDir, way: &Way, kafka: &str, http: &str) -> Comm
 
 /// Start parameters of a node.
 #[derive(Clone)]
-struct Way {
+struct StartOptions {
     /// Settings as `NAME=VALUE`.
     settings: Vec<String>,
     /// Program with arguments that runs the binary, or empty to run the binary directly.
     runner: Vec<String>,
 }
 
-impl Way {
+impl StartOptions {
     fn new(settings: &[&str]) -> Self {
         Self { settings: settings.iter().map(|text| (*text).to_owned()).collect(), runner: Vec::new() }
     }
@@ -59,7 +59,7 @@ impl Way {
 pub struct Node {
     process: Child,
     folder: Arc<tempfile::TempDir>,
-    way: Way,
+    way: StartOptions,
     /// Address of the Kafka listener.
     pub kafka: String,
     /// Addresses of all listeners, in the order of the `listeners` setting.
@@ -75,7 +75,7 @@ impl Node {
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
-        Self::start_in(folder, Way::new(settings), "127.0.0.1:0", "127.0.0.1:0")
+        Self::start_in(folder, StartOptions::new(settings), "127.0.0.1:0", "127.0.0.1:0")
     }
 
     /// Starts a node through another program. `runner` gets the folder of the test, which will contain the data folder
@@ -83,11 +83,11 @@ impl Node {
     #[must_use]
     pub fn start_through(runner: impl FnOnce(&Path) -> Vec<String>, settings: &[&str]) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
-        let way = Way { runner: runner(folder.path()), ..Way::new(settings) };
+        let way = StartOptions { runner: runner(folder.path()), ..StartOptions::new(settings) };
         Self::start_in(folder, way, "127.0.0.1:0", "127.0.0.1:0")
     }
 
-    fn start_in(folder: Arc<tempfile::TempDir>, way: Way, kafka: &str, http: &str) -> Self {
+    fn start_in(folder: Arc<tempfile::TempDir>, way: StartOptions, kafka: &str, http: &str) -> Self {
         let log = std::fs::File::options()
             .create(true)
             .append(true)

@@ -17,10 +17,10 @@ mod folders;
 mod frames;
 #[path = "bad_input/guests.rs"]
 mod guests;
+#[path = "bad_input/harness.rs"]
+mod harness;
 #[path = "bad_input/hostile.rs"]
 mod hostile;
-#[path = "bad_input/kit.rs"]
-mod kit;
 #[path = "bad_input/offsets.rs"]
 mod offsets;
 #[path = "bad_input/pages.rs"]

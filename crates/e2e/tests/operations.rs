@@ -311,9 +311,9 @@ fn move_by_kafkas_tool(node: &Node, topic: &str, folder: &Path) {
 }
 
 /// Sets the flag when dropped, even after a panic.
-struct Over<'a>(&'a AtomicBool);
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -337,7 +337,7 @@ fn kafkas_tool_moves_a_replica_to_another_data_folder_while_it_is_written() {
             }
             rounds
         });
-        let over = Over(&is_over);
+        let over = SetOnDrop(&is_over);
         for folder in [to, from, to] {
             move_by_kafkas_tool(&node, "orders", folder);
         }

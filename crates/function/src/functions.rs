@@ -2,7 +2,7 @@
 
 use crate::components::ComponentStore;
 use crate::operator::FunctionOperator;
-use crate::{Error, From, FunctionSpec, Logs};
+use crate::{Error, FunctionSpec, Logs};
 use async_trait::async_trait;
 use millstream_schema::{Schema, SchemaLookup, Validator, value_subject};
 use millstream_task::{Deployment, DeploymentKind, Kind, Operator, Plan, Topics};
@@ -129,11 +129,11 @@ impl Kind for Functions {
         Ok(Plan {
             inputs: spec.inputs,
             outputs: spec.outputs,
-            policy: spec.on_error.into(),
+            policy: spec.on_error,
             dead_letter_topic: spec.dead_letter_topic,
-            guarantee: spec.processing_guarantee.into(),
+            guarantee: spec.processing_guarantee,
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
-            from_earliest: spec.from == From::Earliest,
+            start_at: spec.from,
             batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),
             operator: Box::new(make),
         })

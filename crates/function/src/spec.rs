@@ -1,7 +1,7 @@
 //! Spec of a function deployment, stored as JSON in the metadata log.
 
 use crate::Error;
-use millstream_task::{Deployment, ErrorPolicy, Guarantee};
+use millstream_task::{Deployment, ErrorPolicy, Guarantee, StartAt};
 use millstream_wasm::{ComponentHash, EngineLimits, Limits};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,16 +26,16 @@ pub struct FunctionSpec {
     pub settings: serde_json::Value,
     /// Handling of records that the function cannot process.
     #[serde(default)]
-    pub on_error: OnError,
+    pub on_error: ErrorPolicy,
     /// Topic for such records if `on_error` is `dead-letter`.
     #[serde(default)]
     pub dead_letter_topic: Option<String>,
     /// Initial position of a task without a committed offset.
     #[serde(default)]
-    pub from: From,
+    pub from: StartAt,
     /// Processing guarantee for the outputs.
     #[serde(default)]
-    pub processing_guarantee: ProcessingGuarantee,
+    pub processing_guarantee: Guarantee,
     /// Interval between commits of outputs and progress, in milliseconds. The default is the node's
     /// `task.commit.interval.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,60 +47,6 @@ pub struct FunctionSpec {
     /// function.
     #[serde(default)]
     pub check_input_schema: bool,
-}
-
-/// Handling of records that a function cannot process.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum OnError {
-    /// The function stops with the record's error.
-    #[default]
-    Fail,
-    /// The record is counted and skipped.
-    Skip,
-    /// The record is written to the dead-letter topic, with headers for the cause.
-    DeadLetter,
-}
-
-impl std::convert::From<OnError> for ErrorPolicy {
-    fn from(on_error: OnError) -> Self {
-        match on_error {
-            OnError::Fail => Self::Fail,
-            OnError::Skip => Self::Skip,
-            OnError::DeadLetter => Self::DeadLetter,
-        }
-    }
-}
-
-/// Processing guarantee of a function.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum ProcessingGuarantee {
-    /// Readers of committed records see the results of each input exactly once.
-    #[default]
-    ExactlyOnce,
-    /// Outputs are visible as soon as they are written, and some are repeated after a crash.
-    AtLeastOnce,
-}
-
-impl std::convert::From<ProcessingGuarantee> for Guarantee {
-    fn from(guarantee: ProcessingGuarantee) -> Self {
-        match guarantee {
-            ProcessingGuarantee::ExactlyOnce => Self::ExactlyOnce,
-            ProcessingGuarantee::AtLeastOnce => Self::AtLeastOnce,
-        }
-    }
-}
-
-/// Initial position of a task without a committed offset.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum From {
-    /// Start of the log.
-    #[default]
-    Earliest,
-    /// End of the log.
-    Latest,
 }
 
 /// Resource limits of one instance.
@@ -188,13 +134,13 @@ impl FunctionSpec {
             expected: expected.to_owned(),
         };
         match (&self.dead_letter_topic, self.on_error) {
-            (None, OnError::DeadLetter) => {
+            (None, ErrorPolicy::DeadLetter) => {
                 return Err(field("missing".into(), "a topic, because on_error is dead-letter"));
             }
-            (Some(topic), OnError::DeadLetter) if !legal(topic) => {
+            (Some(topic), ErrorPolicy::DeadLetter) if !legal(topic) => {
                 return Err(field(format!("\"{topic}\""), "a topic's name"));
             }
-            (Some(topic), OnError::Fail | OnError::Skip) => {
+            (Some(topic), ErrorPolicy::Fail | ErrorPolicy::Skip) => {
                 return Err(field(format!("\"{topic}\""), "nothing, unless on_error is dead-letter"));
             }
             _ => {}

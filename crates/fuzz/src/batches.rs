@@ -2,7 +2,7 @@
 //! CRC.
 
 use bytes::Bytes;
-use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, DoorRules, Limits, check, crc32c, split};
+use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// Limits for reading a batch, which bound the cost of a malicious one.
@@ -25,7 +25,7 @@ fn sealed(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8]) {
-    if let Ok(batches) = check(Bytes::copy_from_slice(bytes), &DoorRules::client(1 << 20)) {
+    if let Ok(batches) = check(Bytes::copy_from_slice(bytes), &ValidationRules::client(1 << 20)) {
         let stored: Vec<u8> = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
         let found = split(stored.into()).map(|found| found.len());
         assert_eq!(found, Ok(batches.len()), "what the door takes is found again in a log");

@@ -28,7 +28,7 @@ const EDITS: usize = 8;
 
 /// Result of using a damaged folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Found {
+pub enum FolderOutcome {
     /// The log was not opened.
     Refused,
     /// The log was opened, but a part of it could not be read or compacted.
@@ -195,10 +195,10 @@ async fn is_readable(log: &Log) -> bool {
     log.aborted(log.local_start(), log.log_end()).await.is_ok()
 }
 
-async fn look(files: &[(PathBuf, Bytes)], bytes: &[u8]) -> Found {
+async fn look(files: &[(PathBuf, Bytes)], bytes: &[u8]) -> FolderOutcome {
     let _ = decode_producer_snapshot(&Bytes::copy_from_slice(bytes), Path::new("x"));
     let mut input = Input(bytes);
-    let Some((runtime, log)) = opened(files, &mut input).await else { return Found::Refused };
+    let Some((runtime, log)) = opened(files, &mut input).await else { return FolderOutcome::Refused };
     let mut is_whole = is_readable(&log).await;
     while let Ok(Some((at, content))) = log.producer_snapshot(log.log_end()).await {
         let is_good = decode_producer_snapshot(&content, log.folder()).is_ok();
@@ -215,7 +215,7 @@ async fn look(files: &[(PathBuf, Bytes)], bytes: &[u8]) -> Found {
         let _ = is_readable(&log).await;
     }
     is_whole &= log.append(&[batch(1)], LeaderEpoch(9)).await.is_ok();
-    if is_whole { Found::Whole } else { Found::Partly }
+    if is_whole { FolderOutcome::Whole } else { FolderOutcome::Partly }
 }
 
 /// Runs the target with `bytes` as input.
@@ -237,7 +237,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Applies the damage described by the input and uses the log.
-pub fn exercise(bytes: &[u8]) -> Found {
+pub fn exercise(bytes: &[u8]) -> FolderOutcome {
     static TEMPLATE: OnceLock<Vec<(PathBuf, Bytes)>> = OnceLock::new();
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let tokio = builder.enable_time().start_paused(true).build().expect("a runtime");

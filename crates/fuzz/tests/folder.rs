@@ -1,7 +1,7 @@
 //! Damages log folders with random inputs from a seed: a short run of the fuzz target `folder`.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests and what they share")]
 
-use millstream_fuzz::folder::{Found, exercise};
+use millstream_fuzz::folder::{FolderOutcome, exercise};
 use millstream_runtime::{Random, SeededRandom};
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ const SEEDS: u64 = 1_500;
 
 #[test]
 fn a_damaged_folder_is_refused_or_read_and_never_a_panic() {
-    assert_eq!(exercise(&[]), Found::Whole, "the folder without damage");
+    assert_eq!(exercise(&[]), FolderOutcome::Whole, "the folder without damage");
     let seeds = std::env::var("MODEL_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS);
     let mut found: BTreeMap<String, u64> = BTreeMap::new();
     for seed in 0..seeds {

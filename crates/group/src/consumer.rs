@@ -5,9 +5,9 @@
 //! so that every response describes stored state. A failed write undoes the change.
 
 pub mod assignor;
-mod beat;
 mod classic_member;
 mod describe;
+mod heartbeat;
 mod leave;
 pub mod member;
 mod migrate;
@@ -25,7 +25,7 @@ use crate::effects::{Reply, WriteError};
 use crate::layout::{Change, StoredGroup};
 use crate::request::GroupType;
 use crate::timers::Timer;
-use crate::turn::{Then, Turn, not_written};
+use crate::turn::{Continuation, Turn, not_written};
 use millstream_types::{TimestampMs, Waiter};
 use share_state::Work;
 use std::collections::VecDeque;
@@ -162,7 +162,7 @@ impl Consumer {
             self.begin_work(turn);
             return;
         }
-        match turn.write(changes, Then::Consumer { group: self.id.clone(), next }) {
+        match turn.write(changes, Continuation::Consumer { group: self.id.clone(), next }) {
             Ok(()) => {
                 self.in_flight = true;
                 held.into_iter().for_each(|(waiter, reply)| turn.reply_when_written(waiter, reply));

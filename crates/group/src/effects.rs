@@ -3,7 +3,8 @@
 use crate::Error;
 use crate::consumer::regex::Resolve;
 use crate::request::{
-    AlteredTopic, Beaten, ByTopic, DeletedTopic, JoinRefused, Joined, Left, PartitionResult, ShareWork, Synced,
+    AlteredTopic, ByTopic, DeletedTopic, HeartbeatResponse, JoinRefused, Joined, LeaveResult, PartitionResult,
+    ShareWork, Synced,
 };
 use millstream_record::StoredRecord;
 use millstream_types::{ProducerEpoch, ProducerId, Ticket, Waiter};
@@ -48,8 +49,8 @@ pub enum Reply {
     Join(Result<Joined, JoinRefused>),
     Sync(Result<Synced, Error>),
     /// Heartbeat of the consumer protocol or of a share group.
-    Beat(Result<Beaten, Error>),
-    Leave(Result<Vec<Left>, Error>),
+    Beat(Result<HeartbeatResponse, Error>),
+    Leave(Result<Vec<LeaveResult>, Error>),
     /// Offset commit or offset deletion.
     Offsets(Result<Vec<ByTopic<PartitionResult>>, Error>),
     /// Deletion of groups, or of a topic's offsets.

@@ -13,8 +13,8 @@ use crate::effects::{Reply, WriteError};
 use crate::layout::Committed;
 use crate::offsets::Offsets;
 use crate::request::{
-    AlterShares, Beaten, ConsumerHeartbeatRequest, GroupType, JoinRequest, LeaveRequest, ShareHeartbeatRequest,
-    ShareWorked, SyncRequest, UNKNOWN_MEMBER,
+    AlterShares, ConsumerHeartbeatRequest, GroupType, HeartbeatResponse, JoinRequest, LeaveRequest,
+    ShareHeartbeatRequest, ShareWorkResult, SyncRequest, UNKNOWN_MEMBER,
 };
 use crate::state::ClassicState;
 use crate::timers::Timer;
@@ -34,7 +34,7 @@ pub(crate) enum Membership {
 
 /// Request, timer or result that changes a group's membership.
 #[derive(Debug)]
-pub(crate) enum Ask {
+pub(crate) enum MembershipEvent {
     Beat(ConsumerHeartbeatRequest, Waiter),
     Join(JoinRequest, Waiter),
     Sync(SyncRequest, Waiter),
@@ -46,12 +46,12 @@ pub(crate) enum Ask {
     /// Delete the offsets of these topics. `None` deletes the whole group.
     DeleteShares(Option<Vec<String>>, Waiter),
     /// The share coordinator has finished a request.
-    SharesWorked(ShareWorked),
+    SharesWorked(ShareWorkResult),
     /// Topics with these names were deleted.
     TopicsDeleted(Arc<BTreeSet<Arc<str>>>),
 }
 
-impl Ask {
+impl MembershipEvent {
     /// Returns whether a client waits for a response.
     const fn is_awaited(&self) -> bool {
         match self {
@@ -92,7 +92,7 @@ pub(crate) struct Group {
     pub(crate) offsets: Offsets,
     /// The classic group before a conversion, until the conversion is written.
     before: Option<Box<Classic>>,
-    parked: VecDeque<Ask>,
+    parked: VecDeque<MembershipEvent>,
 }
 
 impl Group {
@@ -182,7 +182,7 @@ impl Group {
     }
 
     /// Handles a request, or parks it while records of the group are being written.
-    pub(crate) fn ask(&mut self, ask: Ask, turn: &mut Turn<'_>) {
+    pub(crate) fn ask(&mut self, ask: MembershipEvent, turn: &mut Turn<'_>) {
         if self.is_closed() {
             if self.parked.len() < PARKED_MAX || !ask.is_awaited() {
                 self.parked.push_back(ask);
@@ -222,11 +222,11 @@ impl Group {
         }
     }
 
-    fn decide(&mut self, ask: Ask, turn: &mut Turn<'_>) {
+    fn decide(&mut self, ask: MembershipEvent, turn: &mut Turn<'_>) {
         match ask {
-            Ask::Beat(request, waiter) => self.beat(&request, waiter, turn),
-            Ask::Join(request, waiter) => self.join(request, waiter, turn),
-            Ask::Sync(request, waiter) => match &mut self.membership {
+            MembershipEvent::Beat(request, waiter) => self.beat(&request, waiter, turn),
+            MembershipEvent::Join(request, waiter) => self.join(request, waiter, turn),
+            MembershipEvent::Sync(request, waiter) => match &mut self.membership {
                 Membership::Classic(classic) => classic.sync(request, waiter, turn),
                 Membership::Share(_) => {
                     let error = Error::UnknownMemberId { group: request.group, member: request.member };
@@ -237,7 +237,7 @@ impl Group {
                     consumer.answer(waiter, Reply::Sync(answer));
                 }
             },
-            Ask::Leave(request, waiter) => match &mut self.membership {
+            MembershipEvent::Leave(request, waiter) => match &mut self.membership {
                 Membership::Classic(classic) => {
                     let answer = classic.leave(&request, turn);
                     turn.reply_when_written(waiter, Reply::Leave(answer));
@@ -252,17 +252,17 @@ impl Group {
                     consumer.answer(waiter, Reply::Leave(Ok(answer)));
                 }
             },
-            Ask::Due(timer) => self.due(timer, turn),
-            Ask::Resolved(matched) => {
+            MembershipEvent::Due(timer) => self.due(timer, turn),
+            MembershipEvent::Resolved(matched) => {
                 if let Membership::Consumer(consumer) = &mut self.membership {
                     consumer.resolved(&matched, turn);
                 }
             }
-            Ask::Share(..)
-            | Ask::AlterShares(..)
-            | Ask::DeleteShares(..)
-            | Ask::SharesWorked(_)
-            | Ask::TopicsDeleted(_) => self.decide_share(ask, turn),
+            MembershipEvent::Share(..)
+            | MembershipEvent::AlterShares(..)
+            | MembershipEvent::DeleteShares(..)
+            | MembershipEvent::SharesWorked(_)
+            | MembershipEvent::TopicsDeleted(_) => self.decide_share(ask, turn),
         }
     }
 
@@ -322,11 +322,11 @@ impl Group {
             Membership::Consumer(consumer) if consumer.is_empty() => {
                 // A group without members is deleted first, so that the new member's protocol decides.
                 consumer.delete(Vec::new());
-                self.parked.push_front(Ask::Join(request, waiter));
+                self.parked.push_front(MembershipEvent::Join(request, waiter));
             }
             Membership::Consumer(consumer) => match consumer.join(&request, turn) {
                 Joining::Answered(answer) => consumer.answer(waiter, Reply::Join(answer)),
-                Joining::Downgrading => self.parked.push_front(Ask::Join(request, waiter)),
+                Joining::Downgrading => self.parked.push_front(MembershipEvent::Join(request, waiter)),
             },
         }
     }
@@ -398,7 +398,7 @@ fn upgraded(
     classic: &Classic,
     request: &ConsumerHeartbeatRequest,
     turn: &mut Turn<'_>,
-) -> Result<(Consumer, Beaten), Error> {
+) -> Result<(Consumer, HeartbeatResponse), Error> {
     let group = || classic.id.to_string();
     if classic.state() == ClassicState::Dead {
         return Err(Error::CoordinatorNotAvailable { group: group() });

@@ -36,11 +36,11 @@ pub use layout::Change;
 pub use millstream_record::StoredRecord;
 pub use millstream_types::{Now, Ticket, Waiter};
 pub use request::{
-    AlterShares, AlteredTopic, Beaten, ByTopic, CommitRequest, ConsumerDescription, ConsumerHeartbeatRequest,
-    DeletedTopic, DescribedConsumer, DescribedMember, Description, FetchRequest, FetchedOffset, GroupType,
-    HeartbeatRequest, JoinRefused, JoinRequest, Joined, JoinedMember, LeaveRequest, Leaving, Left, ListFilter, Listed,
-    OffsetCommit, OffsetDeleteRequest, PartitionResult, Protocol, ShareHeartbeatRequest, ShareStart, ShareWork,
-    ShareWorked, SyncRequest, Synced, UNKNOWN_MEMBER,
+    AlterShares, AlteredTopic, ByTopic, CommitRequest, ConsumerDescription, ConsumerHeartbeatRequest, DeletedTopic,
+    DescribedConsumer, DescribedMember, Description, FetchRequest, FetchedOffset, GroupType, HeartbeatRequest,
+    HeartbeatResponse, JoinRefused, JoinRequest, Joined, JoinedMember, LeaveRequest, LeaveResult, Leaving, ListFilter,
+    Listed, OffsetCommit, OffsetDeleteRequest, PartitionResult, Protocol, ShareHeartbeatRequest, ShareStart, ShareWork,
+    ShareWorkResult, SyncRequest, Synced, UNKNOWN_MEMBER,
 };
 pub use shard::Shard;
 pub use state::GroupState;

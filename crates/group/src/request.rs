@@ -3,8 +3,10 @@
 mod consumer;
 mod share;
 
-pub use consumer::{Beaten, ConsumerDescription, ConsumerHeartbeatRequest, DescribedConsumer};
-pub use share::{AlterShares, AlteredTopic, DeletedTopic, ShareHeartbeatRequest, ShareStart, ShareWork, ShareWorked};
+pub use consumer::{ConsumerDescription, ConsumerHeartbeatRequest, DescribedConsumer, HeartbeatResponse};
+pub use share::{
+    AlterShares, AlteredTopic, DeletedTopic, ShareHeartbeatRequest, ShareStart, ShareWork, ShareWorkResult,
+};
 
 use crate::GroupState;
 use bytes::Bytes;
@@ -138,7 +140,7 @@ pub struct LeaveRequest {
 
 /// Result for one leaving member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Left {
+pub struct LeaveResult {
     /// Member id of the request.
     pub member: String,
     /// Instance id of the request.

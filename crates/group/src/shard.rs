@@ -17,12 +17,12 @@ use crate::config::Config;
 use crate::consumer::Consumer;
 use crate::consumer::stored::ConsumerChange;
 use crate::effects::{Effects, Reply, WriteError};
-use crate::group::{Ask, Group, Membership};
+use crate::group::{Group, Membership, MembershipEvent};
 use crate::layout::Change;
 use crate::offsets::Offsets;
 use crate::request::{GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, SyncRequest, UNKNOWN_MEMBER};
 use crate::timers::Timers;
-use crate::turn::{Outstanding, Pending, Then, Turn, not_written};
+use crate::turn::{Continuation, Outstanding, Pending, Turn, not_written};
 use millstream_types::{Now, ProducerId, Ticket, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -139,7 +139,7 @@ impl Shard {
             return Effects::answer(waiter, Reply::Join(Err(refused)));
         }
         let group = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&group, now, |group, turn| group.ask(Ask::Join(request.clone(), waiter), turn))
+        self.turn_of(&group, now, |group, turn| group.ask(MembershipEvent::Join(request.clone(), waiter), turn))
     }
 
     fn check_join(&self, request: &JoinRequest) -> Result<(), Error> {
@@ -164,7 +164,7 @@ impl Shard {
             None => unknown(&request.group, &request.member),
             Some((id, _)) => {
                 let id = id.clone();
-                return self.turn_of(&id, now, |group, turn| group.ask(Ask::Sync(request, waiter), turn));
+                return self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Sync(request, waiter), turn));
             }
         };
         Effects::answer(waiter, Reply::Sync(Err(error)))
@@ -197,7 +197,8 @@ impl Shard {
             None => unknown(&request.group, request.members.first().map_or("", |member| member.member.as_str())),
             Some((id, _)) => {
                 let id = id.clone();
-                return self.turn_of(&id, now, |group, turn| group.ask(Ask::Leave(request.clone(), waiter), turn));
+                return self
+                    .turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Leave(request.clone(), waiter), turn));
             }
         };
         Effects::answer(waiter, Reply::Leave(Err(error)))
@@ -209,7 +210,7 @@ impl Shard {
         let mut effects = Effects::default();
         for _ in 0..TIMERS_MAX {
             let Some((id, timer)) = self.timers.pop_due(now.elapsed_ms) else { break };
-            let fired = self.turn_of(&id, now, |group, turn| group.ask(Ask::Due(timer), turn));
+            let fired = self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Due(timer), turn));
             effects.extend(fired);
         }
         if self.cleanup_at <= now.elapsed_ms {
@@ -232,8 +233,11 @@ impl Shard {
             let Some(Outstanding { changes, then, held, .. }) = self.pending.queue.pop_front() else { break };
             let name = changes.first().and_then(Change::group).unwrap_or_default().to_owned();
             let held_by = match &then {
-                Then::Hold(producer) => Some(*producer),
-                Then::Nothing | Then::Assign { .. } | Then::Replaced(_) | Then::Consumer { .. } => None,
+                Continuation::Hold(producer) => Some(*producer),
+                Continuation::Nothing
+                | Continuation::Assign { .. }
+                | Continuation::Replaced(_)
+                | Continuation::Consumer { .. } => None,
             };
             let touched = self.settle(changes, held_by, outcome);
             effects.extend(self.after(then, outcome, now));
@@ -285,15 +289,15 @@ impl Shard {
         touched
     }
 
-    fn after(&mut self, then: Then, outcome: Result<(), WriteError>, now: Now) -> Effects {
+    fn after(&mut self, then: Continuation, outcome: Result<(), WriteError>, now: Now) -> Effects {
         match then {
-            Then::Nothing | Then::Hold(_) => Effects::default(),
-            Then::Assign { group, generation, assignments } => self.turn_of(&group, now, |group, turn| {
+            Continuation::Nothing | Continuation::Hold(_) => Effects::default(),
+            Continuation::Assign { group, generation, assignments } => self.turn_of(&group, now, |group, turn| {
                 if let Some(classic) = group.classic_mut() {
                     classic.assignment_written(generation, &assignments, outcome, turn);
                 }
             }),
-            Then::Replaced(replaced) => {
+            Continuation::Replaced(replaced) => {
                 let id = replaced.group.clone();
                 self.turn_of(&id, now, |group, turn| {
                     if let Some(classic) = group.classic_mut() {
@@ -301,7 +305,7 @@ impl Shard {
                     }
                 })
             }
-            Then::Consumer { group, next } => {
+            Continuation::Consumer { group, next } => {
                 self.turn_of(&group, now, |group, turn| group.written(next, outcome, turn))
             }
         }

@@ -18,19 +18,19 @@ mod acquire;
 mod assignor;
 mod batch;
 mod coordinate;
+mod delivery_ranges;
 mod partition;
 mod run;
 mod settle;
 mod stored;
-mod together;
 
 pub use acknowledgement::{Acknowledgement, Kind};
-pub use acquire::{Acquired, Read, Wish};
+pub use acquire::{AcquireRequest, Acquired, Read};
 pub use assignor::{Sharing, assign};
 pub use batch::{Delivery, StateBatch};
 pub use coordinate::{StateConfig, StateEffects, StateReply, StateShard};
 pub use partition::{Limits, SharePartition};
-pub use settle::{Buried, Cause, StateWrite};
+pub use settle::{Cause, DeadLetterRange, StateWrite};
 pub use stored::{
     NoShareKey, ShareKey, ShareState, ShareStates, StateChange, StateUpdate, Summary, UNKNOWN, WriteState,
 };

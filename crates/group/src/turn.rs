@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// Continuation after a group's records are written, or could not be.
 #[derive(Debug)]
-pub(crate) enum Then {
+pub(crate) enum Continuation {
     Nothing,
     /// The leader's assignments take effect.
     Assign {
@@ -49,7 +49,7 @@ pub(crate) struct Replaced {
 pub(crate) struct Outstanding {
     pub(crate) ticket: Ticket,
     pub(crate) changes: Vec<Change>,
-    pub(crate) then: Then,
+    pub(crate) then: Continuation,
     /// Responses to send after the write.
     pub(crate) held: Vec<(Waiter, Reply)>,
 }
@@ -88,7 +88,7 @@ impl Turn<'_> {
     }
 
     /// Requests a write of `changes`, followed by `then`. Returns `then` if the changes do not fit Kafka's layout.
-    pub(crate) fn write(&mut self, changes: Vec<Change>, then: Then) -> Result<(), Then> {
+    pub(crate) fn write(&mut self, changes: Vec<Change>, then: Continuation) -> Result<(), Continuation> {
         self.write_in(None, changes, then)
     }
 
@@ -97,8 +97,8 @@ impl Turn<'_> {
         &mut self,
         transaction: Option<Producer>,
         changes: Vec<Change>,
-        then: Then,
-    ) -> Result<(), Then> {
+        then: Continuation,
+    ) -> Result<(), Continuation> {
         let Some(records) = changes.iter().map(Change::encode).collect::<Option<Vec<_>>>() else { return Err(then) };
         let ticket = Ticket(self.pending.next_ticket());
         self.effects.writes.push(Write { ticket, records, transaction });

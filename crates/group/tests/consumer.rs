@@ -3,18 +3,18 @@
 
 #![cfg(test)]
 
-#[path = "support/desk.rs"]
-mod desk;
+#[path = "support/harness.rs"]
+mod harness;
 
-use desk::{Desk, GROUP};
+use harness::{GROUP, Harness};
 use millstream_group::{
-    Beaten, ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
-    GroupTimes, GroupType, ListFilter, OffsetCommit, Partitions, WriteError,
+    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
+    GroupTimes, GroupType, HeartbeatResponse, ListFilter, OffsetCommit, Partitions, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TopicId};
 
-fn desk() -> Desk {
-    Desk::new(Config::default())
+fn harness() -> Harness {
+    Harness::new(Config::default())
 }
 
 /// First heartbeat of a member.
@@ -50,157 +50,158 @@ fn of(topic: TopicId, partitions: &[i32]) -> Partitions {
     }
 }
 
-fn has(beaten: &Beaten) -> &Partitions {
+fn has(beaten: &HeartbeatResponse) -> &Partitions {
     beaten.assignment.as_ref().expect("the member is told what it has")
 }
 
-fn state(desk: &Desk) -> GroupState {
-    desk.shard.describe_consumer(GROUP).unwrap().state
+fn state(harness: &Harness) -> GroupState {
+    harness.shard.describe_consumer(GROUP).unwrap().state
 }
 
 /// Creates a group in epoch 3 whose members `a` and `b` have two of the four partitions each.
-fn pair(desk: &mut Desk) -> TopicId {
-    let topic = desk.town.make("t", 4);
-    desk.beat(joins("a", &["t"])).unwrap();
-    desk.beat(joins("b", &["t"])).unwrap();
-    let told = desk.beat(still("a", 2)).unwrap();
-    desk.beat(owns("a", 2, has(&told))).unwrap();
-    desk.beat(still("b", 3)).unwrap();
-    assert_eq!(state(desk), GroupState::Stable);
+fn pair(harness: &mut Harness) -> TopicId {
+    let topic = harness.test_cluster.make("t", 4);
+    harness.beat(joins("a", &["t"])).unwrap();
+    harness.beat(joins("b", &["t"])).unwrap();
+    let told = harness.beat(still("a", 2)).unwrap();
+    harness.beat(owns("a", 2, has(&told))).unwrap();
+    harness.beat(still("b", 3)).unwrap();
+    assert_eq!(state(harness), GroupState::Stable);
     topic
 }
 
 #[test]
 fn the_first_member_has_everything_at_once() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 3);
-    let beaten = desk.beat(joins("a", &["t"])).unwrap();
-    let expected = Beaten { member: "a".into(), epoch: 2, interval_ms: 5_000, assignment: Some(of(topic, &[0, 1, 2])) };
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 3);
+    let beaten = harness.beat(joins("a", &["t"])).unwrap();
+    let expected =
+        HeartbeatResponse { member: "a".into(), epoch: 2, interval_ms: 5_000, assignment: Some(of(topic, &[0, 1, 2])) };
     assert_eq!(beaten, expected);
     // An unchanged assignment is not sent again.
-    assert_eq!(desk.beat(still("a", 2)).unwrap().assignment, None);
-    assert_eq!(state(&desk), GroupState::Stable);
+    assert_eq!(harness.beat(still("a", 2)).unwrap().assignment, None);
+    assert_eq!(state(&harness), GroupState::Stable);
 }
 
 #[test]
 fn a_partition_is_given_on_only_when_it_was_given_back() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 4);
-    desk.beat(joins("a", &["t"])).unwrap();
-    let second = desk.beat(joins("b", &["t"])).unwrap();
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 4);
+    harness.beat(joins("a", &["t"])).unwrap();
+    let second = harness.beat(joins("b", &["t"])).unwrap();
     assert_eq!((second.epoch, has(&second)), (3, &Partitions::new()));
-    assert_eq!(state(&desk), GroupState::Reconciling);
+    assert_eq!(state(&harness), GroupState::Reconciling);
 
     // `a` learns its new assignment in its old epoch. It keeps the other partitions until it reports that it has
     // revoked them.
-    let told = desk.beat(still("a", 2)).unwrap();
+    let told = harness.beat(still("a", 2)).unwrap();
     assert_eq!((told.epoch, has(&told)), (2, &of(topic, &[0, 1])));
-    assert_eq!(desk.beat(owns("a", 2, &of(topic, &[0, 1, 2]))).unwrap().epoch, 2);
-    let shown = desk.shard.describe_consumer(GROUP).unwrap();
+    assert_eq!(harness.beat(owns("a", 2, &of(topic, &[0, 1, 2]))).unwrap().epoch, 2);
+    let shown = harness.shard.describe_consumer(GROUP).unwrap();
     assert_eq!(shown.members[0].assignment, of(topic, &[0, 1, 2, 3]), "what it has not given back is shown as its own");
-    assert_eq!(desk.beat(still("b", 3)).unwrap().assignment, None);
+    assert_eq!(harness.beat(still("b", 3)).unwrap().assignment, None);
 
-    let done = desk.beat(owns("a", 2, &of(topic, &[0, 1]))).unwrap();
+    let done = harness.beat(owns("a", 2, &of(topic, &[0, 1]))).unwrap();
     assert_eq!((done.epoch, done.assignment), (3, None));
-    assert_eq!(has(&desk.beat(still("b", 3)).unwrap()), &of(topic, &[2, 3]));
-    assert_eq!(state(&desk), GroupState::Stable);
+    assert_eq!(has(&harness.beat(still("b", 3)).unwrap()), &of(topic, &[2, 3]));
+    assert_eq!(state(&harness), GroupState::Stable);
 }
 
 #[test]
 fn who_does_not_give_back_in_time_is_out() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 2);
-    desk.beat(joins("a", &["t"])).unwrap();
-    desk.beat(joins("b", &["t"])).unwrap();
-    desk.beat(still("a", 2)).unwrap();
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 2);
+    harness.beat(joins("a", &["t"])).unwrap();
+    harness.beat(joins("b", &["t"])).unwrap();
+    harness.beat(still("a", 2)).unwrap();
     for _ in 0..7 {
-        desk.advance(10_000);
-        let _ = desk.beat(still("a", 2));
-        desk.beat(still("b", 3)).or_else(|_| desk.beat(still("b", 4))).unwrap();
+        harness.advance(10_000);
+        let _ = harness.beat(still("a", 2));
+        harness.beat(still("b", 3)).or_else(|_| harness.beat(still("b", 4))).unwrap();
     }
     assert_eq!(
-        desk.beat(still("a", 2)).unwrap_err(),
+        harness.beat(still("a", 2)).unwrap_err(),
         Error::UnknownMemberId { group: GROUP.into(), member: "a".into() }
     );
-    let description = desk.shard.describe_consumer(GROUP).unwrap();
+    let description = harness.shard.describe_consumer(GROUP).unwrap();
     assert_eq!(description.members.len(), 1);
     assert_eq!(description.members[0].assignment, of(topic, &[0, 1]));
 }
 
 #[test]
 fn a_silent_member_loses_what_it_had_to_the_others() {
-    let mut desk = desk();
-    let topic = pair(&mut desk);
-    desk.advance(40_000);
-    desk.beat(still("a", 3)).unwrap();
-    desk.advance(6_000);
-    let beaten = desk.beat(still("a", 3)).unwrap();
+    let mut harness = harness();
+    let topic = pair(&mut harness);
+    harness.advance(40_000);
+    harness.beat(still("a", 3)).unwrap();
+    harness.advance(6_000);
+    let beaten = harness.beat(still("a", 3)).unwrap();
     assert_eq!((beaten.epoch, has(&beaten)), (4, &of(topic, &[0, 1, 2, 3])));
 }
 
 #[test]
 fn a_group_may_have_times_of_its_own_within_the_brokers() {
-    let mut desk = desk();
-    desk.town.set_times(
+    let mut harness = harness();
+    harness.test_cluster.set_times(
         GROUP,
         GroupTimes { session_timeout_ms: Some(50_000), heartbeat_interval_ms: Some(1), ..GroupTimes::default() },
     );
-    assert_eq!(desk.beat(joins("a", &["t"])).unwrap().interval_ms, 5_000);
-    desk.advance(46_000);
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap().members.len(), 1);
-    desk.advance(5_000);
-    assert_eq!(state(&desk), GroupState::Empty);
+    assert_eq!(harness.beat(joins("a", &["t"])).unwrap().interval_ms, 5_000);
+    harness.advance(46_000);
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().members.len(), 1);
+    harness.advance(5_000);
+    assert_eq!(state(&harness), GroupState::Empty);
 }
 
 #[test]
 fn who_comes_soon_after_an_assignment_waits_for_the_next_one() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 2);
-    desk.town.set_times(GROUP, GroupTimes { assignment_interval_ms: Some(1_000), ..GroupTimes::default() });
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 2);
+    harness.test_cluster.set_times(GROUP, GroupTimes { assignment_interval_ms: Some(1_000), ..GroupTimes::default() });
     assert_eq!(
-        has(&desk.beat(joins("a", &["t"])).unwrap()),
+        has(&harness.beat(joins("a", &["t"])).unwrap()),
         &of(topic, &[0, 1]),
         "the first assignment waits for nothing"
     );
-    desk.advance(999);
-    let early = desk.beat(joins("b", &["t"])).unwrap();
-    assert_eq!((early.epoch, has(&early), state(&desk)), (2, &Partitions::new(), GroupState::Assigning));
-    assert_eq!(desk.beat(joins("c", &["t"])).unwrap().epoch, 2);
-    desk.advance(1);
-    let told = desk.beat(still("a", 2)).unwrap();
+    harness.advance(999);
+    let early = harness.beat(joins("b", &["t"])).unwrap();
+    assert_eq!((early.epoch, has(&early), state(&harness)), (2, &Partitions::new(), GroupState::Assigning));
+    assert_eq!(harness.beat(joins("c", &["t"])).unwrap().epoch, 2);
+    harness.advance(1);
+    let told = harness.beat(still("a", 2)).unwrap();
     assert_eq!((told.epoch, has(&told)), (2, &of(topic, &[0])));
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap().target_epoch, 4, "one assignment for both");
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().target_epoch, 4, "one assignment for both");
 }
 
 #[test]
 fn an_epoch_that_is_not_the_members_is_fenced() {
-    let mut desk = desk();
-    let topic = pair(&mut desk);
+    let mut harness = harness();
+    let topic = pair(&mut harness);
     let fenced = |sent| Error::FencedMemberEpoch { sent, current: 3 };
-    assert_eq!(desk.beat(still("a", 4)).unwrap_err(), fenced(4));
+    assert_eq!(harness.beat(still("a", 4)).unwrap_err(), fenced(4));
     // The previous epoch is accepted from a member that owns only assigned partitions, because the last response may
     // have been lost.
-    assert_eq!(desk.beat(still("a", 2)).unwrap_err(), fenced(2));
-    assert_eq!(desk.beat(owns("a", 2, &of(topic, &[3]))).unwrap_err(), fenced(2));
-    assert_eq!(desk.beat(owns("a", 2, &of(topic, &[0]))).unwrap().epoch, 3);
+    assert_eq!(harness.beat(still("a", 2)).unwrap_err(), fenced(2));
+    assert_eq!(harness.beat(owns("a", 2, &of(topic, &[3]))).unwrap_err(), fenced(2));
+    assert_eq!(harness.beat(owns("a", 2, &of(topic, &[0]))).unwrap().epoch, 3);
     // Epoch 0 is a new join, so the response has the full assignment.
-    assert_eq!(has(&desk.beat(joins("a", &["t"])).unwrap()), &of(topic, &[0, 1]));
+    assert_eq!(has(&harness.beat(joins("a", &["t"])).unwrap()), &of(topic, &[0, 1]));
 }
 
 #[test]
 fn unknown_members_and_groups_are_told_so() {
-    let mut desk = desk();
-    assert_eq!(desk.beat(still("a", 4)).unwrap_err(), Error::GroupIdNotFound { group: GROUP.into() });
-    pair(&mut desk);
+    let mut harness = harness();
+    assert_eq!(harness.beat(still("a", 4)).unwrap_err(), Error::GroupIdNotFound { group: GROUP.into() });
+    pair(&mut harness);
     let unknown = Error::UnknownMemberId { group: GROUP.into(), member: "c".into() };
-    assert_eq!(desk.beat(still("c", 4)).unwrap_err(), unknown);
-    assert_eq!(desk.beat(still("c", -1)).unwrap_err(), unknown);
-    assert!(matches!(desk.shard.describe(GROUP), Err(Error::OtherProtocol { .. })));
+    assert_eq!(harness.beat(still("c", 4)).unwrap_err(), unknown);
+    assert_eq!(harness.beat(still("c", -1)).unwrap_err(), unknown);
+    assert!(matches!(harness.shard.describe(GROUP), Err(Error::OtherProtocol { .. })));
 }
 
 #[test]
 fn a_heartbeat_that_contradicts_itself_is_refused() {
-    let mut desk = desk();
+    let mut harness = harness();
     let table = [
         ConsumerHeartbeatRequest { group: String::new(), ..joins("a", &["t"]) },
         ConsumerHeartbeatRequest { member: String::new(), ..joins("a", &["t"]) },
@@ -215,199 +216,199 @@ fn a_heartbeat_that_contradicts_itself_is_refused() {
         ConsumerHeartbeatRequest { epoch: -3, ..joins("a", &["t"]) },
     ];
     for request in table {
-        assert!(matches!(desk.beat(request.clone()), Err(Error::InvalidRequest { .. })), "{request:?}");
+        assert!(matches!(harness.beat(request.clone()), Err(Error::InvalidRequest { .. })), "{request:?}");
     }
     let request = ConsumerHeartbeatRequest { assignor: Some("sticky".into()), ..joins("a", &["t"]) };
-    assert!(matches!(desk.beat(request), Err(Error::UnsupportedAssignor { .. })));
-    assert_eq!(desk.shard.group_count(), 0);
-    assert!(desk.log.is_empty());
+    assert!(matches!(harness.beat(request), Err(Error::UnsupportedAssignor { .. })));
+    assert_eq!(harness.shard.group_count(), 0);
+    assert!(harness.log.is_empty());
 }
 
 #[test]
 fn who_subscribes_to_nothing_yet_is_a_member_all_the_same() {
-    let mut desk = desk();
+    let mut harness = harness();
     for (member, makes_ids) in [("a", true), ("b", false)] {
-        let beaten = desk.beat(ConsumerHeartbeatRequest { makes_ids, ..joins(member, &[]) }).unwrap();
+        let beaten = harness.beat(ConsumerHeartbeatRequest { makes_ids, ..joins(member, &[]) }).unwrap();
         assert_eq!(beaten.assignment, Some(Partitions::new()));
     }
 }
 
 #[test]
 fn a_member_of_version_0_is_given_an_id() {
-    let mut desk = desk();
-    desk.town.make("t", 1);
-    let beaten = desk.beat(ConsumerHeartbeatRequest { makes_ids: false, ..joins("", &["t"]) }).unwrap();
+    let mut harness = harness();
+    harness.test_cluster.make("t", 1);
+    let beaten = harness.beat(ConsumerHeartbeatRequest { makes_ids: false, ..joins("", &["t"]) }).unwrap();
     assert_eq!(beaten.member.len(), 36);
-    assert_eq!(desk.beat(still(&beaten.member, 2)).unwrap().epoch, 2);
+    assert_eq!(harness.beat(still(&beaten.member, 2)).unwrap().epoch, 2);
 }
 
 #[test]
 fn who_leaves_gives_its_partitions_to_the_others() {
-    let mut desk = desk();
-    let topic = pair(&mut desk);
-    assert_eq!(desk.beat(still("b", -1)).unwrap().epoch, -1);
-    assert_eq!(has(&desk.beat(still("a", 3)).unwrap()), &of(topic, &[0, 1, 2, 3]));
-    desk.beat(still("a", -1)).unwrap();
-    assert_eq!(state(&desk), GroupState::Empty);
+    let mut harness = harness();
+    let topic = pair(&mut harness);
+    assert_eq!(harness.beat(still("b", -1)).unwrap().epoch, -1);
+    assert_eq!(has(&harness.beat(still("a", 3)).unwrap()), &of(topic, &[0, 1, 2, 3]));
+    harness.beat(still("a", -1)).unwrap();
+    assert_eq!(state(&harness), GroupState::Empty);
 }
 
 #[test]
 fn new_partitions_and_topics_are_seen_by_the_next_heartbeat() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 1);
-    desk.beat(joins("a", &["t", "u"])).unwrap();
-    desk.town.grow("t", 2);
-    let beaten = desk.beat(still("a", 2)).unwrap();
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 1);
+    harness.beat(joins("a", &["t", "u"])).unwrap();
+    harness.test_cluster.grow("t", 2);
+    let beaten = harness.beat(still("a", 2)).unwrap();
     assert_eq!((beaten.epoch, has(&beaten)), (3, &of(topic, &[0, 1])));
-    let other = desk.town.make("u", 1);
-    let beaten = desk.beat(still("a", 3)).unwrap();
+    let other = harness.test_cluster.make("u", 1);
+    let beaten = harness.beat(still("a", 3)).unwrap();
     assert_eq!(has(&beaten).get(&other), Some(&[0].into()));
-    desk.town.make("v", 1);
-    assert_eq!(desk.beat(still("a", 4)).unwrap().epoch, 4, "a topic that nobody reads changes nothing");
-    desk.town.delete("u");
-    let told = desk.beat(still("a", 4)).unwrap();
+    harness.test_cluster.make("v", 1);
+    assert_eq!(harness.beat(still("a", 4)).unwrap().epoch, 4, "a topic that nobody reads changes nothing");
+    harness.test_cluster.delete("u");
+    let told = harness.beat(still("a", 4)).unwrap();
     assert_eq!(has(&told), &of(topic, &[0, 1]));
 }
 
 #[test]
 fn a_static_member_that_will_be_back_keeps_what_it_has() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 2);
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 2);
     let named = |request: ConsumerHeartbeatRequest| ConsumerHeartbeatRequest { instance: Some("i".into()), ..request };
-    desk.beat(named(joins("a", &["t"]))).unwrap();
+    harness.beat(named(joins("a", &["t"]))).unwrap();
     // The instance id is in use, so another process cannot have it.
     let held = Error::UnreleasedInstanceId { group: GROUP.into(), instance: "i".into() };
-    assert_eq!(desk.beat(named(joins("b", &["t"]))).unwrap_err(), held);
-    assert_eq!(desk.beat(named(still("a", -2))).unwrap().epoch, -2);
-    let before = desk.shard.describe_consumer(GROUP).unwrap().epoch;
-    let back = desk.beat(named(joins("b", &["t"]))).unwrap();
+    assert_eq!(harness.beat(named(joins("b", &["t"]))).unwrap_err(), held);
+    assert_eq!(harness.beat(named(still("a", -2))).unwrap().epoch, -2);
+    let before = harness.shard.describe_consumer(GROUP).unwrap().epoch;
+    let back = harness.beat(named(joins("b", &["t"]))).unwrap();
     assert_eq!((back.epoch, has(&back)), (2, &of(topic, &[0, 1])));
-    let description = desk.shard.describe_consumer(GROUP).unwrap();
+    let description = harness.shard.describe_consumer(GROUP).unwrap();
     assert_eq!((description.epoch, description.members.len()), (before, 1), "nobody else notices");
     let fenced =
         Error::FencedInstanceId { group: GROUP.into(), instance: "i".into(), sent: "a".into(), current: "b".into() };
-    assert_eq!(desk.beat(named(still("a", 2))).unwrap_err(), fenced);
+    assert_eq!(harness.beat(named(still("a", 2))).unwrap_err(), fenced);
 }
 
 #[test]
 fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
-    let mut desk = desk();
-    desk.town.make("t", 2);
+    let mut harness = harness();
+    harness.test_cluster.make("t", 2);
     let named = |request: ConsumerHeartbeatRequest| ConsumerHeartbeatRequest { instance: Some("i".into()), ..request };
-    desk.beat(named(joins("a", &["t"]))).unwrap();
-    desk.beat(named(still("a", -2))).unwrap();
-    desk.advance(46_000);
-    assert_eq!(state(&desk), GroupState::Empty);
+    harness.beat(named(joins("a", &["t"]))).unwrap();
+    harness.beat(named(still("a", -2))).unwrap();
+    harness.advance(46_000);
+    assert_eq!(state(&harness), GroupState::Empty);
 }
 
 #[test]
 fn a_pattern_is_matched_by_the_server() {
-    let mut desk = desk();
-    let (first, _) = (desk.town.make("orders-1", 1), desk.town.make("other", 1));
+    let mut harness = harness();
+    let (first, _) = (harness.test_cluster.make("orders-1", 1), harness.test_cluster.make("other", 1));
     let pattern = |request| ConsumerHeartbeatRequest { regex: Some("orders-.*".into()), topics: None, ..request };
-    let joined = desk.beat(pattern(joins("a", &[]))).unwrap();
+    let joined = harness.beat(pattern(joins("a", &[]))).unwrap();
     assert_eq!((joined.epoch, has(&joined)), (1, &Partitions::new()), "not matched yet");
-    desk.match_patterns();
-    let told = desk.beat(still("a", joined.epoch)).unwrap();
+    harness.match_patterns();
+    let told = harness.beat(still("a", joined.epoch)).unwrap();
     assert_eq!(has(&told), &of(first, &[0]));
     // The next periodic match of the patterns finds a new topic.
-    let second = desk.town.make("orders-2", 1);
-    desk.advance(11_000);
-    desk.beat(still("a", told.epoch)).unwrap();
-    desk.match_patterns();
-    assert_eq!(has(&desk.beat(still("a", told.epoch)).unwrap()).get(&second), Some(&[0].into()));
+    let second = harness.test_cluster.make("orders-2", 1);
+    harness.advance(11_000);
+    harness.beat(still("a", told.epoch)).unwrap();
+    harness.match_patterns();
+    assert_eq!(has(&harness.beat(still("a", told.epoch)).unwrap()).get(&second), Some(&[0].into()));
     let bad = ConsumerHeartbeatRequest { regex: Some("(".into()), topics: None, ..joins("b", &[]) };
-    assert!(matches!(desk.beat(bad), Err(Error::InvalidRegularExpression { .. })));
+    assert!(matches!(harness.beat(bad), Err(Error::InvalidRegularExpression { .. })));
 }
 
 #[test]
 fn a_pattern_that_nobody_has_any_more_is_forgotten() {
-    let mut desk = desk();
-    desk.town.make("orders-1", 1);
+    let mut harness = harness();
+    harness.test_cluster.make("orders-1", 1);
     let joined =
-        desk.beat(ConsumerHeartbeatRequest { regex: Some("o.*".into()), topics: None, ..joins("a", &[]) }).unwrap();
-    desk.match_patterns();
-    let told = desk.beat(still("a", joined.epoch)).unwrap();
+        harness.beat(ConsumerHeartbeatRequest { regex: Some("o.*".into()), topics: None, ..joins("a", &[]) }).unwrap();
+    harness.match_patterns();
+    let told = harness.beat(still("a", joined.epoch)).unwrap();
     let none = ConsumerHeartbeatRequest { regex: Some(String::new()), ..still("a", told.epoch) };
-    let after = desk.beat(none).unwrap();
+    let after = harness.beat(none).unwrap();
     assert_eq!(has(&after), &Partitions::new());
-    let last = desk.log.iter().rev().find(|record| record.key.starts_with(&[0, 16])).unwrap();
+    let last = harness.log.iter().rev().find(|record| record.key.starts_with(&[0, 16])).unwrap();
     assert_eq!(last.value, None);
     // A new pattern is matched immediately, without waiting for the next periodic match.
-    let gave_back = desk.beat(owns("a", after.epoch, &Partitions::new())).unwrap();
+    let gave_back = harness.beat(owns("a", after.epoch, &Partitions::new())).unwrap();
     let next = ConsumerHeartbeatRequest { regex: Some("orders.*".into()), ..still("a", gave_back.epoch) };
-    let next = desk.beat(next).unwrap();
-    desk.match_patterns();
-    assert_eq!(has(&desk.beat(still("a", next.epoch)).unwrap()).len(), 1);
+    let next = harness.beat(next).unwrap();
+    harness.match_patterns();
+    assert_eq!(has(&harness.beat(still("a", next.epoch)).unwrap()).len(), 1);
 }
 
 #[test]
 fn the_assignor_that_most_ask_for_is_used() {
-    let mut desk = desk();
-    desk.town.make("t", 1);
+    let mut harness = harness();
+    harness.test_cluster.make("t", 1);
     let asks =
         |member, assignor: &str| ConsumerHeartbeatRequest { assignor: Some(assignor.into()), ..joins(member, &["t"]) };
-    desk.beat(joins("a", &["t"])).unwrap();
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap().assignor, "uniform");
-    desk.beat(asks("b", "range")).unwrap();
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap().assignor, "range");
+    harness.beat(joins("a", &["t"])).unwrap();
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "uniform");
+    harness.beat(asks("b", "range")).unwrap();
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "range");
 }
 
 #[test]
 fn a_full_group_takes_nobody_else() {
     let consumer = ConsumerConfig { members_max: 1, ..ConsumerConfig::default() };
-    let mut desk = Desk::new(Config { consumer, ..Config::default() });
-    desk.beat(joins("a", &["t"])).unwrap();
-    assert!(matches!(desk.beat(joins("b", &["t"])), Err(Error::GroupMaxSizeReached { max: 1, .. })));
-    assert!(desk.beat(joins("a", &["t"])).is_ok());
+    let mut harness = Harness::new(Config { consumer, ..Config::default() });
+    harness.beat(joins("a", &["t"])).unwrap();
+    assert!(matches!(harness.beat(joins("b", &["t"])), Err(Error::GroupMaxSizeReached { max: 1, .. })));
+    assert!(harness.beat(joins("a", &["t"])).is_ok());
 }
 
 #[test]
 fn nothing_is_answered_before_it_is_written_and_what_waits_is_written_together() {
-    let mut desk = desk();
-    desk.town.make("t", 3);
-    desk.writes_at_once = false;
-    let first = desk.beat_later(joins("a", &["t"]));
-    let others = [desk.beat_later(joins("b", &["t"])), desk.beat_later(joins("c", &["t"]))];
-    assert!(desk.is_waiting(first));
-    desk.settle(Ok(()));
-    assert_eq!(desk.beaten(first).unwrap().epoch, 2);
-    assert!(others.iter().all(|waiter| desk.is_waiting(*waiter)));
-    assert_eq!(desk.held.len(), 1, "one write for both");
-    desk.settle(Ok(()));
-    assert_eq!(others.map(|waiter| desk.beaten(waiter).unwrap().epoch), [3, 4]);
+    let mut harness = harness();
+    harness.test_cluster.make("t", 3);
+    harness.writes_at_once = false;
+    let first = harness.beat_later(joins("a", &["t"]));
+    let others = [harness.beat_later(joins("b", &["t"])), harness.beat_later(joins("c", &["t"]))];
+    assert!(harness.is_waiting(first));
+    harness.settle(Ok(()));
+    assert_eq!(harness.beaten(first).unwrap().epoch, 2);
+    assert!(others.iter().all(|waiter| harness.is_waiting(*waiter)));
+    assert_eq!(harness.held.len(), 1, "one write for both");
+    harness.settle(Ok(()));
+    assert_eq!(others.map(|waiter| harness.beaten(waiter).unwrap().epoch), [3, 4]);
 }
 
 #[test]
 fn what_could_not_be_written_has_not_happened() {
-    let mut desk = desk();
-    let topic = pair(&mut desk);
-    let before = desk.shard.describe_consumer(GROUP).unwrap();
-    desk.writes_at_once = false;
-    let leave = desk.beat_later(still("b", -1));
-    let join = desk.beat_later(joins("c", &["t"]));
-    desk.settle(Err(WriteError::NotAvailable));
-    assert_eq!(desk.beaten(leave).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
-    desk.settle(Err(WriteError::NotAvailable));
-    assert!(desk.beaten(join).is_err());
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap(), before);
-    desk.writes_at_once = true;
-    assert_eq!(has(&desk.beat(joins("b", &["t"])).unwrap()), &of(topic, &[2, 3]));
+    let mut harness = harness();
+    let topic = pair(&mut harness);
+    let before = harness.shard.describe_consumer(GROUP).unwrap();
+    harness.writes_at_once = false;
+    let leave = harness.beat_later(still("b", -1));
+    let join = harness.beat_later(joins("c", &["t"]));
+    harness.settle(Err(WriteError::NotAvailable));
+    assert_eq!(harness.beaten(leave).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
+    harness.settle(Err(WriteError::NotAvailable));
+    assert!(harness.beaten(join).is_err());
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
+    harness.writes_at_once = true;
+    assert_eq!(has(&harness.beat(joins("b", &["t"])).unwrap()), &of(topic, &[2, 3]));
 }
 
 #[test]
 fn a_restart_finds_everything_as_it_was() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 4);
-    desk.beat(joins("a", &["t"])).unwrap();
-    desk.beat(joins("b", &["t"])).unwrap();
-    desk.beat(still("a", 2)).unwrap();
-    let before = desk.shard.describe_consumer(GROUP).unwrap();
-    desk.reload();
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap(), before);
-    let done = desk.beat(owns("a", 2, &of(topic, &[0, 1]))).unwrap();
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 4);
+    harness.beat(joins("a", &["t"])).unwrap();
+    harness.beat(joins("b", &["t"])).unwrap();
+    harness.beat(still("a", 2)).unwrap();
+    let before = harness.shard.describe_consumer(GROUP).unwrap();
+    harness.reload();
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
+    let done = harness.beat(owns("a", 2, &of(topic, &[0, 1]))).unwrap();
     assert_eq!(done.epoch, 3);
-    assert_eq!(has(&desk.beat(still("b", 3)).unwrap()), &of(topic, &[2, 3]));
+    assert_eq!(has(&harness.beat(still("b", 3)).unwrap()), &of(topic, &[2, 3]));
 }
 
 fn commits(member: &str, epoch: i32, partition: i32) -> CommitRequest {
@@ -429,84 +430,85 @@ fn commits(member: &str, epoch: i32, partition: i32) -> CommitRequest {
     }
 }
 
-fn committed(desk: &mut Desk, request: CommitRequest) -> Result<(), Error> {
-    let waiter = desk.commit(request);
-    desk.offsets(waiter)?.remove(0).partitions.remove(0).result
+fn committed(harness: &mut Harness, request: CommitRequest) -> Result<(), Error> {
+    let waiter = harness.commit(request);
+    harness.offsets(waiter)?.remove(0).partitions.remove(0).result
 }
 
 #[test]
 fn only_members_commit_and_only_in_an_epoch_since_which_they_have_the_partition() {
-    let mut desk = desk();
-    pair(&mut desk);
+    let mut harness = harness();
+    pair(&mut harness);
     let stale = |sent| Error::StaleMemberEpoch { group: GROUP.into(), sent, current: 3 };
-    assert_eq!(committed(&mut desk, commits("a", 3, 0)), Ok(()));
+    assert_eq!(committed(&mut harness, commits("a", 3, 0)), Ok(()));
     // `a` has had partition 0 since epoch 2, and `b` has had partition 2 since epoch 3 (KIP-1251).
-    assert_eq!(committed(&mut desk, commits("a", 2, 0)), Ok(()));
-    assert_eq!(committed(&mut desk, commits("a", 2, 2)), Err(stale(2)));
-    assert_eq!(committed(&mut desk, commits("b", 2, 2)), Err(stale(2)));
-    assert_eq!(committed(&mut desk, commits("a", 4, 0)), Err(stale(4)));
+    assert_eq!(committed(&mut harness, commits("a", 2, 0)), Ok(()));
+    assert_eq!(committed(&mut harness, commits("a", 2, 2)), Err(stale(2)));
+    assert_eq!(committed(&mut harness, commits("b", 2, 2)), Err(stale(2)));
+    assert_eq!(committed(&mut harness, commits("a", 4, 0)), Err(stale(4)));
     let unknown = |member: &str| Error::UnknownMemberId { group: GROUP.into(), member: member.into() };
-    assert_eq!(committed(&mut desk, commits("c", 3, 0)), Err(unknown("c")));
-    assert_eq!(committed(&mut desk, commits("", -1, 0)), Err(unknown("")));
+    assert_eq!(committed(&mut harness, commits("c", 3, 0)), Err(unknown("c")));
+    assert_eq!(committed(&mut harness, commits("", -1, 0)), Err(unknown("")));
     let old = CommitRequest { speaks_epochs: false, ..commits("a", 3, 0) };
-    assert_eq!(committed(&mut desk, old), Err(Error::UnsupportedVersion { group: GROUP.into() }));
+    assert_eq!(committed(&mut harness, old), Err(Error::UnsupportedVersion { group: GROUP.into() }));
     let fetch = |member: &str, epoch| FetchRequest {
         group: GROUP.into(),
         member: Some((member.to_owned(), epoch)),
         topics: None,
         require_stable: false,
     };
-    assert!(desk.shard.fetch(&fetch("a", 3)).is_ok());
-    assert_eq!(desk.shard.fetch(&fetch("a", 2)), Err(stale(2)));
-    assert_eq!(desk.shard.fetch(&fetch("c", 2)), Err(unknown("c")));
+    assert!(harness.shard.fetch(&fetch("a", 3)).is_ok());
+    assert_eq!(harness.shard.fetch(&fetch("a", 2)), Err(stale(2)));
+    assert_eq!(harness.shard.fetch(&fetch("c", 2)), Err(unknown("c")));
 }
 
 #[test]
 fn one_partition_that_a_member_may_not_commit_refuses_all() {
-    let mut desk = desk();
-    pair(&mut desk);
+    let mut harness = harness();
+    pair(&mut harness);
     let mut both = commits("a", 2, 0);
     both.topics[0].partitions.extend(commits("a", 2, 2).topics.remove(0).partitions);
-    let waiter = desk.commit(both);
-    assert!(matches!(desk.offsets(waiter), Err(Error::StaleMemberEpoch { sent: 2, .. })));
+    let waiter = harness.commit(both);
+    assert!(matches!(harness.offsets(waiter), Err(Error::StaleMemberEpoch { sent: 2, .. })));
     let all = FetchRequest { group: GROUP.into(), member: None, topics: None, require_stable: false };
-    assert_eq!(desk.shard.fetch(&all), Ok(Vec::new()));
+    assert_eq!(harness.shard.fetch(&all), Ok(Vec::new()));
     // The length of the metadata is checked before the epoch.
     let mut long = commits("a", -1, 0);
     long.topics[0].partitions[0].metadata = "m".repeat(5_000);
-    assert!(matches!(committed(&mut desk, long), Err(Error::OffsetMetadataTooLarge { bytes: 5_000, .. })));
+    assert!(matches!(committed(&mut harness, long), Err(Error::OffsetMetadataTooLarge { bytes: 5_000, .. })));
 }
 
 #[test]
 fn a_member_that_is_behind_still_commits_what_it_is_to_give_back() {
-    let mut desk = desk();
-    let topic = desk.town.make("t", 4);
-    desk.beat(joins("a", &["t"])).unwrap();
+    let mut harness = harness();
+    let topic = harness.test_cluster.make("t", 4);
+    harness.beat(joins("a", &["t"])).unwrap();
     // Another subscribed topic starts a new epoch with the same partitions.
     let more = ConsumerHeartbeatRequest { epoch: 2, ..joins("a", &["t", "later"]) };
-    assert_eq!(desk.beat(more).unwrap().epoch, 3);
-    desk.beat(joins("b", &["t"])).unwrap();
-    assert_eq!(has(&desk.beat(still("a", 3)).unwrap()), &of(topic, &[0, 1]));
-    assert_eq!(committed(&mut desk, commits("a", 2, 3)), Ok(()));
-    desk.beat(owns("a", 3, &of(topic, &[0, 1]))).unwrap();
-    assert!(matches!(committed(&mut desk, commits("a", 2, 3)), Err(Error::StaleMemberEpoch { .. })));
+    assert_eq!(harness.beat(more).unwrap().epoch, 3);
+    harness.beat(joins("b", &["t"])).unwrap();
+    assert_eq!(has(&harness.beat(still("a", 3)).unwrap()), &of(topic, &[0, 1]));
+    assert_eq!(committed(&mut harness, commits("a", 2, 3)), Ok(()));
+    harness.beat(owns("a", 3, &of(topic, &[0, 1]))).unwrap();
+    assert!(matches!(committed(&mut harness, commits("a", 2, 3)), Err(Error::StaleMemberEpoch { .. })));
 }
 
 #[test]
 fn an_empty_group_is_listed_deleted_and_its_offsets_may_be_set() {
-    let mut desk = desk();
-    pair(&mut desk);
-    assert!(matches!(desk.delete_one(), Err(Error::NonEmptyGroup { .. })));
-    let listed =
-        |desk: &Desk, types: &str| desk.shard.list(&ListFilter { types: vec![types.into()], states: Vec::new() });
-    assert_eq!(listed(&desk, "Consumer")[0].group_type, GroupType::Consumer);
-    assert!(listed(&desk, "classic").is_empty());
+    let mut harness = harness();
+    pair(&mut harness);
+    assert!(matches!(harness.delete_one(), Err(Error::NonEmptyGroup { .. })));
+    let listed = |harness: &Harness, types: &str| {
+        harness.shard.list(&ListFilter { types: vec![types.into()], states: Vec::new() })
+    };
+    assert_eq!(listed(&harness, "Consumer")[0].group_type, GroupType::Consumer);
+    assert!(listed(&harness, "classic").is_empty());
     for member in ["a", "b"] {
-        desk.beat(still(member, -1)).unwrap();
+        harness.beat(still(member, -1)).unwrap();
     }
-    assert_eq!(committed(&mut desk, commits("", -1, 0)), Ok(()));
-    assert_eq!(desk.delete_one(), Ok(()));
-    assert_eq!(desk.shard.group_count(), 0);
-    desk.reload();
-    assert_eq!(desk.shard.group_count(), 0, "nothing of it is left in the log");
+    assert_eq!(committed(&mut harness, commits("", -1, 0)), Ok(()));
+    assert_eq!(harness.delete_one(), Ok(()));
+    assert_eq!(harness.shard.group_count(), 0);
+    harness.reload();
+    assert_eq!(harness.shard.group_count(), 0, "nothing of it is left in the log");
 }

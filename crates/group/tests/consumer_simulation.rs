@@ -4,18 +4,18 @@
 
 #![cfg(test)]
 
-#[path = "support/desk.rs"]
-mod desk;
-#[path = "support/dice.rs"]
-mod dice;
+#[path = "support/harness.rs"]
+mod harness;
+#[path = "support/rng.rs"]
+mod rng;
 
-use desk::{Desk, GROUP};
-use dice::Dice;
+use harness::{GROUP, Harness};
 use millstream_group::{
-    Beaten, ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
-    OffsetCommit, Partitions, Waiter, WriteError,
+    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
+    HeartbeatResponse, OffsetCommit, Partitions, Waiter, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TopicId};
+use rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOPICS: [&str; 2] = ["t", "u"];
@@ -40,7 +40,7 @@ struct Client {
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Coverage {
     heartbeats: usize,
     lost: usize,
     fenced: usize,
@@ -52,33 +52,34 @@ struct Seen {
     died: usize,
 }
 
-struct World {
-    desk: Desk,
-    dice: Dice,
+struct Simulation {
+    harness: Harness,
+    rng: Rng,
     clients: Vec<Client>,
     names: usize,
     /// Last committed offset of each partition.
     committed: BTreeMap<(TopicId, i32), i64>,
     /// Commits with an unknown outcome.
     unsure: BTreeMap<Waiter, ((TopicId, i32), i64)>,
-    seen: Seen,
+    seen: Coverage,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let members_max = if dice.below(5) == 0 { 3 } else { 100 };
+        let mut rng = Rng(seed);
+        let members_max = if rng.below(5) == 0 { 3 } else { 100 };
         let consumer = ConsumerConfig { members_max, ..ConsumerConfig::default() };
-        let mut desk = Desk::new(Config { consumer, ..Config::default() });
-        desk.writes_at_once = false;
+        let mut harness = Harness::new(Config { consumer, ..Config::default() });
+        harness.writes_at_once = false;
         for name in TOPICS {
-            desk.town.make(name, i32::try_from(1 + dice.below(6)).unwrap());
+            harness.test_cluster.make(name, i32::try_from(1 + rng.below(6)).unwrap());
         }
-        let count = 2 + dice.below(4);
+        let count = 2 + rng.below(4);
         let (committed, unsure) = (BTreeMap::new(), BTreeMap::new());
-        let mut world = Self { desk, dice, clients: Vec::new(), names: 0, committed, unsure, seen: Seen::default() };
+        let mut world =
+            Self { harness, rng, clients: Vec::new(), names: 0, committed, unsure, seen: Coverage::default() };
         for index in 0..count {
-            let instance = (world.dice.below(3) == 0).then(|| format!("i{index}"));
+            let instance = (world.rng.below(3) == 0).then(|| format!("i{index}"));
             let client = world.born(instance);
             world.clients.push(client);
         }
@@ -91,7 +92,7 @@ impl World {
         Client {
             member: format!("m{}", self.names),
             instance,
-            by_pattern: self.dice.below(3) == 0,
+            by_pattern: self.rng.below(3) == 0,
             epoch: 0,
             owned: Partitions::new(),
             assigned: Partitions::new(),
@@ -104,31 +105,31 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..=59 => {
-                let index = usize::try_from(self.dice.below(self.clients.len() as u64)).unwrap();
+                let index = usize::try_from(self.rng.below(self.clients.len() as u64)).unwrap();
                 self.act(index);
             }
             60..=69 => {
-                let ms = self.dice.below(4_000);
-                self.desk.advance(ms);
+                let ms = self.rng.below(4_000);
+                self.harness.advance(ms);
             }
             70 => {
-                let ms = self.dice.below(60_000);
-                self.desk.advance(ms);
+                let ms = self.rng.below(60_000);
+                self.harness.advance(ms);
             }
             71 => self.reload(),
             72 => {
-                let name = TOPICS[usize::try_from(self.dice.below(2)).unwrap()];
-                let now = self.desk.partitions_of(name);
-                self.desk.town.grow(name, now + 1);
+                let name = TOPICS[usize::try_from(self.rng.below(2)).unwrap()];
+                let now = self.harness.partitions_of(name);
+                self.harness.test_cluster.grow(name, now + 1);
             }
-            73..=75 if !self.desk.held.is_empty() => {
+            73..=75 if !self.harness.held.is_empty() => {
                 self.seen.failed_writes += 1;
-                self.desk.settle(Err(WriteError::NotAvailable));
+                self.harness.settle(Err(WriteError::NotAvailable));
             }
-            76 => self.desk.match_patterns(),
-            _ if !self.desk.held.is_empty() => self.desk.settle(Ok(())),
+            76 => self.harness.match_patterns(),
+            _ if !self.harness.held.is_empty() => self.harness.settle(Ok(())),
             _ => {}
         }
         self.collect();
@@ -137,13 +138,13 @@ impl World {
 
     fn act(&mut self, index: usize) {
         if !self.clients[index].is_alive {
-            if self.dice.below(20) == 0 {
+            if self.rng.below(20) == 0 {
                 let instance = self.clients[index].instance.clone();
                 self.clients[index] = self.born(instance);
             }
             return;
         }
-        match self.dice.below(40) {
+        match self.rng.below(40) {
             0 => self.die(index, 0),
             1 => self.die(index, -1),
             2 if self.clients[index].instance.is_some() => self.die(index, -2),
@@ -164,7 +165,7 @@ impl World {
         self.seen.died += 1;
         if epoch < 0 && self.clients[index].epoch > 0 {
             let request = ConsumerHeartbeatRequest { epoch, ..self.request(index) };
-            self.desk.beat_later(request);
+            self.harness.beat_later(request);
         }
         self.clients[index].is_alive = false;
     }
@@ -194,7 +195,7 @@ impl World {
     fn beat(&mut self, index: usize) {
         self.seen.heartbeats += 1;
         let request = self.request(index);
-        let fate = self.dice.below(20);
+        let fate = self.rng.below(20);
         if fate == 0 {
             // The request is lost.
             self.seen.lost += 1;
@@ -204,18 +205,18 @@ impl World {
         // A full heartbeat is repeated on a new connection, and both arrive. Other heartbeats are never repeated
         // unchanged.
         if fate <= 3 && self.clients[index].says_all {
-            self.desk.beat_later(request.clone());
+            self.harness.beat_later(request.clone());
         }
-        let waiter = self.desk.beat_later(request);
+        let waiter = self.harness.beat_later(request);
         self.clients[index].asked = Some(waiter);
-        self.clients[index].loses_answer = self.dice.below(12) == 0;
+        self.clients[index].loses_answer = self.rng.below(12) == 0;
     }
 
     fn collect(&mut self) {
         for index in 0..self.clients.len() {
-            let answered = self.clients[index].asked.filter(|waiter| !self.desk.is_waiting(*waiter));
+            let answered = self.clients[index].asked.filter(|waiter| !self.harness.is_waiting(*waiter));
             if let Some(waiter) = answered {
-                let answer = self.desk.beaten(waiter);
+                let answer = self.harness.beaten(waiter);
                 self.clients[index].asked = None;
                 if self.clients[index].loses_answer {
                     self.seen.lost += 1;
@@ -226,10 +227,10 @@ impl World {
             }
         }
         let settled: Vec<Waiter> =
-            self.unsure.keys().copied().filter(|waiter| !self.desk.is_waiting(*waiter)).collect();
+            self.unsure.keys().copied().filter(|waiter| !self.harness.is_waiting(*waiter)).collect();
         for waiter in settled {
             let (partition, offset) = self.unsure.remove(&waiter).unwrap();
-            let is_committed = self.desk.offsets(waiter).is_ok_and(|topics| topics[0].partitions[0].result.is_ok());
+            let is_committed = self.harness.offsets(waiter).is_ok_and(|topics| topics[0].partitions[0].result.is_ok());
             if is_committed {
                 self.seen.commits += 1;
                 let newest = self.committed.entry(partition).or_insert(offset);
@@ -241,7 +242,7 @@ impl World {
         }
     }
 
-    fn learn(&mut self, index: usize, answer: Result<Beaten, Error>) {
+    fn learn(&mut self, index: usize, answer: Result<HeartbeatResponse, Error>) {
         let client = &mut self.clients[index];
         match answer {
             Ok(beaten) => {
@@ -281,7 +282,7 @@ impl World {
     /// Reads one of the partitions from its committed offset and commits the new position.
     fn commit(&mut self, index: usize) {
         if let Some((waiter, ..)) = self.clients[index].committing {
-            if !self.desk.is_waiting(waiter) {
+            if !self.harness.is_waiting(waiter) {
                 self.clients[index].committing = None;
             }
             return;
@@ -291,9 +292,9 @@ impl World {
         if all.is_empty() || self.clients[index].epoch <= 0 {
             return;
         }
-        let (topic, partition) = all[usize::try_from(self.dice.below(all.len() as u64)).unwrap()];
+        let (topic, partition) = all[usize::try_from(self.rng.below(all.len() as u64)).unwrap()];
         let (member, epoch) = (self.clients[index].member.clone(), self.clients[index].epoch);
-        let Some(name) = self.desk.name_of(topic) else { return };
+        let Some(name) = self.harness.name_of(topic) else { return };
         let wanted = Some(vec![ByTopic { topic: name.clone(), partitions: vec![partition] }]);
         let fetch = FetchRequest {
             group: GROUP.into(),
@@ -301,7 +302,7 @@ impl World {
             topics: wanted,
             require_stable: false,
         };
-        let Ok(fetched) = self.desk.shard.fetch(&fetch) else { return };
+        let Ok(fetched) = self.harness.shard.fetch(&fetch) else { return };
         let offset = fetched[0].partitions[0].offset.0.max(0) + 1;
         let commit = OffsetCommit {
             partition,
@@ -319,18 +320,18 @@ impl World {
             retention_ms: None,
             topics: vec![ByTopic { topic: name, partitions: vec![commit] }],
         };
-        let waiter = self.desk.commit(request);
+        let waiter = self.harness.commit(request);
         self.unsure.insert(waiter, ((topic, partition), offset));
         self.clients[index].committing = Some((waiter, topic, partition, offset));
     }
 
     fn reload(&mut self) {
         self.seen.reloads += 1;
-        let is_settled = self.desk.held.is_empty();
-        let before = self.desk.shard.describe_consumer(GROUP);
-        self.desk.reload();
+        let is_settled = self.harness.held.is_empty();
+        let before = self.harness.shard.describe_consumer(GROUP);
+        self.harness.reload();
         if is_settled {
-            assert_eq!(self.desk.shard.describe_consumer(GROUP).ok(), before.ok(), "what is read back is what was");
+            assert_eq!(self.harness.shard.describe_consumer(GROUP).ok(), before.ok(), "what is read back is what was");
         }
         // All connections of the node are closed.
         for client in &mut self.clients {
@@ -344,7 +345,7 @@ impl World {
 
     /// Checks that no two members own the same partition, and that the coordinator knows the owner.
     fn check_owners(&self) {
-        let Ok(group) = self.desk.shard.describe_consumer(GROUP) else { return };
+        let Ok(group) = self.harness.shard.describe_consumer(GROUP) else { return };
         let known: BTreeSet<&str> = group.members.iter().map(|member| member.member.as_str()).collect();
         let mut owners: BTreeMap<(TopicId, i32), &str> = BTreeMap::new();
         // A removed member may not know about its removal yet. Its commits are rejected.
@@ -372,11 +373,11 @@ impl World {
             }
         }
         for _ in 0..60 {
-            while !self.desk.held.is_empty() {
-                self.desk.settle(Ok(()));
+            while !self.harness.held.is_empty() {
+                self.harness.settle(Ok(()));
             }
             self.collect();
-            self.desk.match_patterns();
+            self.harness.match_patterns();
             for index in 0..self.clients.len() {
                 if !self.clients[index].is_alive {
                     continue;
@@ -385,22 +386,22 @@ impl World {
                 self.give_back(index);
                 self.clients[index].asked = None;
                 let request = self.request(index);
-                let waiter = self.desk.beat_later(request);
+                let waiter = self.harness.beat_later(request);
                 self.clients[index].asked = Some(waiter);
                 self.clients[index].loses_answer = false;
-                while !self.desk.held.is_empty() {
-                    self.desk.settle(Ok(()));
+                while !self.harness.held.is_empty() {
+                    self.harness.settle(Ok(()));
                 }
                 self.collect();
                 self.check_owners();
             }
-            self.desk.advance(4_000);
+            self.harness.advance(4_000);
         }
     }
 
     fn check_converged(&self) {
-        let max = self.desk.config.consumer.members_max;
-        let Ok(group) = self.desk.shard.describe_consumer(GROUP) else {
+        let max = self.harness.config.consumer.members_max;
+        let Ok(group) = self.harness.shard.describe_consumer(GROUP) else {
             assert!(self.clients.iter().all(|client| !client.is_alive), "somebody lives, and there is no group");
             return;
         };
@@ -412,7 +413,7 @@ impl World {
         }
         assert_eq!(group.state, GroupState::Stable);
         let given: usize = group.members.iter().flat_map(|member| member.assignment.values()).map(BTreeSet::len).sum();
-        let all: i32 = TOPICS.iter().map(|name| self.desk.partitions_of(name)).sum();
+        let all: i32 = TOPICS.iter().map(|name| self.harness.partitions_of(name)).sum();
         assert_eq!(given, usize::try_from(all).unwrap(), "every partition is somebody's");
         for member in &group.members {
             let client = self.clients.iter().find(|client| client.member == member.member && client.is_alive).unwrap();
@@ -429,21 +430,21 @@ fn within(owned: &Partitions, assigned: &Partitions) -> Partitions {
     kept.filter(|(_, partitions): &(TopicId, BTreeSet<i32>)| !partitions.is_empty()).collect()
 }
 
-fn run(seed: u64) -> (Seen, usize) {
-    let mut world = World::new(seed);
+fn run(seed: u64) -> (Coverage, usize) {
+    let mut world = Simulation::new(seed);
     for _ in 0..500 {
         world.step();
     }
     world.calm_down();
     world.check_converged();
-    (world.seen, world.desk.log.len())
+    (world.seen, world.harness.log.len())
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
 fn promises_hold_for_many_seeds() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150);
-    let mut total = Seen::default();
+    let mut total = Coverage::default();
     for seed in 0..seeds {
         let (seen, _) = run(seed);
         total.heartbeats += seen.heartbeats;

@@ -2,11 +2,11 @@
 
 #![cfg(test)]
 
-#[path = "support/desk.rs"]
-mod desk;
+#[path = "support/harness.rs"]
+mod harness;
 
 use bytes::Bytes;
-use desk::{Desk, GROUP, join_of, subscription};
+use harness::{GROUP, Harness, join_of, subscription};
 use millstream_group::{
     Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, GroupState, GroupType, JoinRequest, ListFilter, Migration,
     Partitions, Protocol, SyncRequest, WriteError,
@@ -66,8 +66,8 @@ fn classic(member: &str, owned: &[i32]) -> JoinRequest {
     JoinRequest { protocols: owning(owned), ..join_of(member) }
 }
 
-fn sync(desk: &mut Desk, member: &str, generation: i32) -> Result<BTreeSet<i32>, Error> {
-    let waiter = desk.sync_with(SyncRequest {
+fn sync(harness: &mut Harness, member: &str, generation: i32) -> Result<BTreeSet<i32>, Error> {
+    let waiter = harness.sync_with(SyncRequest {
         group: GROUP.into(),
         member: member.into(),
         instance: None,
@@ -76,16 +76,16 @@ fn sync(desk: &mut Desk, member: &str, generation: i32) -> Result<BTreeSet<i32>,
         protocol: Some("range".into()),
         assignments: Vec::new(),
     });
-    desk.synced(waiter).map(|synced| read(&synced.assignment))
+    harness.synced(waiter).map(|synced| read(&synced.assignment))
 }
 
 /// Creates a classic group with one member that has four partitions. Returns the member id and the generation.
-fn one_classic(desk: &mut Desk) -> (String, i32) {
-    desk.town.make("t", 4);
-    let join = desk.join(classic("", &[]));
-    desk.advance(desk.config.initial_rebalance_delay_ms);
-    let joined = desk.joined(join);
-    let waiter = desk.sync_with(SyncRequest {
+fn one_classic(harness: &mut Harness) -> (String, i32) {
+    harness.test_cluster.make("t", 4);
+    let join = harness.join(classic("", &[]));
+    harness.advance(harness.config.initial_rebalance_delay_ms);
+    let joined = harness.joined(join);
+    let waiter = harness.sync_with(SyncRequest {
         group: GROUP.into(),
         member: joined.member.clone(),
         instance: None,
@@ -94,7 +94,7 @@ fn one_classic(desk: &mut Desk) -> (String, i32) {
         protocol: None,
         assignments: vec![(joined.member.clone(), assignment(&[0, 1, 2, 3]))],
     });
-    desk.synced(waiter).unwrap();
+    harness.synced(waiter).unwrap();
     (joined.member, joined.generation)
 }
 
@@ -102,215 +102,215 @@ fn rebalancing<T: std::fmt::Debug>(answer: Result<T, Error>) {
     assert_eq!(answer.unwrap_err(), Error::RebalanceInProgress { group: GROUP.into() });
 }
 
-fn desk_with(migration: Migration) -> Desk {
+fn desk_with(migration: Migration) -> Harness {
     let consumer = ConsumerConfig { migration, ..ConsumerConfig::default() };
-    Desk::new(Config { consumer, ..Config::default() })
+    Harness::new(Config { consumer, ..Config::default() })
 }
 
 /// Creates a group that was migrated from classic, with one classic member and one member of the consumer protocol.
 /// Each has two partitions. Returns the classic member's id and generation.
-fn mixed(desk: &mut Desk) -> (String, i32) {
-    let (old, generation) = one_classic(desk);
-    assert_eq!(desk.beat(joins("new")).unwrap().epoch, generation + 1);
+fn mixed(harness: &mut Harness) -> (String, i32) {
+    let (old, generation) = one_classic(harness);
+    assert_eq!(harness.beat(joins("new")).unwrap().epoch, generation + 1);
     // The classic member has to join twice: first with all of its partitions, then without the revoked ones.
-    rebalancing(desk.heartbeat(&old, generation));
-    let join = desk.join(classic(&old, &[0, 1, 2, 3]));
-    let generation = desk.joined(join).generation;
-    let kept = sync(desk, &old, generation).unwrap();
+    rebalancing(harness.heartbeat(&old, generation));
+    let join = harness.join(classic(&old, &[0, 1, 2, 3]));
+    let generation = harness.joined(join).generation;
+    let kept = sync(harness, &old, generation).unwrap();
     assert_eq!(kept.len(), 2);
-    rebalancing(desk.heartbeat(&old, generation));
+    rebalancing(harness.heartbeat(&old, generation));
     let kept: Vec<i32> = kept.into_iter().collect();
-    let join = desk.join(classic(&old, &kept));
-    let generation = desk.joined(join).generation;
-    assert_eq!(sync(desk, &old, generation).unwrap().len(), 2);
-    assert_eq!(desk.heartbeat(&old, generation), Ok(()));
-    let told = desk.beat(still("new", generation)).unwrap();
+    let join = harness.join(classic(&old, &kept));
+    let generation = harness.joined(join).generation;
+    assert_eq!(sync(harness, &old, generation).unwrap().len(), 2);
+    assert_eq!(harness.heartbeat(&old, generation), Ok(()));
+    let told = harness.beat(still("new", generation)).unwrap();
     assert_eq!(told.assignment.unwrap().values().map(BTreeSet::len).sum::<usize>(), 2);
     (old, generation)
 }
 
-fn group_type(desk: &Desk) -> GroupType {
-    desk.shard.list(&ListFilter::default())[0].group_type
+fn group_type(harness: &Harness) -> GroupType {
+    harness.shard.list(&ListFilter::default())[0].group_type
 }
 
 #[test]
 fn a_live_classic_group_goes_over_member_by_member() {
-    let mut desk = desk_with(Migration::Bidirectional);
-    let (old, _) = mixed(&mut desk);
-    assert_eq!(group_type(&desk), GroupType::Consumer);
-    let description = desk.shard.describe_consumer(GROUP).unwrap();
+    let mut harness = desk_with(Migration::Bidirectional);
+    let (old, _) = mixed(&mut harness);
+    assert_eq!(group_type(&harness), GroupType::Consumer);
+    let description = harness.shard.describe_consumer(GROUP).unwrap();
     assert_eq!(description.state, GroupState::Stable);
     let of = |member: &str| description.members.iter().find(|one| one.member == member).unwrap().metadata.clone();
     assert!(of(&old).classic.is_some() && of("new").classic.is_none());
     // The last classic member restarts with the consumer protocol.
-    desk.leave(&[(&old, None)]).unwrap();
-    let epoch = desk.beat(joins("newer")).unwrap().epoch;
-    assert_eq!(desk.beat(still("new", desk_epoch(&desk, "new"))).unwrap().epoch, epoch);
-    desk.reload();
-    assert_eq!(group_type(&desk), GroupType::Consumer);
-    assert_eq!(desk.shard.describe_consumer(GROUP).unwrap().members.len(), 2);
+    harness.leave(&[(&old, None)]).unwrap();
+    let epoch = harness.beat(joins("newer")).unwrap().epoch;
+    assert_eq!(harness.beat(still("new", desk_epoch(&harness, "new"))).unwrap().epoch, epoch);
+    harness.reload();
+    assert_eq!(group_type(&harness), GroupType::Consumer);
+    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().members.len(), 2);
 }
 
-fn desk_epoch(desk: &Desk, member: &str) -> i32 {
-    let description = desk.shard.describe_consumer(GROUP).unwrap();
+fn desk_epoch(harness: &Harness, member: &str) -> i32 {
+    let description = harness.shard.describe_consumer(GROUP).unwrap();
     description.members.iter().find(|one| one.member == member).unwrap().epoch
 }
 
 #[test]
 fn offsets_stay_with_the_group() {
-    let mut desk = desk_with(Migration::Bidirectional);
-    desk.commit(desk::commit_of("t", 7));
-    mixed(&mut desk);
-    assert_eq!(desk.fetched("t"), 7);
-    desk.reload();
-    assert_eq!(desk.fetched("t"), 7);
+    let mut harness = desk_with(Migration::Bidirectional);
+    harness.commit(harness::commit_of("t", 7));
+    mixed(&mut harness);
+    assert_eq!(harness.fetched("t"), 7);
+    harness.reload();
+    assert_eq!(harness.fetched("t"), 7);
 }
 
 #[test]
 fn the_group_is_a_classic_one_again_when_the_last_new_member_has_gone() {
     for silent in [false, true] {
-        let mut desk = desk_with(Migration::Bidirectional);
-        let (old, generation) = mixed(&mut desk);
+        let mut harness = desk_with(Migration::Bidirectional);
+        let (old, generation) = mixed(&mut harness);
         if silent {
             for _ in 0..10 {
-                desk.advance(5_000);
-                let _ = desk.heartbeat(&old, generation);
+                harness.advance(5_000);
+                let _ = harness.heartbeat(&old, generation);
             }
         } else {
-            desk.beat(still("new", -1)).unwrap();
+            harness.beat(still("new", -1)).unwrap();
         }
-        assert_eq!(group_type(&desk), GroupType::Classic);
-        desk.reload();
-        assert_eq!(group_type(&desk), GroupType::Classic, "so it is stored");
+        assert_eq!(group_type(&harness), GroupType::Classic);
+        harness.reload();
+        assert_eq!(group_type(&harness), GroupType::Classic, "so it is stored");
         // Loading the group discards the rebalance, so the member keeps its assignment.
-        let described = desk.shard.describe(GROUP).unwrap();
+        let described = harness.shard.describe(GROUP).unwrap();
         assert_eq!((described.members.len(), described.members[0].member.as_str()), (1, old.as_str()));
-        let join = desk.join(classic(&old, &[0, 1]));
-        desk.advance(60_000);
-        assert!(desk.joined(join).generation > generation);
+        let join = harness.join(classic(&old, &[0, 1]));
+        harness.advance(60_000);
+        assert!(harness.joined(join).generation > generation);
     }
 }
 
 #[test]
 fn a_policy_forbids_either_way() {
-    let mut desk = desk_with(Migration::Downgrade);
-    let (old, generation) = one_classic(&mut desk);
-    assert!(matches!(desk.beat(joins("new")), Err(Error::NotMigratable { .. })));
-    assert_eq!(desk.heartbeat(&old, generation), Ok(()), "nothing happened to the classic group");
+    let mut harness = desk_with(Migration::Downgrade);
+    let (old, generation) = one_classic(&mut harness);
+    assert!(matches!(harness.beat(joins("new")), Err(Error::NotMigratable { .. })));
+    assert_eq!(harness.heartbeat(&old, generation), Ok(()), "nothing happened to the classic group");
 
-    let mut desk = desk_with(Migration::Upgrade);
-    mixed(&mut desk);
-    desk.beat(still("new", -1)).unwrap();
-    assert_eq!(group_type(&desk), GroupType::Consumer);
+    let mut harness = desk_with(Migration::Upgrade);
+    mixed(&mut harness);
+    harness.beat(still("new", -1)).unwrap();
+    assert_eq!(group_type(&harness), GroupType::Consumer);
 }
 
 #[test]
 fn an_empty_group_takes_whatever_protocol_comes() {
-    let mut desk = desk_with(Migration::Disabled);
-    let (old, _) = one_classic(&mut desk);
-    desk.leave(&[(&old, None)]).unwrap();
-    desk.advance(60_000);
-    assert_eq!(desk.beat(joins("new")).unwrap().epoch, 2);
-    desk.beat(still("new", -1)).unwrap();
-    let join = desk.join(classic("", &[]));
-    desk.advance(desk.config.initial_rebalance_delay_ms);
-    assert_eq!(desk.joined(join).generation, 1);
-    assert_eq!(group_type(&desk), GroupType::Classic);
+    let mut harness = desk_with(Migration::Disabled);
+    let (old, _) = one_classic(&mut harness);
+    harness.leave(&[(&old, None)]).unwrap();
+    harness.advance(60_000);
+    assert_eq!(harness.beat(joins("new")).unwrap().epoch, 2);
+    harness.beat(still("new", -1)).unwrap();
+    let join = harness.join(classic("", &[]));
+    harness.advance(harness.config.initial_rebalance_delay_ms);
+    assert_eq!(harness.joined(join).generation, 1);
+    assert_eq!(group_type(&harness), GroupType::Classic);
 }
 
 #[test]
 fn a_rebalance_that_all_members_left_goes_on_with_its_generation() {
-    let mut desk = desk_with(Migration::Bidirectional);
-    let (old, _) = one_classic(&mut desk);
-    let again = desk.join(classic(&old, &[]));
-    let generation = desk.joined(again).generation;
+    let mut harness = desk_with(Migration::Bidirectional);
+    let (old, _) = one_classic(&mut harness);
+    let again = harness.join(classic(&old, &[]));
+    let generation = harness.joined(again).generation;
     // A member that has an id but has not joined yet keeps the rebalance open.
-    desk.join(JoinRequest { requires_known_member: true, ..classic("", &[]) });
-    desk.join(classic(&old, &[]));
-    desk.leave(&[(&old, None)]).unwrap();
-    assert_eq!((generation, desk.beat(joins("new")).unwrap().epoch), (2, 3));
+    harness.join(JoinRequest { requires_known_member: true, ..classic("", &[]) });
+    harness.join(classic(&old, &[]));
+    harness.leave(&[(&old, None)]).unwrap();
+    assert_eq!((generation, harness.beat(joins("new")).unwrap().epoch), (2, 3));
 }
 
 #[test]
 fn an_upgrade_that_could_not_be_written_leaves_the_classic_group() {
-    let mut desk = desk_with(Migration::Bidirectional);
-    let (old, generation) = one_classic(&mut desk);
-    desk.writes_at_once = false;
-    let beat = desk.beat_later(joins("new"));
-    desk.settle(Err(WriteError::NotAvailable));
-    assert_eq!(desk.beaten(beat).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
-    assert_eq!(group_type(&desk), GroupType::Classic);
-    rebalancing(desk.heartbeat(&old, generation));
-    desk.writes_at_once = true;
-    let join = desk.join(classic(&old, &[0, 1, 2, 3]));
-    assert_eq!(desk.joined(join).generation, generation + 1);
+    let mut harness = desk_with(Migration::Bidirectional);
+    let (old, generation) = one_classic(&mut harness);
+    harness.writes_at_once = false;
+    let beat = harness.beat_later(joins("new"));
+    harness.settle(Err(WriteError::NotAvailable));
+    assert_eq!(harness.beaten(beat).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
+    assert_eq!(group_type(&harness), GroupType::Classic);
+    rebalancing(harness.heartbeat(&old, generation));
+    harness.writes_at_once = true;
+    let join = harness.join(classic(&old, &[0, 1, 2, 3]));
+    assert_eq!(harness.joined(join).generation, generation + 1);
 }
 
 #[test]
 fn groups_that_are_no_consumers_or_have_an_assignor_of_their_own_stay_classic() {
-    let mut desk = desk_with(Migration::Bidirectional);
+    let mut harness = desk_with(Migration::Bidirectional);
     let connect = JoinRequest { protocol_type: "connect".into(), ..join_of("") };
-    desk.join(connect);
-    desk.advance(desk.config.initial_rebalance_delay_ms);
-    assert!(matches!(desk.beat(joins("new")), Err(Error::NotMigratable { .. })));
+    harness.join(connect);
+    harness.advance(harness.config.initial_rebalance_delay_ms);
+    assert!(matches!(harness.beat(joins("new")), Err(Error::NotMigratable { .. })));
 }
 
 #[test]
 fn only_who_is_to_come_back_with_a_member_id_is_told_one() {
-    let mut desk = desk_with(Migration::Bidirectional);
-    mixed(&mut desk);
-    let other_type = desk.join(JoinRequest { protocol_type: "connect".into(), ..classic("", &[]) });
-    let refused = desk.join_error(other_type);
+    let mut harness = desk_with(Migration::Bidirectional);
+    mixed(&mut harness);
+    let other_type = harness.join(JoinRequest { protocol_type: "connect".into(), ..classic("", &[]) });
+    let refused = harness.join_error(other_type);
     assert!(matches!(refused.error, Error::InconsistentGroupProtocol { .. }));
     assert_eq!(refused.member, "");
-    let comes_back = desk.join(JoinRequest { requires_known_member: true, ..classic("", &[]) });
-    let refused = desk.join_error(comes_back);
+    let comes_back = harness.join(JoinRequest { requires_known_member: true, ..classic("", &[]) });
+    let refused = harness.join_error(comes_back);
     assert_eq!(refused.error, Error::MemberIdRequired { group: GROUP.into(), member: refused.member.clone() });
 }
 
 #[test]
 fn a_classic_member_that_does_not_come_again_in_time_is_out() {
-    let mut desk = desk_with(Migration::Upgrade);
-    let (old, generation) = one_classic(&mut desk);
-    desk.beat(joins("new")).unwrap();
+    let mut harness = desk_with(Migration::Upgrade);
+    let (old, generation) = one_classic(&mut harness);
+    harness.beat(joins("new")).unwrap();
     for _ in 0..8 {
-        let _ = desk.heartbeat(&old, generation);
-        desk.advance(8_000);
-        let _ = desk.beat(still("new", desk_epoch(&desk, "new")));
+        let _ = harness.heartbeat(&old, generation);
+        harness.advance(8_000);
+        let _ = harness.beat(still("new", desk_epoch(&harness, "new")));
     }
     let unknown = Error::UnknownMemberId { group: GROUP.into(), member: old.clone() };
-    assert_eq!(desk.heartbeat(&old, generation).unwrap_err(), unknown);
+    assert_eq!(harness.heartbeat(&old, generation).unwrap_err(), unknown);
 }
 
 #[test]
 fn a_static_member_goes_over_by_a_restart() {
-    let mut desk = desk_with(Migration::Bidirectional);
-    desk.town.make("t", 2);
+    let mut harness = desk_with(Migration::Bidirectional);
+    harness.test_cluster.make("t", 2);
     let named = JoinRequest { instance: Some("i".into()), ..classic("", &[]) };
-    let join = desk.join(named.clone());
-    desk.advance(desk.config.initial_rebalance_delay_ms);
-    let joined = desk.joined(join);
+    let join = harness.join(named.clone());
+    harness.advance(harness.config.initial_rebalance_delay_ms);
+    let joined = harness.joined(join);
     let new = ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") };
-    let beaten = desk.beat(new).unwrap();
+    let beaten = harness.beat(new).unwrap();
     assert_eq!(beaten.assignment.unwrap().values().map(BTreeSet::len).sum::<usize>(), 2);
-    assert!(desk.heartbeat(&joined.member, joined.generation).is_err());
+    assert!(harness.heartbeat(&joined.member, joined.generation).is_err());
     // The way back: a classic member replaces the last member of the consumer protocol.
     let leaving = ConsumerHeartbeatRequest { instance: Some("i".into()), ..still("new", -2) };
-    desk.beat(leaving).unwrap();
-    let back = desk.join(named);
-    assert_eq!(desk.joined(back).protocol.as_deref(), Some("range"), "at once");
-    assert_eq!(group_type(&desk), GroupType::Classic);
+    harness.beat(leaving).unwrap();
+    let back = harness.join(named);
+    assert_eq!(harness.joined(back).protocol.as_deref(), Some("range"), "at once");
+    assert_eq!(group_type(&harness), GroupType::Classic);
 }
 
 /// Creates a group with a static member of the consumer protocol and a classic member. Each has two partitions. Returns
 /// the classic member's id and generation.
-fn mixed_with_static(desk: &mut Desk) -> (String, i32) {
-    let (old, generation) = one_classic(desk);
-    desk.beat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") }).unwrap();
-    rebalancing(desk.heartbeat(&old, generation));
-    let join = desk.join(classic(&old, &[]));
-    let generation = desk.joined(join).generation;
-    assert_eq!(sync(desk, &old, generation).unwrap().len(), 2);
+fn mixed_with_static(harness: &mut Harness) -> (String, i32) {
+    let (old, generation) = one_classic(harness);
+    harness.beat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") }).unwrap();
+    rebalancing(harness.heartbeat(&old, generation));
+    let join = harness.join(classic(&old, &[]));
+    let generation = harness.joined(join).generation;
+    assert_eq!(sync(harness, &old, generation).unwrap().len(), 2);
     (old, generation)
 }
 
@@ -324,20 +324,20 @@ fn static_join(topics: &[&str]) -> JoinRequest {
 #[test]
 fn the_last_new_member_goes_back_and_nobody_has_to_join_again() {
     for leaves in [false, true] {
-        let mut desk = desk_with(Migration::Bidirectional);
-        let (old, generation) = mixed_with_static(&mut desk);
+        let mut harness = desk_with(Migration::Bidirectional);
+        let (old, generation) = mixed_with_static(&mut harness);
         let instance = Some("i".to_owned());
-        desk.beat(ConsumerHeartbeatRequest { instance: instance.clone(), ..still("new", generation) }).unwrap();
+        harness.beat(ConsumerHeartbeatRequest { instance: instance.clone(), ..still("new", generation) }).unwrap();
         if leaves {
-            desk.beat(ConsumerHeartbeatRequest { instance: instance.clone(), ..still("new", -2) }).unwrap();
+            harness.beat(ConsumerHeartbeatRequest { instance: instance.clone(), ..still("new", -2) }).unwrap();
         }
-        let join = desk.join(static_join(&["t"]));
-        let joined = desk.joined(join);
-        assert_eq!((group_type(&desk), joined.generation), (GroupType::Classic, generation));
+        let join = harness.join(static_join(&["t"]));
+        let joined = harness.joined(join);
+        assert_eq!((group_type(&harness), joined.generation), (GroupType::Classic, generation));
         assert_eq!((&joined.leader, joined.skip_assignment), (&joined.member, true), "it looks for new partitions");
-        assert_eq!(desk.heartbeat(&old, generation), Ok(()), "it has what it had");
-        let had = sync(&mut desk, &old, generation).unwrap();
-        let has = desk.sync_with(SyncRequest {
+        assert_eq!(harness.heartbeat(&old, generation), Ok(()), "it has what it had");
+        let had = sync(&mut harness, &old, generation).unwrap();
+        let has = harness.sync_with(SyncRequest {
             group: GROUP.into(),
             member: joined.member,
             instance,
@@ -346,43 +346,46 @@ fn the_last_new_member_goes_back_and_nobody_has_to_join_again() {
             protocol: None,
             assignments: Vec::new(),
         });
-        let has = read(&desk.synced(has).unwrap().assignment);
+        let has = read(&harness.synced(has).unwrap().assignment);
         assert_eq!((had.len(), has.len(), had.is_disjoint(&has)), (2, 2, true));
-        desk.reload();
-        assert_eq!(desk.shard.describe(GROUP).unwrap().members.len(), 2);
+        harness.reload();
+        assert_eq!(harness.shard.describe(GROUP).unwrap().members.len(), 2);
     }
 }
 
 #[test]
 fn a_full_group_does_not_go_back_for_who_is_refused() {
     let consumer = ConsumerConfig { members_max: 2, ..ConsumerConfig::default() };
-    let mut desk = Desk::new(Config { consumer, ..Config::default() });
-    mixed_with_static(&mut desk);
-    let join = desk.join(static_join(&["t"]));
-    assert_eq!(desk.join_error(join).error, Error::GroupMaxSizeReached { group: GROUP.into(), max: 2 });
-    assert_eq!(group_type(&desk), GroupType::Consumer);
+    let mut harness = Harness::new(Config { consumer, ..Config::default() });
+    mixed_with_static(&mut harness);
+    let join = harness.join(static_join(&["t"]));
+    assert_eq!(harness.join_error(join).error, Error::GroupMaxSizeReached { group: GROUP.into(), max: 2 });
+    assert_eq!(group_type(&harness), GroupType::Consumer);
 }
 
 #[test]
 fn who_goes_back_with_other_topics_or_before_all_have_theirs_has_the_group_rebalance() {
     for has_other_topics in [false, true] {
-        let mut desk = desk_with(Migration::Bidirectional);
-        desk.town.make("other", 1);
+        let mut harness = desk_with(Migration::Bidirectional);
+        harness.test_cluster.make("other", 1);
         let (old, generation) = if has_other_topics {
-            mixed_with_static(&mut desk)
+            mixed_with_static(&mut harness)
         } else {
-            let (old, generation) = one_classic(&mut desk);
-            desk.beat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") }).unwrap();
+            let (old, generation) = one_classic(&mut harness);
+            harness.beat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") }).unwrap();
             (old, generation)
         };
-        let join = desk.join(static_join(if has_other_topics { &["other"] } else { &["t"] }));
-        assert_eq!(group_type(&desk), GroupType::Classic);
-        assert!(desk.heartbeat(&old, generation).is_err(), "it is to join again");
-        let told = desk.joined(join);
+        let join = harness.join(static_join(if has_other_topics { &["other"] } else { &["t"] }));
+        assert_eq!(group_type(&harness), GroupType::Classic);
+        assert!(harness.heartbeat(&old, generation).is_err(), "it is to join again");
+        let told = harness.joined(join);
         assert_eq!((told.generation, told.leader.as_str()), (0, ""));
-        assert!(matches!(desk.heartbeat(&told.member, 0), Err(Error::IllegalGeneration { .. })), "and so is this one");
-        let back = desk.join(JoinRequest { member: told.member, ..static_join(&["t"]) });
-        let other = desk.join(classic(&old, &[]));
-        assert_eq!(desk.joined(back).generation, desk.joined(other).generation);
+        assert!(
+            matches!(harness.heartbeat(&told.member, 0), Err(Error::IllegalGeneration { .. })),
+            "and so is this one"
+        );
+        let back = harness.join(JoinRequest { member: told.member, ..static_join(&["t"]) });
+        let other = harness.join(classic(&old, &[]));
+        assert_eq!(harness.joined(back).generation, harness.joined(other).generation);
     }
 }

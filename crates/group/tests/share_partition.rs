@@ -6,7 +6,8 @@
 
 use millstream_group::Error;
 use millstream_group::share::{
-    Acknowledgement, Acquired, Buried, Cause, Delivery, Limits, Read, SharePartition, StateBatch, StateWrite, Wish,
+    Acknowledgement, AcquireRequest, Acquired, Cause, DeadLetterRange, Delivery, Limits, Read, SharePartition,
+    StateBatch, StateWrite,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-fn wish(member: &str, records_max: i64) -> Wish {
-    Wish { member: Arc::from(member), records_max, keeps_limit: false, batch_records: 1_000 }
+fn wish(member: &str, records_max: i64) -> AcquireRequest {
+    AcquireRequest { member: Arc::from(member), records_max, keeps_limit: false, batch_records: 1_000 }
 }
 
 fn limits() -> Limits {
@@ -29,7 +30,7 @@ fn batches_from(offset: i64) -> Vec<Range<i64>> {
     (offset / 10..100).map(|batch| batch * 10..batch * 10 + 10).collect()
 }
 
-fn acquire(partition: &mut SharePartition, wish: &Wish, now_ms: u64) -> Vec<Acquired> {
+fn acquire(partition: &mut SharePartition, wish: &AcquireRequest, now_ms: u64) -> Vec<Acquired> {
     let from = partition.next_fetch_offset();
     partition.acquire(wish, &Read { from, batches: &batches_from(from), aborted: &[] }, now_ms)
 }
@@ -64,7 +65,7 @@ fn members_are_given_different_records_whole_batches_of_them() {
 #[test]
 fn a_limit_that_is_to_be_kept_is() {
     let mut partition = SharePartition::new(0, limits());
-    let strict = Wish { keeps_limit: true, ..wish("a", 5) };
+    let strict = AcquireRequest { keeps_limit: true, ..wish("a", 5) };
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 4, 1)]);
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(5, 9, 1)]);
 }
@@ -72,7 +73,7 @@ fn a_limit_that_is_to_be_kept_is() {
 #[test]
 fn many_records_are_told_in_pieces_that_are_acknowledged_together() {
     let mut partition = SharePartition::new(0, limits());
-    let pieces = Wish { batch_records: 15, ..wish("a", 50) };
+    let pieces = AcquireRequest { batch_records: 15, ..wish("a", 50) };
     let expected = [acquired(0, 19, 1), acquired(20, 39, 1), acquired(40, 49, 1)];
     assert_eq!(acquire(&mut partition, &pieces, 0), expected);
 }
@@ -96,7 +97,7 @@ fn what_is_accepted_is_over_and_the_start_moves_over_it() {
 fn what_is_released_is_delivered_again_until_it_was_too_often() {
     let mut partition = SharePartition::new(0, limits());
     for count in 1..=3 {
-        let strict = Wish { keeps_limit: true, ..wish("a", 1) };
+        let strict = AcquireRequest { keeps_limit: true, ..wish("a", 1) };
         assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 0, count)]);
         let write = settle(&mut partition, "a", &say(0, 0, RELEASE));
         let delivery = if count < 3 { Delivery::Available } else { Delivery::Archived };
@@ -111,7 +112,7 @@ fn what_is_given_up_is_buried_first_where_there_is_a_topic_for_it() {
     acquire(&mut partition, &wish("a", 10), 0);
     let said = Acknowledgement::parse(&[(0, 1, vec![REJECT]), (2, 4, vec![RELEASE]), (5, 6, vec![0])], true).unwrap();
     let write = partition.acknowledge("a", &said, 0).unwrap().unwrap();
-    let buried = |first, last, cause| Buried { first, last, count: 1, cause };
+    let buried = |first, last, cause| DeadLetterRange { first, last, count: 1, cause };
     assert_eq!(write.buried, [buried(0, 1, Cause::Rejected), buried(2, 4, Cause::DeliveredTooOften)]);
     let expired = partition.expire(1_000).unwrap();
     assert_eq!(expired.buried, [buried(7, 9, Cause::DeliveredTooOften)]);
@@ -329,7 +330,7 @@ fn records_that_were_delivered_often_come_a_few_at_a_time_and_for_the_last_time_
 #[test]
 fn what_comes_back_of_records_that_were_given_together_is_given_together_again() {
     let mut partition = SharePartition::new(0, limits());
-    acquire(&mut partition, &Wish { batch_records: 30, ..wish("a", 40) }, 0);
+    acquire(&mut partition, &AcquireRequest { batch_records: 30, ..wish("a", 40) }, 0);
     for piece in [say(0, 29, RELEASE), say(30, 39, RELEASE)] {
         settle(&mut partition, "a", &piece);
     }
@@ -340,7 +341,7 @@ fn what_comes_back_of_records_that_were_given_together_is_given_together_again()
 #[test]
 fn what_comes_back_often_takes_nothing_with_it_that_was_given_apart_at_first() {
     let mut partition = SharePartition::new(0, Limits { deliveries_max: 5, ..limits() });
-    let strict = Wish { keeps_limit: true, ..wish("a", 1) };
+    let strict = AcquireRequest { keeps_limit: true, ..wish("a", 1) };
     // Offset 0 is delivered alone several times. Offsets 1 to 9 were read with it, but have a lower delivery count.
     for count in 1..=3 {
         assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 0, count)]);
@@ -353,7 +354,7 @@ fn what_comes_back_often_takes_nothing_with_it_that_was_given_apart_at_first() {
 #[test]
 fn what_is_above_a_limit_that_is_kept_is_in_flight_and_nobodys() {
     let mut partition = SharePartition::new(0, limits());
-    let strict = Wish { keeps_limit: true, ..wish("a", 5) };
+    let strict = AcquireRequest { keeps_limit: true, ..wish("a", 5) };
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 4, 1)]);
     assert_eq!((partition.end(), partition.next_fetch_offset()), (10, 5));
     let refused = partition.acknowledge("a", &say(0, 5, ACCEPT), 0).unwrap_err();

@@ -5,14 +5,15 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-#[path = "support/dice.rs"]
-mod dice;
+#[path = "support/rng.rs"]
+mod rng;
 
-use dice::Dice;
 use millstream_group::share::{
-    Acknowledgement, Cause, Delivery, Limits, Read, ShareKey, SharePartition, ShareStates, StateWrite, Wish, WriteState,
+    Acknowledgement, AcquireRequest, Cause, Delivery, Limits, Read, ShareKey, SharePartition, ShareStates, StateWrite,
+    WriteState,
 };
 use millstream_types::{TimestampMs, TopicId};
+use rng::Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const DELIVERIES_MAX: i16 = 4;
 
 /// State of an offset in the model.
 #[derive(Debug, Clone, PartialEq)]
-struct Known {
+struct ModelState {
     delivery: Delivery,
     count: i16,
     holder: Option<(&'static str, u64)>,
@@ -34,7 +35,7 @@ struct Known {
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Coverage {
     acquired: usize,
     again: usize,
     accepted: usize,
@@ -47,21 +48,21 @@ struct Seen {
     failed_writes: usize,
 }
 
-struct World {
-    dice: Dice,
+struct Simulation {
+    rng: Rng,
     now_ms: u64,
     log_start: i64,
     batches: Vec<Range<i64>>,
     aborted: Vec<Range<i64>>,
     partition: SharePartition,
-    model: BTreeMap<i64, Known>,
+    model: BTreeMap<i64, ModelState>,
     /// Stored part of the model.
     stored: BTreeMap<i64, (Delivery, i16)>,
     states: ShareStates,
     writes: VecDeque<StateWrite>,
     /// Offsets that were given up and written to the dead-letter queue.
     buried: BTreeMap<i64, Cause>,
-    seen: Seen,
+    seen: Coverage,
 }
 
 fn key() -> ShareKey {
@@ -72,13 +73,13 @@ fn limits() -> Limits {
     Limits { in_flight_max: 60, deliveries_max: DELIVERIES_MAX, lock_ms: LOCK_MS, buries: true }
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let (mut batches, mut aborted, mut at) = (Vec::new(), Vec::new(), START);
         while at < END {
-            let end = (at + 1 + i64::try_from(dice.below(12)).unwrap()).min(END);
-            if dice.below(8) == 0 {
+            let end = (at + 1 + i64::try_from(rng.below(12)).unwrap()).min(END);
+            if rng.below(8) == 0 {
                 aborted.push(at..end);
             }
             batches.push(at..end);
@@ -88,7 +89,7 @@ impl World {
         let change = states.initialize(&key(), 0, START, TimestampMs(0)).unwrap();
         states.replay(change);
         Self {
-            dice,
+            rng,
             now_ms: 0,
             log_start: START,
             batches,
@@ -99,24 +100,24 @@ impl World {
             states,
             writes: VecDeque::new(),
             buried: BTreeMap::new(),
-            seen: Seen::default(),
+            seen: Coverage::default(),
         }
     }
 
     fn step(&mut self) {
-        let member = MEMBERS[usize::try_from(self.dice.below(4)).unwrap()];
-        match self.dice.below(100) {
+        let member = MEMBERS[usize::try_from(self.rng.below(4)).unwrap()];
+        match self.rng.below(100) {
             0..=29 => self.acquire(member),
             30..=59 => self.acknowledge(member),
             60..=62 => self.acknowledge_wrongly(member),
             63..=67 => {
-                self.now_ms += self.dice.below(LOCK_MS);
+                self.now_ms += self.rng.below(LOCK_MS);
                 self.expire();
             }
             68..=69 => self.die(member),
             70 => self.crash(),
             71 => self.compact(),
-            72 if self.dice.below(8) == 0 => self.cut_log(),
+            72 if self.rng.below(8) == 0 => self.cut_log(),
             73..=77 => self.settle(false),
             _ => self.settle(true),
         }
@@ -126,11 +127,11 @@ impl World {
     fn acquire(&mut self, member: &'static str) {
         let from = self.partition.next_fetch_offset();
         let batches: Vec<Range<i64>> = self.batches.iter().filter(|batch| batch.end > from).take(4).cloned().collect();
-        let wish = Wish {
+        let wish = AcquireRequest {
             member: Arc::from(member),
-            records_max: 1 + i64::try_from(self.dice.below(20)).unwrap(),
-            keeps_limit: self.dice.below(2) == 0,
-            batch_records: 1 + i64::try_from(self.dice.below(9)).unwrap(),
+            records_max: 1 + i64::try_from(self.rng.below(20)).unwrap(),
+            keeps_limit: self.rng.below(2) == 0,
+            batch_records: 1 + i64::try_from(self.rng.below(9)).unwrap(),
         };
         let read = Read { from, batches: &batches, aborted: &self.aborted };
         let end_before = self.partition.end();
@@ -144,7 +145,7 @@ impl World {
         for one in &given {
             for offset in one.first..=one.last {
                 count += 1;
-                let known = self.model.entry(offset).or_insert_with(Known::fresh);
+                let known = self.model.entry(offset).or_insert_with(ModelState::fresh);
                 assert_eq!(
                     (known.delivery, known.pending.is_some()),
                     (Delivery::Available, false),
@@ -162,7 +163,7 @@ impl World {
         self.seen.acquired += given.len();
         // New records that were read but not delivered are beyond a limit that the partition enforces.
         for offset in end_before.max(self.partition.start())..self.partition.end() {
-            self.model.entry(offset).or_insert_with(Known::fresh);
+            self.model.entry(offset).or_insert_with(ModelState::fresh);
         }
         for range in self.aborted.clone() {
             self.over_where_reached(&range);
@@ -174,7 +175,7 @@ impl World {
         let in_flight = self.partition.start()..self.partition.end();
         for offset in range {
             if in_flight.contains(&offset) {
-                self.model.entry(offset).or_insert_with(Known::fresh);
+                self.model.entry(offset).or_insert_with(ModelState::fresh);
             }
             let known = self.model.get_mut(&offset);
             if let Some(known) = known.filter(|known| known.delivery == Delivery::Available && known.pending.is_none())
@@ -189,7 +190,7 @@ impl World {
         self.over(range.start..range.end.min(self.partition.start()));
         for batch in self.partition.in_flight().iter().filter(|batch| batch.delivery == Delivery::Archived) {
             for offset in batch.first.max(range.start)..(batch.last + 1).min(range.end) {
-                let known = self.model.entry(offset).or_insert_with(Known::fresh);
+                let known = self.model.entry(offset).or_insert_with(ModelState::fresh);
                 assert!(known.holder.is_none(), "an aborted record has a holder");
                 (known.delivery, known.count) = (Delivery::Archived, batch.count);
             }
@@ -211,14 +212,14 @@ impl World {
         if held.is_empty() {
             return;
         }
-        let at = usize::try_from(self.dice.below(held.len() as u64)).unwrap();
+        let at = usize::try_from(self.rng.below(held.len() as u64)).unwrap();
         let longest = held[at..].windows(2).take_while(|pair| pair[0] + 1 == pair[1]).count();
-        let length = usize::try_from(self.dice.below(longest as u64 + 1)).unwrap();
+        let length = usize::try_from(self.rng.below(longest as u64 + 1)).unwrap();
         let (first, last) = (held[at], held[at + length]);
-        let kinds: Vec<i8> = if self.dice.below(3) == 0 {
-            (first..=last).map(|_| i8::try_from(self.dice.below(5)).unwrap()).collect()
+        let kinds: Vec<i8> = if self.rng.below(3) == 0 {
+            (first..=last).map(|_| i8::try_from(self.rng.below(5)).unwrap()).collect()
         } else {
-            vec![[1, 1, 1, 2, 3, 4][usize::try_from(self.dice.below(6)).unwrap()]]
+            vec![[1, 1, 1, 2, 3, 4][usize::try_from(self.rng.below(6)).unwrap()]]
         };
         let said = Acknowledgement::parse(&[(first, last, kinds.clone())], true).unwrap();
         let write = self.partition.acknowledge(member, &said, self.now_ms).unwrap();
@@ -243,7 +244,7 @@ impl World {
     /// Acknowledges records that the member has not acquired. This must fail and change nothing.
     fn acknowledge_wrongly(&mut self, member: &'static str) {
         let (start, end) = (self.partition.start(), self.partition.end());
-        let offset = start + i64::try_from(self.dice.below(80)).unwrap();
+        let offset = start + i64::try_from(self.rng.below(80)).unwrap();
         if self.held_by(member).contains(&offset) {
             return;
         }
@@ -334,17 +335,17 @@ impl World {
         let start = self.partition.start();
         let stored = self.stored.iter().filter(|(offset, (delivery, _))| **offset >= start || delivery.is_final());
         let known = stored.map(|(offset, (delivery, count))| {
-            (*offset, Known { delivery: *delivery, count: *count, ..Known::fresh() })
+            (*offset, ModelState { delivery: *delivery, count: *count, ..ModelState::fresh() })
         });
         self.model = known.collect();
         for offset in self.partition.start()..self.partition.end() {
-            self.model.entry(offset).or_insert_with(Known::fresh);
+            self.model.entry(offset).or_insert_with(ModelState::fresh);
         }
     }
 
     /// Removes a batch without acquired records from the log.
     fn compact(&mut self) {
-        let at = usize::try_from(self.dice.below(self.batches.len() as u64 - 1)).unwrap();
+        let at = usize::try_from(self.rng.below(self.batches.len() as u64 - 1)).unwrap();
         let batch = &self.batches[at];
         let is_held = batch.clone().any(|offset| self.model.get(&offset).is_some_and(|known| known.holder.is_some()));
         if !is_held && !self.aborted.contains(batch) {
@@ -353,7 +354,7 @@ impl World {
     }
 
     fn cut_log(&mut self) {
-        self.log_start += i64::try_from(self.dice.below(30)).unwrap();
+        self.log_start += i64::try_from(self.rng.below(30)).unwrap();
         let start = self.log_start;
         self.batches.retain(|batch| batch.end > start);
         self.partition.log_starts_at(start);
@@ -420,7 +421,7 @@ impl World {
     }
 }
 
-impl Known {
+impl ModelState {
     const fn fresh() -> Self {
         Self { delivery: Delivery::Available, count: 0, holder: None, pending: None }
     }
@@ -430,8 +431,8 @@ const fn again_or_not(count: i16) -> Delivery {
     if count >= DELIVERIES_MAX { Delivery::Archived } else { Delivery::Available }
 }
 
-fn run(seed: u64) -> Seen {
-    let mut world = World::new(seed);
+fn run(seed: u64) -> Coverage {
+    let mut world = Simulation::new(seed);
     for _ in 0..600 {
         world.step();
     }
@@ -443,7 +444,7 @@ fn run(seed: u64) -> Seen {
 #[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
 fn promises_hold_for_many_seeds() {
     let seeds: u64 = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150);
-    let mut total = Seen::default();
+    let mut total = Coverage::default();
     for seed in 0..seeds {
         let seen = run(seed);
         total.acquired += seen.acquired;

@@ -3,20 +3,20 @@
 
 #![cfg(test)]
 
-#[path = "support/desk.rs"]
-mod desk;
-#[path = "support/dice.rs"]
-mod dice;
+#[path = "support/harness.rs"]
+mod harness;
+#[path = "support/rng.rs"]
+mod rng;
 
-use desk::{Desk, GROUP, commit_of, join_of};
-use dice::Dice;
+use harness::{GROUP, Harness, commit_of, join_of};
 use millstream_group::{
     CommitRequest, Config, Error, JoinRequest, Joined, Protocol, Reply, SyncRequest, Synced, Waiter, WriteError,
 };
+use rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
-enum Doing {
+enum ClientStep {
     Nothing,
     Joining(Waiter),
     Joined(Joined),
@@ -27,12 +27,12 @@ enum Doing {
 struct Client {
     member: String,
     instance: Option<String>,
-    doing: Doing,
+    doing: ClientStep,
     committing: Option<(Waiter, i64)>,
 }
 
 #[derive(Default, Debug)]
-struct Seen {
+struct Coverage {
     generations: BTreeMap<i32, (String, String)>,
     assigned: BTreeMap<(i32, String), Vec<u8>>,
     /// Assignments that the leader of each generation has sent, possibly more than one.
@@ -47,7 +47,7 @@ struct Seen {
     crashes: usize,
 }
 
-impl Seen {
+impl Coverage {
     fn counts(&self) -> [(&'static str, usize); 8] {
         [
             ("joins", self.joins),
@@ -62,11 +62,11 @@ impl Seen {
     }
 }
 
-struct World {
-    desk: Desk,
-    dice: Dice,
+struct Simulation {
+    harness: Harness,
+    rng: Rng,
     clients: Vec<Client>,
-    seen: Seen,
+    seen: Coverage,
     next_offset: i64,
     acknowledged: i64,
     /// Offsets whose commit has no response yet or failed.
@@ -74,50 +74,50 @@ struct World {
     abandoned: BTreeSet<Waiter>,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let config = Config {
-            initial_rebalance_delay_ms: dice.below(2) * 3_000,
-            members_max: if dice.below(4) == 0 { 4 } else { 100 },
+            initial_rebalance_delay_ms: rng.below(2) * 3_000,
+            members_max: if rng.below(4) == 0 { 4 } else { 100 },
             ..Config::default()
         };
-        let mut desk = Desk::new(config);
-        desk.writes_at_once = false;
-        let clients = (0..3 + dice.below(6))
+        let mut harness = Harness::new(config);
+        harness.writes_at_once = false;
+        let clients = (0..3 + rng.below(6))
             .map(|index| Client {
                 member: String::new(),
-                instance: (dice.below(3) == 0).then(|| format!("i{}", index % 4)),
-                doing: Doing::Nothing,
+                instance: (rng.below(3) == 0).then(|| format!("i{}", index % 4)),
+                doing: ClientStep::Nothing,
                 committing: None,
             })
             .collect();
-        let (seen, unsure, abandoned) = (Seen::default(), BTreeSet::new(), BTreeSet::new());
-        Self { desk, dice, clients, seen, next_offset: 0, acknowledged: -1, unsure, abandoned }
+        let (seen, unsure, abandoned) = (Coverage::default(), BTreeSet::new(), BTreeSet::new());
+        Self { harness, rng, clients, seen, next_offset: 0, acknowledged: -1, unsure, abandoned }
     }
 
     fn step(&mut self) {
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..=54 => {
-                let index = usize::try_from(self.dice.below(self.clients.len() as u64)).unwrap();
+                let index = usize::try_from(self.rng.below(self.clients.len() as u64)).unwrap();
                 self.act(index);
             }
             55..=69 => {
-                let ms = self.dice.below(4_000);
-                self.desk.advance(ms);
+                let ms = self.rng.below(4_000);
+                self.harness.advance(ms);
             }
             70..=71 => {
-                let ms = self.dice.below(90_000);
-                self.desk.advance(ms);
+                let ms = self.rng.below(90_000);
+                self.harness.advance(ms);
             }
             72 => self.reload(),
-            73..=75 if !self.desk.held.is_empty() => {
+            73..=75 if !self.harness.held.is_empty() => {
                 self.seen.failed_writes += 1;
                 let cause =
-                    [WriteError::NotAvailable, WriteError::TooLarge][usize::try_from(self.dice.below(2)).unwrap()];
-                self.desk.settle(Err(cause));
+                    [WriteError::NotAvailable, WriteError::TooLarge][usize::try_from(self.rng.below(2)).unwrap()];
+                self.harness.settle(Err(cause));
             }
-            _ if !self.desk.held.is_empty() => self.desk.settle(Ok(())),
+            _ if !self.harness.held.is_empty() => self.harness.settle(Ok(())),
             _ => {}
         }
         self.collect();
@@ -128,7 +128,7 @@ impl World {
     /// Generations restart when an empty group without offsets is removed. A generation whose assignment was not stored
     /// is reused after a crash. Both are as in Kafka.
     fn forget_generations(&mut self) {
-        let current = self.desk.shard.describe(GROUP).map_or(0, |described| described.generation);
+        let current = self.harness.shard.describe(GROUP).map_or(0, |described| described.generation);
         self.seen.generations.retain(|generation, _| *generation <= current);
         self.seen.assigned.retain(|(generation, _), _| *generation <= current);
     }
@@ -136,11 +136,11 @@ impl World {
     fn act(&mut self, index: usize) {
         let doing = self.clients[index].doing.clone();
         match doing {
-            Doing::Nothing => self.join(index),
-            Doing::Joining(_) | Doing::Syncing(..) if self.dice.below(30) == 0 => self.crash(index),
-            Doing::Joining(_) | Doing::Syncing(..) => {}
-            Doing::Joined(joined) => self.sync(index, joined),
-            Doing::Working(joined) => self.work(index, &joined),
+            ClientStep::Nothing => self.join(index),
+            ClientStep::Joining(_) | ClientStep::Syncing(..) if self.rng.below(30) == 0 => self.crash(index),
+            ClientStep::Joining(_) | ClientStep::Syncing(..) => {}
+            ClientStep::Joined(joined) => self.sync(index, joined),
+            ClientStep::Working(joined) => self.work(index, &joined),
         }
     }
 
@@ -148,14 +148,14 @@ impl World {
     fn crash(&mut self, index: usize) {
         self.seen.crashes += 1;
         let client = &mut self.clients[index];
-        if let Doing::Joining(waiter) | Doing::Syncing(_, waiter) = client.doing {
+        if let ClientStep::Joining(waiter) | ClientStep::Syncing(_, waiter) = client.doing {
             self.abandoned.insert(waiter);
         }
         if let Some((waiter, _)) = client.committing.take() {
             self.abandoned.insert(waiter);
         }
         client.member = String::new();
-        client.doing = Doing::Nothing;
+        client.doing = ClientStep::Nothing;
     }
 
     fn join(&mut self, index: usize) {
@@ -163,27 +163,27 @@ impl World {
         let client = &self.clients[index];
         let request = JoinRequest {
             instance: client.instance.clone(),
-            requires_known_member: self.dice.below(4) != 0,
-            supports_skipping_assignment: self.dice.below(2) == 0,
+            requires_known_member: self.rng.below(4) != 0,
+            supports_skipping_assignment: self.rng.below(2) == 0,
             rebalance_timeout_ms: 20_000,
             protocols,
             ..join_of(&client.member)
         };
-        let waiter = self.desk.join(request);
-        self.clients[index].doing = Doing::Joining(waiter);
+        let waiter = self.harness.join(request);
+        self.clients[index].doing = ClientStep::Joining(waiter);
     }
 
     /// The same two protocols in a random order of preference.
     fn protocols(&mut self) -> Vec<Protocol> {
-        let names = if self.dice.below(4) == 0 { ["sticky", "range"] } else { ["range", "sticky"] };
-        names.map(|name| Protocol { name: name.into(), metadata: desk::subscription(&["t"]) }).to_vec()
+        let names = if self.rng.below(4) == 0 { ["sticky", "range"] } else { ["range", "sticky"] };
+        names.map(|name| Protocol { name: name.into(), metadata: harness::subscription(&["t"]) }).to_vec()
     }
 
     fn sync(&mut self, index: usize, joined: Joined) {
         let mut assignments = Vec::new();
         if joined.leader == joined.member && !joined.skip_assignment {
             for member in &joined.members {
-                let plan = format!("{}/{}/{}", joined.generation, member.member, self.dice.below(1_000)).into_bytes();
+                let plan = format!("{}/{}/{}", joined.generation, member.member, self.rng.below(1_000)).into_bytes();
                 self.seen.sent.entry((joined.generation, member.member.clone())).or_default().insert(plan.clone());
                 assignments.push((member.member.clone(), plan.into()));
             }
@@ -197,25 +197,25 @@ impl World {
             protocol: joined.protocol.clone(),
             assignments,
         };
-        let waiter = self.desk.sync_with(request);
-        self.clients[index].doing = Doing::Syncing(joined, waiter);
+        let waiter = self.harness.sync_with(request);
+        self.clients[index].doing = ClientStep::Syncing(joined, waiter);
     }
 
     fn work(&mut self, index: usize, joined: &Joined) {
-        match self.dice.below(20) {
+        match self.rng.below(20) {
             0 => self.crash(index),
             1 => {
                 let member = joined.member.clone();
-                let leaving = self.desk.leave_later(&[(&member, self.clients[index].instance.clone().as_deref())]);
+                let leaving = self.harness.leave_later(&[(&member, self.clients[index].instance.clone().as_deref())]);
                 self.abandoned.insert(leaving);
                 self.crash(index);
             }
-            2 => self.clients[index].doing = Doing::Nothing,
+            2 => self.clients[index].doing = ClientStep::Nothing,
             3..=9 if self.clients[index].committing.is_none() => {
                 let offset = self.next_offset;
                 self.next_offset += 1;
                 self.unsure.insert(offset);
-                let waiter = self.desk.commit(CommitRequest {
+                let waiter = self.harness.commit(CommitRequest {
                     member: joined.member.clone(),
                     instance: self.clients[index].instance.clone(),
                     generation: joined.generation,
@@ -223,7 +223,7 @@ impl World {
                 });
                 self.clients[index].committing = Some((waiter, offset));
             }
-            _ => match self.desk.heartbeat(&joined.member, joined.generation) {
+            _ => match self.harness.heartbeat(&joined.member, joined.generation) {
                 Ok(()) => {}
                 Err(error) => self.lost(index, &error),
             },
@@ -233,7 +233,7 @@ impl World {
     /// Reaction of a client to an error: it joins again with its member id, or without one if it has lost it.
     fn lost(&mut self, index: usize, error: &Error) {
         let client = &mut self.clients[index];
-        client.doing = Doing::Nothing;
+        client.doing = ClientStep::Nothing;
         match error {
             Error::MemberIdRequired { member, .. } => client.member.clone_from(member),
             Error::RebalanceInProgress { .. } => {}
@@ -249,20 +249,24 @@ impl World {
         for index in 0..self.clients.len() {
             let doing = self.clients[index].doing.clone();
             match doing {
-                Doing::Joining(waiter) if !self.desk.is_waiting(waiter) => match self.desk.join_answer(waiter) {
-                    Ok(joined) => self.saw_join(index, joined),
-                    Err(refused) => self.lost(index, &refused.error),
-                },
-                Doing::Syncing(joined, waiter) if !self.desk.is_waiting(waiter) => match self.desk.synced(waiter) {
-                    Ok(synced) => self.saw_sync(index, joined, &synced),
-                    Err(error) => self.lost(index, &error),
-                },
+                ClientStep::Joining(waiter) if !self.harness.is_waiting(waiter) => {
+                    match self.harness.join_answer(waiter) {
+                        Ok(joined) => self.saw_join(index, joined),
+                        Err(refused) => self.lost(index, &refused.error),
+                    }
+                }
+                ClientStep::Syncing(joined, waiter) if !self.harness.is_waiting(waiter) => {
+                    match self.harness.synced(waiter) {
+                        Ok(synced) => self.saw_sync(index, joined, &synced),
+                        Err(error) => self.lost(index, &error),
+                    }
+                }
                 _ => {}
             }
-            let answered = self.clients[index].committing.filter(|(waiter, _)| !self.desk.is_waiting(*waiter));
+            let answered = self.clients[index].committing.filter(|(waiter, _)| !self.harness.is_waiting(*waiter));
             if let Some((waiter, offset)) = answered {
                 self.clients[index].committing = None;
-                if self.desk.offsets(waiter).is_ok() {
+                if self.harness.offsets(waiter).is_ok() {
                     self.seen.commits += 1;
                     self.unsure.remove(&offset);
                     self.acknowledged = self.acknowledged.max(offset);
@@ -279,7 +283,7 @@ impl World {
         let first = self.seen.generations.entry(joined.generation).or_insert((protocol.clone(), joined.leader.clone()));
         assert_eq!(first.0, protocol, "one generation has one protocol");
         self.clients[index].member.clone_from(&joined.member);
-        self.clients[index].doing = Doing::Joined(joined);
+        self.clients[index].doing = ClientStep::Joined(joined);
     }
 
     fn saw_sync(&mut self, index: usize, joined: Joined, synced: &Synced) {
@@ -295,17 +299,17 @@ impl World {
         let known =
             self.seen.assigned.entry((joined.generation, joined.member.clone())).or_insert_with(|| plan.clone());
         assert_eq!(*known, plan, "a member has one assignment in a generation");
-        self.clients[index].doing = Doing::Working(joined);
+        self.clients[index].doing = ClientStep::Working(joined);
     }
 
     fn reload(&mut self) {
         self.seen.reloads += 1;
-        self.desk.reload();
+        self.harness.reload();
         self.forget_generations();
         // All connections of the node are closed.
         for client in &mut self.clients {
-            if let Doing::Joining(_) | Doing::Syncing(..) = client.doing {
-                client.doing = Doing::Nothing;
+            if let ClientStep::Joining(_) | ClientStep::Syncing(..) = client.doing {
+                client.doing = ClientStep::Nothing;
             }
             client.committing = None;
         }
@@ -313,7 +317,7 @@ impl World {
     }
 
     fn check(&mut self) {
-        let stored = self.desk.fetched("t");
+        let stored = self.harness.fetched("t");
         // Later commits have higher offsets here, but a delayed write of a lower offset may have arrived last.
         assert!(
             stored == self.acknowledged || self.unsure.contains(&stored) || stored >= 0 && stored < self.acknowledged,
@@ -325,47 +329,47 @@ impl World {
     /// Completes all writes and advances the clock. Every waiting request must get a response.
     fn finish(&mut self) {
         for _ in 0..20 {
-            while !self.desk.held.is_empty() {
-                self.desk.settle(Ok(()));
+            while !self.harness.held.is_empty() {
+                self.harness.settle(Ok(()));
             }
-            self.desk.advance(60_000);
+            self.harness.advance(60_000);
         }
         self.collect();
         for waiter in &self.abandoned {
-            assert!(!self.desk.is_waiting(*waiter), "{waiter:?} is lost, though its client is gone too");
+            assert!(!self.harness.is_waiting(*waiter), "{waiter:?} is lost, though its client is gone too");
         }
         for client in &self.clients {
             assert!(
-                !matches!(client.doing, Doing::Joining(_) | Doing::Syncing(..)),
+                !matches!(client.doing, ClientStep::Joining(_) | ClientStep::Syncing(..)),
                 "a lost waiter: {:?}",
                 client.doing
             );
             assert!(client.committing.is_none(), "a lost commit");
         }
         self.check();
-        let before = self.desk.fetched("t");
-        self.desk.reload();
-        assert_eq!(self.desk.fetched("t"), before, "memory and log agree");
+        let before = self.harness.fetched("t");
+        self.harness.reload();
+        assert_eq!(self.harness.fetched("t"), before, "memory and log agree");
         // A group without activity becomes empty and accepts new members.
-        self.desk.advance(60_000);
-        self.desk.writes_at_once = true;
-        while !self.desk.held.is_empty() {
-            self.desk.settle(Ok(()));
+        self.harness.advance(60_000);
+        self.harness.writes_at_once = true;
+        while !self.harness.held.is_empty() {
+            self.harness.settle(Ok(()));
         }
-        let generation = self.desk.shard.describe(GROUP).map_or(0, |described| described.generation);
-        let join = self.desk.join(join_of(""));
-        self.desk.advance(10_000);
-        assert_eq!(self.desk.joined(join).generation, generation + 1);
+        let generation = self.harness.shard.describe(GROUP).map_or(0, |described| described.generation);
+        let join = self.harness.join(join_of(""));
+        self.harness.advance(10_000);
+        assert_eq!(self.harness.joined(join).generation, generation + 1);
     }
 }
 
-fn run(seed: u64) -> (Seen, Vec<(Waiter, Reply)>) {
-    let mut world = World::new(seed);
+fn run(seed: u64) -> (Coverage, Vec<(Waiter, Reply)>) {
+    let mut world = Simulation::new(seed);
     for _ in 0..600 {
         world.step();
     }
     world.finish();
-    (world.seen, world.desk.replies.into_iter().collect())
+    (world.seen, world.harness.replies.into_iter().collect())
 }
 
 /// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.

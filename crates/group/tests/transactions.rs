@@ -2,10 +2,10 @@
 
 #![cfg(test)]
 
-#[path = "support/desk.rs"]
-mod desk;
+#[path = "support/harness.rs"]
+mod harness;
 
-use desk::{GROUP, commit_of, join_of};
+use harness::{GROUP, commit_of, join_of};
 use millstream_group::{
     ByTopic, CommitRequest, Config, Effects, Error, FetchRequest, FetchedOffset, NoTopics, Now, Producer, Reply, Shard,
     Ticket, Waiter, WriteError,

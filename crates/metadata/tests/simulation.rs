@@ -9,11 +9,11 @@
 mod node;
 #[path = "simulation/search.rs"]
 mod search;
-#[path = "simulation/world.rs"]
-mod world;
+#[path = "simulation/simulation.rs"]
+mod simulation;
 
 use search::{explore, run};
-use world::{Faults, World};
+use simulation::{Faults, Simulation};
 
 /// Random histories per setting. The environment variable `SIMULATION_SEEDS` sets another number.
 const SEEDS: u64 = 250;
@@ -41,6 +41,6 @@ fn random_histories_keep_committed_records() {
 fn searched_histories_with_two_crashes_keep_two_records() {
     let faults = Faults { records: 2, crashes: 2, power_failures: 0, lags: 0, delays: 0 };
     let limit = given_seeds().map_or(STATES, |seeds| STATES.max(usize::try_from(seeds).unwrap() * STATES_PER_SEED));
-    let states = explore(World::new((1, 1), faults), limit);
+    let states = explore(Simulation::new((1, 1), faults), limit);
     assert!(states >= STATES, "{states} states are too few: the model hardly moves");
 }

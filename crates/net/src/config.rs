@@ -1,7 +1,7 @@
 //! Configuration of a listener.
 
-use crate::connection_quota::{ConnectionLimits, ListenerPlaces};
-use crate::{Budget, Places, Tls};
+use crate::connection_quota::{ConnectionLimits, ListenerQuota};
+use crate::{Budget, ConnectionQuota, Tls};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub struct ListenerConfig {
     /// Host and port to listen on. With port 0, the operating system chooses the port.
     pub address: String,
     /// Connection limits of this listener and of the node.
-    pub places: ListenerPlaces,
+    pub places: ListenerQuota,
     /// Memory budget for large frames, shared with other listeners.
     pub budget: Arc<Budget>,
     /// Maximum size of a frame in bytes (`socket.request.max.bytes`). A larger frame closes its connection.
@@ -35,7 +35,7 @@ impl ListenerConfig {
         Self {
             name: name.into(),
             address: address.into(),
-            places: Places::new(ConnectionLimits::default()).of_listener(usize::MAX, u32::MAX),
+            places: ConnectionQuota::new(ConnectionLimits::default()).of_listener(usize::MAX, u32::MAX),
             budget: Budget::new(usize::MAX),
             frame_bytes_max: 100 << 20,
             tls: None,

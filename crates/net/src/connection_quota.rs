@@ -2,8 +2,8 @@
 //!
 //! As in Kafka, a connection above the limit of the node or listener waits until another one closes. A connection above
 //! the limit of its address is closed immediately. A connection above the connection rate of its address is closed
-//! after the throttle time (KIP-612). Limits can change at any time, and open connections stay open. [`Seats`] decides,
-//! [`Places`] waits.
+//! after the throttle time (KIP-612). Limits can change at any time, and open connections stay open. [`QuotaState`] decides,
+//! [`ConnectionQuota`] waits.
 
 use crate::Rate;
 use millstream_runtime::Clock;
@@ -96,7 +96,7 @@ enum Admission {
 
 /// Limits and current usage of the node or of one listener.
 #[derive(Debug)]
-struct Room {
+struct SlotUsage {
     max: usize,
     open: usize,
     /// Average time between two new connections, or `None` without a rate limit.
@@ -108,7 +108,7 @@ struct Room {
 /// Maximum burst, as the time in which the rate would allow it.
 const BURST: Duration = Duration::from_secs(1);
 
-impl Room {
+impl SlotUsage {
     fn new(max: usize, rate: u32) -> Self {
         // Higher rates count as unlimited, since no machine accepts so many connections.
         let interval = Some(rate).filter(|rate| *rate < 1_000_000).map(|rate| BURST / rate.max(1));
@@ -137,9 +137,9 @@ impl Room {
 
 /// Open connections and the admission decision, without I/O. The caller passes the time.
 #[derive(Debug)]
-struct Seats {
-    all: Room,
-    listeners: Vec<Room>,
+struct QuotaState {
+    all: SlotUsage,
+    listeners: Vec<SlotUsage>,
     per_address: usize,
     overrides: HashMap<IpAddr, usize>,
     address_rates: AddressRates,
@@ -148,11 +148,11 @@ struct Seats {
     came: HashMap<IpAddr, Rate>,
 }
 
-impl Seats {
+impl QuotaState {
     fn new(limits: ConnectionLimits) -> Self {
         let ConnectionLimits { max, rate, per_address, overrides, address_rates } = limits;
         Self {
-            all: Room::new(max, rate),
+            all: SlotUsage::new(max, rate),
             listeners: Vec::new(),
             per_address,
             overrides,
@@ -226,15 +226,15 @@ impl Seats {
 
 /// Connection slots of a node, shared by its listeners.
 #[derive(Debug)]
-pub struct Places {
-    seats: Mutex<Seats>,
+pub struct ConnectionQuota {
+    seats: Mutex<QuotaState>,
     freed: Notify,
 }
 
-impl Places {
+impl ConnectionQuota {
     #[must_use]
     pub fn new(limits: ConnectionLimits) -> Arc<Self> {
-        Arc::new(Self { seats: Mutex::new(Seats::new(limits)), freed: Notify::new() })
+        Arc::new(Self { seats: Mutex::new(QuotaState::new(limits)), freed: Notify::new() })
     }
 
     /// Changes the limits. Open connections stay open and count.
@@ -245,21 +245,21 @@ impl Places {
 
     /// Adds a listener with its own limits: `max` open connections and `rate` new connections per second.
     #[must_use]
-    pub fn of_listener(self: &Arc<Self>, max: usize, rate: u32) -> ListenerPlaces {
+    pub fn of_listener(self: &Arc<Self>, max: usize, rate: u32) -> ListenerQuota {
         let mut seats = self.seats.lock();
-        seats.listeners.push(Room::new(max, rate));
-        ListenerPlaces { places: self.clone(), listener: seats.listeners.len() - 1 }
+        seats.listeners.push(SlotUsage::new(max, rate));
+        ListenerQuota { places: self.clone(), listener: seats.listeners.len() - 1 }
     }
 }
 
 /// Connection slots of one listener.
 #[derive(Debug, Clone)]
-pub struct ListenerPlaces {
-    places: Arc<Places>,
+pub struct ListenerQuota {
+    places: Arc<ConnectionQuota>,
     listener: usize,
 }
 
-impl ListenerPlaces {
+impl ListenerQuota {
     /// Changes the listener's own limits. Open connections stay open and count.
     pub fn limit(&self, max: usize, rate: u32) {
         self.places.seats.lock().listeners[self.listener].limit(max, rate);
@@ -273,7 +273,7 @@ impl ListenerPlaces {
         address: IpAddr,
         clock: &dyn Clock,
         waits: impl Fn(&str),
-    ) -> Result<Place, Refused> {
+    ) -> Result<ConnectionPermit, Refused> {
         // An IPv4 client has the same address on IPv4 and dual-stack sockets.
         let address = address.to_canonical();
         loop {
@@ -283,7 +283,7 @@ impl ListenerPlaces {
             let admission = self.places.seats.lock().admit(self.listener, address, clock.elapsed());
             match admission {
                 Admission::Taken => {
-                    return Ok(Place { places: self.places.clone(), listener: self.listener, address });
+                    return Ok(ConnectionPermit { places: self.places.clone(), listener: self.listener, address });
                 }
                 Admission::Refused(refused) => return Err(refused),
                 Admission::Full => {
@@ -305,13 +305,13 @@ impl ListenerPlaces {
 
 /// Slot of one connection. Dropping it releases the slot.
 #[derive(Debug)]
-pub struct Place {
-    places: Arc<Places>,
+pub struct ConnectionPermit {
+    places: Arc<ConnectionQuota>,
     listener: usize,
     address: IpAddr,
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.places.seats.lock().leave(self.listener, self.address);
         self.places.freed.notify_waiters();
@@ -330,9 +330,9 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
-    fn seats(limits: ConnectionLimits, listeners: &[(usize, u32)]) -> Seats {
-        let mut seats = Seats::new(limits);
-        seats.listeners.extend(listeners.iter().map(|(max, rate)| Room::new(*max, *rate)));
+    fn seats(limits: ConnectionLimits, listeners: &[(usize, u32)]) -> QuotaState {
+        let mut seats = QuotaState::new(limits);
+        seats.listeners.extend(listeners.iter().map(|(max, rate)| SlotUsage::new(*max, *rate)));
         seats
     }
 

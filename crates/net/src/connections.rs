@@ -1,7 +1,7 @@
 //! Connections with the same name, limits and handler: those of a listener, or those that another crate has accepted.
 
 use crate::connection::{Connection, Incoming};
-use crate::connection_quota::Place;
+use crate::connection_quota::ConnectionPermit;
 use crate::counts::Counts;
 use crate::memory::Memory;
 use crate::wire::Chunks;
@@ -43,7 +43,7 @@ impl Connections {
         }
     }
 
-    pub fn serve(&self, incoming: Incoming, peer: SocketAddr, place: Option<Place>) {
+    pub fn serve(&self, incoming: Incoming, peer: SocketAddr, place: Option<ConnectionPermit>) {
         let mut context = ConnectionContext::new(self.name.clone(), peer, NEXT_ID.fetch_add(1, Ordering::Relaxed));
         if self.config.authenticates.is_some() {
             context.authentication = Authentication::needed();

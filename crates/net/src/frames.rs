@@ -9,7 +9,7 @@ use crate::Error;
 use crate::budget::Charge;
 use crate::idle::{Arrival, Idle};
 use crate::memory::{self, LARGE_BYTES_HERE, Memory, SHARED_BYTES};
-use crate::read_coalescing::{Gather, ROOM_BYTES, STOP_MAX, Together};
+use crate::read_coalescing::{CoalescingTimer, ROOM_BYTES, ReadCoalescer, STOP_MAX};
 use crate::wire::Source;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::future::poll_fn;
@@ -40,8 +40,8 @@ pub struct FrameReader {
     memory: Arc<Memory>,
     /// Memory charge of the last large frame returned.
     charge: Option<Charge>,
-    gather: Gather,
-    together: Together,
+    gather: ReadCoalescer,
+    together: CoalescingTimer,
     /// Value last passed to [`Source::set_low_water`].
     low_water: usize,
     /// Memory charge of a shared buffer with room for large frames.
@@ -60,8 +60,8 @@ impl FrameReader {
             shared: BytesMut::new(),
             memory,
             charge: None,
-            gather: Gather::new(),
-            together: Together::default(),
+            gather: ReadCoalescer::new(),
+            together: CoalescingTimer::default(),
             low_water: 1,
             room: None,
             frame_bytes_max,
@@ -209,7 +209,7 @@ impl FrameReader {
     }
 
     /// Returns the shared buffer to read into and the timers that limit the read.
-    fn buffer(&mut self, needed: usize) -> (Buffer<'_>, &mut Idle, &mut Together) {
+    fn buffer(&mut self, needed: usize) -> (Buffer<'_>, &mut Idle, &mut CoalescingTimer) {
         let room = self.room.as_ref().map(|_| &*self.memory);
         (Buffer { bytes: &mut self.shared, room, needed }, &mut self.idle, &mut self.together)
     }

@@ -1,7 +1,7 @@
 //! A named listener: accepts connections up to the connection limits and serves each in its own task.
 
 use crate::connection::Incoming;
-use crate::connection_quota::{ListenerPlaces, Place, Refused};
+use crate::connection_quota::{ConnectionPermit, ListenerQuota, Refused};
 use crate::connections::Connections;
 use crate::pacing::Pacing;
 use crate::{Error, Handler, ListenerConfig};
@@ -112,7 +112,7 @@ pub fn serve(listener: Listener, runtime: &Runtime, metrics: &Metrics, handler: 
 struct Acceptor {
     connections: Connections,
     pacing: Pacing,
-    places: ListenerPlaces,
+    places: ListenerQuota,
     clock: Arc<dyn Clock>,
     late: Arc<Semaphore>,
 }
@@ -138,7 +138,7 @@ impl Acceptor {
     }
 
     /// Waits for a free connection slot. Later connections wait in the kernel's queue.
-    async fn place(&self, peer: SocketAddr) -> Result<Place, Refused> {
+    async fn place(&self, peer: SocketAddr) -> Result<ConnectionPermit, Refused> {
         let waits = |limit: &str| {
             self.connections.counts.delayed.inc();
             tracing::warn!(listener = %self.connections.name, limit, "the connection limit is reached; new connections wait");

@@ -51,9 +51,9 @@ const BATCH_BYTES: usize = 8 << 10;
 /// Reusable timer for the short waits of a connection. Each wait only moves the deadline, which is cheap, and the timer
 /// rarely fires.
 #[derive(Debug, Default)]
-pub struct Together(Option<Pin<Box<Sleep>>>);
+pub struct CoalescingTimer(Option<Pin<Box<Sleep>>>);
 
-impl Together {
+impl CoalescingTimer {
     /// Runs `future` with a timeout of `wait`. Returns `None` after the timeout.
     pub async fn within<T>(&mut self, wait: Duration, future: impl Future<Output = T>) -> Option<T> {
         let mut future = pin!(future);
@@ -76,7 +76,7 @@ impl Together {
 
 /// Traffic of a connection and the batch size derived from it.
 #[derive(Debug)]
-pub struct Gather {
+pub struct ReadCoalescer {
     /// Start of the current window.
     since: Instant,
     frames: u32,
@@ -99,7 +99,7 @@ pub struct Gather {
     is_refused: bool,
 }
 
-impl Gather {
+impl ReadCoalescer {
     pub fn new() -> Self {
         Self {
             since: Instant::now(),
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     /// Sends frames at a constant rate.
-    async fn bring(gather: &mut Gather, frames: u32, bytes: usize, a_second: u32) {
+    async fn bring(gather: &mut ReadCoalescer, frames: u32, bytes: usize, a_second: u32) {
         for _ in 0..frames {
             tokio::time::advance(Duration::from_secs(1) / a_second).await;
             gather.came(bytes);
@@ -244,7 +244,7 @@ mod tests {
             (220_000, 1_000, 1, true, BULK_WAIT_MAX),
             (700_000, 1_000, 1, false, BULK_WAIT_MAX),
         ] {
-            let mut gather = Gather::new();
+            let mut gather = ReadCoalescer::new();
             bring(&mut gather, WINDOW - 1, bytes, a_second).await;
             assert_eq!(gather.low_water(), 1, "nothing is known yet");
             bring(&mut gather, 1, bytes, a_second).await;
@@ -266,8 +266,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_sends_one_at_a_time_is_not_waited_for_and_tried_again_later() {
-        let mut gather = Gather::new();
-        let wanted = async |gather: &mut Gather, windows: u32| {
+        let mut gather = ReadCoalescer::new();
+        let wanted = async |gather: &mut ReadCoalescer, windows: u32| {
             bring(gather, windows * WINDOW, 200, 10_000).await;
             gather.low_water()
         };
@@ -289,7 +289,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_pauses_before_each_frame_is_not_busy_for_long() {
-        let mut gather = Gather::new();
+        let mut gather = ReadCoalescer::new();
         bring(&mut gather, WINDOW, 200, 10_000).await;
         for _ in 0..WINDOW {
             gather.late(0, 0);
@@ -300,7 +300,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_has_stopped_is_not_busy() {
-        let mut gather = Gather::new();
+        let mut gather = ReadCoalescer::new();
         bring(&mut gather, WINDOW, 90_000, 1_000).await;
         gather.stopped();
         assert_eq!((gather.low_water(), gather.low_water_of(50_000), gather.wants_room(16 << 10)), (1, 1, false));
@@ -309,7 +309,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_waited_for_fits_the_room() {
         for bytes in [1, 20, 5_000, 100_000, 150_000, 200_000, 380_000] {
-            let mut gather = Gather::new();
+            let mut gather = ReadCoalescer::new();
             bring(&mut gather, WINDOW, bytes, 20_000).await;
             assert!(gather.low_water() <= BYTES_MAX, "{bytes}");
             assert!(gather.low_water() >= 1, "{bytes}");

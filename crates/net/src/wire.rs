@@ -107,8 +107,8 @@ impl Secured {
 
     /// Sends `before` and then the file range in chunks. The response header shares a TLS record with the first bytes
     /// of the file.
-    async fn file(&mut self, before: &mut Vec<Bytes>, range: &FileRange, ways: Ways<'_>) -> Result<(), Error> {
-        let Ways { idle, counts } = ways;
+    async fn file(&mut self, before: &mut Vec<Bytes>, range: &FileRange, ways: Accounting<'_>) -> Result<(), Error> {
+        let Accounting { idle, counts } = ways;
         let mut buffer = self.chunks.lend();
         let (mut position, end) = (range.position, range.position + range.len as u64);
         while position < end {
@@ -124,7 +124,8 @@ impl Secured {
             if chunk.is_empty() {
                 return Err(Error::Truncated { position });
             }
-            self.bytes(before.iter().map(|bytes| &bytes[..]).chain([chunk]), Ways { idle: &mut *idle, counts }).await?;
+            self.bytes(before.iter().map(|bytes| &bytes[..]).chain([chunk]), Accounting { idle: &mut *idle, counts })
+                .await?;
             before.clear();
             counts.file_read.add(chunk.len() as u64);
             position += chunk.len() as u64;
@@ -135,7 +136,7 @@ impl Secured {
         Ok(())
     }
 
-    async fn bytes<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, ways: Ways<'_>) -> Result<(), Error> {
+    async fn bytes<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, ways: Accounting<'_>) -> Result<(), Error> {
         let mut slices: Vec<IoSlice<'_>> = parts.map(IoSlice::new).collect();
         let mut rest = &mut slices[..];
         // Removes leading empty slices.
@@ -153,7 +154,7 @@ impl Secured {
     }
 }
 
-struct Ways<'a> {
+struct Accounting<'a> {
     idle: &'a mut Idle,
     counts: &'a Counts,
 }
@@ -167,10 +168,10 @@ impl Wire for Secured {
         for part in parts.iter() {
             match part {
                 Part::Bytes(part) => bytes.push(part.clone()),
-                Part::File(range) => self.file(&mut bytes, range, Ways { idle: &mut *idle, counts }).await?,
+                Part::File(range) => self.file(&mut bytes, range, Accounting { idle: &mut *idle, counts }).await?,
             }
         }
-        self.bytes(bytes.iter().map(|bytes| &bytes[..]), Ways { idle: &mut *idle, counts }).await?;
+        self.bytes(bytes.iter().map(|bytes| &bytes[..]), Accounting { idle: &mut *idle, counts }).await?;
         // The TLS library buffers what the socket did not accept.
         idle.limit(self.stream.flush()).await??;
         Ok(())

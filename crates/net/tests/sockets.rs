@@ -6,12 +6,12 @@
 mod files;
 #[path = "sockets/harness.rs"]
 mod harness;
+#[path = "sockets/pipelining.rs"]
+mod pipelining;
 #[path = "sockets/pressure.rs"]
 mod pressure;
 #[path = "sockets/tls.rs"]
 mod tls;
-#[path = "sockets/together.rs"]
-mod together;
 
 use harness::{Node, OVERLAPS, frame, handler, read_frame, until};
 use millstream_net::{Adopted, Answer, Error, Listener, ListenerConfig, Part};

@@ -44,12 +44,12 @@ pub(crate) struct Cleaners {
 }
 
 /// Guard that excludes a log from compaction until it is dropped.
-pub(crate) struct KeptOff<'a> {
+pub(crate) struct CompactionPause<'a> {
     cleaners: &'a Cleaners,
     partition: TopicPartition,
 }
 
-impl Drop for KeptOff<'_> {
+impl Drop for CompactionPause<'_> {
     fn drop(&mut self) {
         self.cleaners.kept_off.lock().remove(&self.partition);
     }
@@ -109,9 +109,9 @@ impl Cleaners {
     }
 
     /// Excludes a log from compaction until the returned guard is dropped. Waits until no worker is compacting it.
-    pub(crate) async fn keep_off(&self, clock: &dyn Clock, partition: TopicPartition) -> KeptOff<'_> {
+    pub(crate) async fn keep_off(&self, clock: &dyn Clock, partition: TopicPartition) -> CompactionPause<'_> {
         self.kept_off.lock().insert(partition);
-        let kept = KeptOff { cleaners: self, partition };
+        let kept = CompactionPause { cleaners: self, partition };
         while self.has(partition) {
             clock.sleep(LOOK).await;
         }

@@ -2,8 +2,8 @@
 //! whether it accepts writes. If not, all of its partitions are offline until it does.
 
 use crate::folder::Folder;
-use crate::folders::Place;
-use crate::follow::{self, Deed};
+use crate::folders::ReplicaLocation;
+use crate::follow::{self, PartitionOperation};
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
 use crate::{folder_scan, moving, upkeep};
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 
 /// Result of a health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum HealthCheck {
     /// The folder is usable.
     Well,
     /// The disk is full. Existing records remain readable.
@@ -26,35 +26,35 @@ pub(crate) enum Look {
 }
 
 /// Checks an online folder and marks it as offline if it is unusable. `is_suspect` is set after a failed write.
-pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspect: bool) -> Look {
+pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspect: bool) -> HealthCheck {
     if let Err(cause) = folder.check_present().await {
         take_offline(shared, folder, cause);
-        return Look::Offline;
+        return HealthCheck::Offline;
     }
     if !folder.is_suspect.swap(false, Ordering::AcqRel) && !is_suspect {
-        return Look::Well;
+        return HealthCheck::Well;
     }
     match probe_folder(&*shared.runtime.disk, &folder.path).await {
         Ok(()) => {
             if let Some(cause) = folder.lacks_room().await {
                 // Logs are reopened, because smaller writes succeed.
                 note_refusal(&shared.runtime, folder, cause);
-                return Look::Well;
+                return HealthCheck::Well;
             }
             if folder.end_refusal() {
                 tracing::info!(folder = %folder.path.display(), "the data folder accepts writes again");
                 upkeep::count(shared);
             }
-            Look::Well
+            HealthCheck::Well
         }
         Err(error) if is_full(&error) => {
             note_refusal(&shared.runtime, folder, error.to_string());
             upkeep::count(shared);
-            Look::Full
+            HealthCheck::Full
         }
         Err(error) => {
             take_offline(shared, folder, error.to_string());
-            Look::Offline
+            HealthCheck::Offline
         }
     }
 }
@@ -124,7 +124,7 @@ pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Opt
     }
     // Replicas that were moving from or to this folder may be in either folder.
     let mut replicas = moving::resolve(shared, false).await;
-    replicas.retain(|id| shared.folders.place(*id) != Some(Place::In(folder.place)));
+    replicas.retain(|id| shared.folders.place(*id) != Some(ReplicaLocation::In(folder.place)));
     replicas.extend(shared.folders.replicas_in(folder));
     let mut work = Vec::new();
     for id in replicas {
@@ -135,7 +135,7 @@ pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Opt
         }
     }
     // The disk may have been disconnected, so only synced data is trusted.
-    let back = follow::in_trips(shared, work, Deed::Reopen(Recovery::POWER_LOST)).await;
+    let back = follow::in_trips(shared, work, PartitionOperation::Reopen(Recovery::POWER_LOST)).await;
     if let Err(error) = shared.folders.store().await {
         tracing::warn!(%error, "could not write the list of partitions per data folder; trying again");
     }

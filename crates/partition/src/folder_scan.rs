@@ -4,7 +4,7 @@
 use crate::Error;
 use crate::checkpoint::{self, CLEANED, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID};
 use crate::folder::Folder;
-use crate::folders::Place;
+use crate::folders::ReplicaLocation;
 use crate::moving;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
@@ -70,10 +70,10 @@ async fn note(shared: &Shared, replica: TopicPartition, (name, folder): (&str, &
         let error = Error::TwoFolders { name: name.into(), first, second };
         tracing::error!(%error, in_use = %other.path.display(), "a data folder contains a partition that is served from another data folder");
     } else if topic_in(shared, &other, name).await? == Some(replica.topic) {
-        shared.folders.settle(replica, Place::Twice(other.place, folder.place));
+        shared.folders.settle(replica, ReplicaLocation::Twice(other.place, folder.place));
     } else {
         set_aside(shared, &other, name).await?;
-        shared.folders.settle(replica, Place::In(folder.place));
+        shared.folders.settle(replica, ReplicaLocation::In(folder.place));
     }
     Ok(())
 }

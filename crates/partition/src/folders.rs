@@ -1,18 +1,18 @@
 //! Data folders of a node. The first one holds the metadata and is required. If another one fails, only its partitions
 //! go offline.
 
-mod places;
+mod locations;
 mod record;
 
-pub(crate) use places::Place;
+pub(crate) use locations::ReplicaLocation;
 
 use crate::Error;
 use crate::folder::Folder;
 use bytes::Bytes;
+use locations::ReplicaLocations;
 use millstream_runtime::Runtime;
 use millstream_types::{BrokerId, ClusterId, DirectoryId, FolderIdentity, TopicPartition};
 use parking_lot::Mutex;
-use places::Places;
 use record::Record;
 use std::collections::BTreeMap;
 use std::io;
@@ -57,7 +57,7 @@ pub struct Folders {
     runtime: Runtime,
     identity: FolderIdentity,
     boot: Option<String>,
-    places: Mutex<Places>,
+    places: Mutex<ReplicaLocations>,
     /// The first folder's record of the other folders, as last written.
     stored: tokio::sync::Mutex<Record>,
     /// Last known path of each directory id.
@@ -100,7 +100,7 @@ impl Folders {
             folders.note_outcome(folder, outcome).await?;
         }
         let record = folders.stored.lock().await.clone();
-        *folders.places.lock() = Places::new(&record, folders.all.len(), |id| folders.number_of(id));
+        *folders.places.lock() = ReplicaLocations::new(&record, folders.all.len(), |id| folders.number_of(id));
         Ok(folders)
     }
 
@@ -189,14 +189,18 @@ impl Folders {
         self.all.iter().map(status).collect()
     }
 
-    pub(crate) fn place(&self, replica: TopicPartition) -> Option<Place> {
+    pub(crate) fn place(&self, replica: TopicPartition) -> Option<ReplicaLocation> {
         self.places.lock().get(replica)
     }
 
     /// Replicas that are assigned to the folder.
     pub(crate) fn replicas_in(&self, folder: &Folder) -> Vec<TopicPartition> {
         let places = self.places.lock();
-        places.iter().filter(|(_, place)| *place == Place::In(folder.place)).map(|(replica, _)| replica).collect()
+        places
+            .iter()
+            .filter(|(_, place)| *place == ReplicaLocation::In(folder.place))
+            .map(|(replica, _)| replica)
+            .collect()
     }
 
     /// Records that a replica was found in a folder. Returns the other folder if the replica was already found in one.
@@ -213,22 +217,22 @@ impl Folders {
     pub(crate) fn directory_of(&self, replica: TopicPartition) -> Option<DirectoryId> {
         match self.place(replica) {
             None => self.id_of(self.first()),
-            Some(Place::In(number)) => self.id_of(&self.all[number]),
-            Some(Place::Gone(id)) => Some(id),
-            Some(Place::Twice(..)) => None,
+            Some(ReplicaLocation::In(number)) => self.id_of(&self.all[number]),
+            Some(ReplicaLocation::Gone(id)) => Some(id),
+            Some(ReplicaLocation::Twice(..)) => None,
         }
     }
 
     /// Records that a missing replica belongs to the folder with that directory id.
     pub(crate) fn expect(&self, replica: TopicPartition, id: DirectoryId) {
-        let place = self.number_of(id).map_or(Place::Gone(id), Place::In);
+        let place = self.number_of(id).map_or(ReplicaLocation::Gone(id), ReplicaLocation::In);
         self.places.lock().set(replica, place);
     }
 
-    pub(crate) fn settle(&self, replica: TopicPartition, place: Place) {
+    pub(crate) fn settle(&self, replica: TopicPartition, place: ReplicaLocation) {
         let mut places = self.places.lock();
         match place {
-            Place::In(folder) => places.settle(replica, folder),
+            ReplicaLocation::In(folder) => places.settle(replica, folder),
             other => places.set(replica, other),
         }
     }
@@ -294,9 +298,9 @@ impl Folders {
         let mut record = Record::default();
         for (replica, place) in self.places.lock().iter() {
             let id = match place {
-                Place::In(folder) => self.all[folder].id(),
-                Place::Gone(id) => Some(id),
-                Place::Twice(..) => None,
+                ReplicaLocation::In(folder) => self.all[folder].id(),
+                ReplicaLocation::Gone(id) => Some(id),
+                ReplicaLocation::Twice(..) => None,
             };
             record.replicas.extend(id.map(|id| (replica, id)));
         }
@@ -316,8 +320,8 @@ impl Folders {
     pub(crate) fn is_offline(&self, replica: TopicPartition) -> bool {
         match self.place(replica) {
             None => !self.first().is_online(),
-            Some(Place::In(number)) => !self.all[number].is_online(),
-            Some(Place::Gone(_) | Place::Twice(..)) => true,
+            Some(ReplicaLocation::In(number)) => !self.all[number].is_online(),
+            Some(ReplicaLocation::Gone(_) | ReplicaLocation::Twice(..)) => true,
         }
     }
 
@@ -325,17 +329,17 @@ impl Folders {
     pub(crate) fn folder_of(&self, replica: TopicPartition, name: &str) -> Result<Arc<Folder>, Error> {
         match self.place(replica) {
             None => Ok(self.first().clone()),
-            Some(Place::In(number)) => {
+            Some(ReplicaLocation::In(number)) => {
                 let folder = &self.all[number];
                 match folder.failure() {
                     None => Ok(folder.clone()),
                     Some(cause) => Err(Error::FolderOffline { name: name.into(), path: folder.path.clone(), cause }),
                 }
             }
-            Some(Place::Gone(id)) => {
+            Some(ReplicaLocation::Gone(id)) => {
                 Err(Error::FolderGone { name: name.into(), path: self.last_path(id), id, record: self.record_path() })
             }
-            Some(Place::Twice(first, second)) => Err(Error::TwoFolders {
+            Some(ReplicaLocation::Twice(first, second)) => Err(Error::TwoFolders {
                 name: name.into(),
                 first: self.all[first].path.clone(),
                 second: self.all[second].path.clone(),
@@ -351,7 +355,7 @@ impl Folders {
     pub(crate) fn report(&self) {
         let mut gone: BTreeMap<DirectoryId, usize> = BTreeMap::new();
         for (_, place) in self.places.lock().iter() {
-            if let Place::Gone(id) = place {
+            if let ReplicaLocation::Gone(id) = place {
                 *gone.entry(id).or_default() += 1;
             }
         }

@@ -16,7 +16,7 @@ const PARTITIONS_PER_TRIP: usize = 16;
 
 /// State in which a partition's files were left, which decides the recovery.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Left {
+pub(crate) enum ShutdownState {
     /// As the last process left the data folder.
     AtStart,
     /// The partition has no files yet.
@@ -27,16 +27,20 @@ pub(crate) enum Left {
 
 /// Operation on a set of partitions.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Deed {
+pub(crate) enum PartitionOperation {
     /// Opens partitions that are not open, and applies their state and options.
-    Settle(Left),
+    Settle(ShutdownState),
     /// Reopens partitions that were closed after a disk failure.
     Reopen(Recovery),
 }
 
 /// Runs an operation on partitions, several per job on the disk pool, because each takes dozens of small file
 /// operations. Returns the number of partitions that are writable afterwards.
-pub(crate) async fn in_trips(shared: &Arc<Shared>, work: Vec<(Arc<Topic>, PartitionIndex)>, deed: Deed) -> usize {
+pub(crate) async fn in_trips(
+    shared: &Arc<Shared>,
+    work: Vec<(Arc<Topic>, PartitionIndex)>,
+    deed: PartitionOperation,
+) -> usize {
     let usable = Arc::new(AtomicUsize::new(0));
     let mut trips = Vec::new();
     for chunk in work.chunks(PARTITIONS_PER_TRIP) {
@@ -44,8 +48,8 @@ pub(crate) async fn in_trips(shared: &Arc<Shared>, work: Vec<(Arc<Topic>, Partit
         let trip = async move {
             for (topic, index) in chunk {
                 let is_usable = match deed {
-                    Deed::Settle(left) => settle(owned.clone(), topic, index, left).await,
-                    Deed::Reopen(recovery) => reopen(&owned, &topic, index, recovery).await,
+                    PartitionOperation::Settle(left) => settle(owned.clone(), topic, index, left).await,
+                    PartitionOperation::Reopen(recovery) => reopen(&owned, &topic, index, recovery).await,
                 };
                 usable.fetch_add(usize::from(is_usable), Ordering::Relaxed);
             }
@@ -70,7 +74,7 @@ pub(crate) async fn reopen(
 ) -> bool {
     let id = TopicPartition::new(topic.id, index);
     shared.partitions.write().remove(&id);
-    if !settle(shared.clone(), topic.clone(), index, Left::Known(recovery)).await {
+    if !settle(shared.clone(), topic.clone(), index, ShutdownState::Known(recovery)).await {
         return false;
     }
     let handle = match shared.partitions.read().get(&id) {
@@ -81,7 +85,7 @@ pub(crate) async fn reopen(
 }
 
 /// Opens the partition if necessary, and applies its state and options. Returns whether it is open afterwards.
-async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, left: Left) -> bool {
+async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, left: ShutdownState) -> bool {
     let id = TopicPartition::new(topic.id, index);
     let open = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => Some(handle.clone()),
@@ -121,7 +125,7 @@ async fn open_somewhere(
     shared: &Arc<Shared>,
     topic: &Topic,
     index: PartitionIndex,
-    left: Left,
+    left: ShutdownState,
 ) -> Result<Arc<Partition>, Error> {
     let id = TopicPartition::new(topic.id, index);
     let name = millstream_storage::folder_name(&topic.name, index);
@@ -135,7 +139,7 @@ async fn open_somewhere(
         folder.is_suspect.store(true, Ordering::Release);
         avoid.push(folder.place);
         let has_others = shared.folders.all().iter().any(|other| other.is_online() && !avoid.contains(&other.place));
-        let goes_elsewhere = matches!(left, Left::New) && is_of_the_disk(&error) && has_others;
+        let goes_elsewhere = matches!(left, ShutdownState::New) && is_of_the_disk(&error) && has_others;
         if !goes_elsewhere || !folder_scan::unmake(shared, &folder, (&topic.name, id)).await {
             return Err(error);
         }
@@ -155,7 +159,7 @@ async fn open_partition(
     shared: &Arc<Shared>,
     topic: &Topic,
     (index, folder): (PartitionIndex, &Arc<Folder>),
-    left: Left,
+    left: ShutdownState,
 ) -> Result<Arc<Partition>, Error> {
     let dir = folder.path.clone();
     let id = LogId { dir, topic: topic.name.to_string(), partition: TopicPartition::new(topic.id, index) };
@@ -163,9 +167,9 @@ async fn open_partition(
     let name = millstream_storage::folder_name(&topic.name, index);
     let failed = |error| Error::Storage { name: name.as_str().into(), source: Arc::new(error) };
     let recovery = match left {
-        Left::AtStart => folder.recovery(),
-        Left::New => Recovery::CLEAN,
-        Left::Known(recovery) => recovery,
+        ShutdownState::AtStart => folder.recovery(),
+        ShutdownState::New => Recovery::CLEAN,
+        ShutdownState::Known(recovery) => recovery,
     };
     let opened = Log::open(shared.runtime.clone(), id.clone(), topic.config.clone(), recovery).await;
     let is_anew = matches!(opened, Err(LogError::WrongTopic { .. }));
@@ -184,7 +188,7 @@ async fn open_partition(
     }
     let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0)).unwrap_or_default();
     // A partition that was assigned to this broker after its start has no files yet.
-    if !matches!(left, Left::New) && log.log_end() < known_end {
+    if !matches!(left, ShutdownState::New) && log.log_end() < known_end {
         let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
         continue_log(&log, known_end, (recovery, replicas)).await.map_err(failed)?;
     }

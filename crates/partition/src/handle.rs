@@ -3,7 +3,7 @@
 use crate::partition::Partition;
 use crate::writer::Appending;
 use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, producers};
-use millstream_record::{Batch, Codec, Compression, DoorRules};
+use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
 use millstream_storage::{ClosedSegment, Epochs, Log};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
@@ -67,12 +67,12 @@ impl PartitionHandle {
 
     /// Current rules of the topic for batches from clients.
     #[must_use]
-    pub fn door_rules(&self) -> DoorRules {
+    pub fn door_rules(&self) -> ValidationRules {
         let config = self.0.log.config();
         let now = self.0.runtime.clock.now().0;
         let before = now.saturating_sub(config.message_timestamp_before_max_ms);
         let after = now.saturating_add(config.message_timestamp_after_max_ms);
-        DoorRules {
+        ValidationRules {
             keys_required: config.compact,
             // Timestamps that the broker sets are always valid.
             timestamps: (!config.log_append_time).then_some(before..=after),
@@ -80,7 +80,7 @@ impl PartitionHandle {
             // A batch header contains the latest timestamp of its records, but not the earliest.
             walk_compressed: !config.log_append_time && config.message_timestamp_before_max_ms < i64::MAX,
             stored: stored(&config),
-            ..DoorRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
+            ..ValidationRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
         }
     }
 

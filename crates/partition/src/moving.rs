@@ -8,7 +8,7 @@
 //! ```
 //! After an interrupted move, `remains` reads the state from these folder names.
 
-mod carry;
+mod execution;
 mod remains;
 mod traces;
 
@@ -104,7 +104,7 @@ fn ask(shared: &Arc<Shared>, id: TopicPartition, folder: &Arc<Folder>) {
                 copy_in: Mutex::default(),
             });
             all.insert(id, own.clone());
-            shared.tasks.spawn("move of a replica", carry::run(shared.clone(), id, own));
+            shared.tasks.spawn("move of a replica", execution::run(shared.clone(), id, own));
         }
     }
 }

@@ -2,8 +2,8 @@
 //! like after a crash, and its users are redirected to the new one.
 
 use crate::folder::Folder;
-use crate::folder_health::{self, Look};
-use crate::folders::Place;
+use crate::folder_health::{self, HealthCheck};
+use crate::folders::ReplicaLocation;
 use crate::follow::{self, is_of_the_disk};
 use crate::service::{Shared, Slot};
 use crate::upkeep;
@@ -22,7 +22,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     if folder.offline.swap(offline.len(), Ordering::Relaxed) != offline.len() {
         upkeep::count(shared);
     }
-    if folder_health::look_at(shared, folder, !offline.is_empty()).await != Look::Well || offline.is_empty() {
+    if folder_health::look_at(shared, folder, !offline.is_empty()).await != HealthCheck::Well || offline.is_empty() {
         return 0;
     }
     // The lock prevents concurrent opening and assignment of partitions.
@@ -42,7 +42,8 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
 /// Partitions of a folder that failed on a write and may be writable again. Partitions with damaged files stay offline.
 fn offline(shared: &Shared, folder: &Arc<Folder>) -> Vec<TopicPartition> {
     let partitions = shared.partitions.read();
-    let is_here = |id: TopicPartition| shared.folders.place(id).is_none_or(|place| place == Place::In(folder.place));
+    let is_here =
+        |id: TopicPartition| shared.folders.place(id).is_none_or(|place| place == ReplicaLocation::In(folder.place));
     let is_offline = |id: TopicPartition, slot: &Slot| match slot {
         Slot::Open(handle) => Arc::ptr_eq(&handle.0.folder, folder) && handle.0.log.failure().is_some(),
         Slot::Failed(error) => is_of_the_disk(error) && is_here(id),

@@ -8,7 +8,7 @@
 //! ```
 
 use crate::config::Config;
-use crate::follow::{self, Deed, Left};
+use crate::follow::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{Error, Meter, PartitionHandle, folder_health, folder_scan, moving, upkeep, writer};
@@ -82,7 +82,7 @@ impl Roles {
     /// Opens the logs of all partitions that the image assigns to this broker.
     pub(crate) async fn open_all(&mut self) {
         let changes = self.apply_latest();
-        change_logs(&self.shared, changes, Left::AtStart).await;
+        change_logs(&self.shared, changes, ShutdownState::AtStart).await;
     }
 
     /// Applies every new image until the node stops.
@@ -166,11 +166,11 @@ pub(crate) async fn run_log_changes(shared: Arc<Shared>) {
         }
         let changes = std::mem::take(&mut *shared.log_changes.changes.lock());
         // Partitions that are opened after the start of the node were created by this process.
-        change_logs(&shared, changes, Left::New).await;
+        change_logs(&shared, changes, ShutdownState::New).await;
     }
 }
 
-async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: Left) {
+async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: ShutdownState) {
     let _settling = shared.settling.lock().await;
     for (topic, index) in changes.removed {
         remove(shared, &topic, index).await;
@@ -179,7 +179,7 @@ async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: Left) {
     let mut assigned = changes.assigned;
     assigned.retain(|(topic, index)| is_assigned(shared, TopicPartition::new(topic.id, *index)));
     shared.folders.choose(assigned.iter().map(|(topic, index)| TopicPartition::new(topic.id, *index)), &[]).await;
-    follow::in_trips(shared, assigned, Deed::Settle(left)).await;
+    follow::in_trips(shared, assigned, PartitionOperation::Settle(left)).await;
     upkeep::count(shared);
     shared.changed();
 }

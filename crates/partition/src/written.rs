@@ -34,7 +34,7 @@ impl Written<'_> {
     /// Updates everything that depends on the log end after an append, on leaders and followers: aborted transactions,
     /// snapshots, the sync that the topic requires, and the replica state.
     pub(crate) async fn settle(&self, partition: &Arc<Partition>) -> Result<(), millstream_storage::Error> {
-        let Noted { aborted, snapshots } = note_producers(partition, self);
+        let ProducerEffects { aborted, snapshots } = note_producers(partition, self);
         if !aborted.is_empty() {
             // This must happen before the high watermark passes the markers, because readers of committed records advance
             // past them then.
@@ -77,30 +77,32 @@ pub(crate) fn note(
 }
 
 /// Producer state at one offset, as a Kafka snapshot and in full.
-struct Known {
+struct ProducerSnapshots {
     snapshot: Bytes,
     kept: Bytes,
 }
 
 /// Effects of batches on the producer state.
 #[derive(Default)]
-struct Noted {
+struct ProducerEffects {
     aborted: Vec<AbortedTxn>,
     /// Producer state at the start of each new segment.
-    snapshots: Vec<(Offset, Known)>,
+    snapshots: Vec<(Offset, ProducerSnapshots)>,
 }
 
 /// Applies batches to the producer state.
-fn note_producers(partition: &Partition, written: &Written<'_>) -> Noted {
+fn note_producers(partition: &Partition, written: &Written<'_>) -> ProducerEffects {
     let placed = &written.placed;
     let bases = if placed.rolled { partition.log.segment_bases(placed.base_offset) } else { Vec::new() };
     let mut producers = partition.producers.lock();
-    let mut noted = Noted::default();
+    let mut noted = ProducerEffects::default();
     let mut is_transactional = false;
     for (base, batch) in written.iter() {
         if bases.contains(&base) {
-            let known =
-                Known { snapshot: snapshot(&producers), kept: producer_checkpoint::encode(&producers.memory()) };
+            let known = ProducerSnapshots {
+                snapshot: snapshot(&producers),
+                kept: producer_checkpoint::encode(&producers.memory()),
+            };
             noted.snapshots.push((base, known));
         }
         let completed = note(&mut producers, batch, base, stamp(batch, placed.append_time));
@@ -118,7 +120,7 @@ fn note_producers(partition: &Partition, written: &Written<'_>) -> Noted {
 }
 
 /// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its offset or a later one.
-fn write_snapshot(partition: &Partition, at: Offset, producers: Known) {
+fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshots) {
     let log = partition.log.clone();
     // A truncation needs the turn, which the caller holds.
     let Ok(untruncated) = partition.producer_files.clone().try_read_owned() else { return };

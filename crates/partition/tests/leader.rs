@@ -73,10 +73,10 @@ impl TestController {
     }
 }
 
-struct Nobody;
+struct NoLeaders;
 
 #[async_trait]
-impl Leaders for Nobody {
+impl Leaders for NoLeaders {
     async fn connect(&self, leader: BrokerId) -> Result<Box<dyn LeaderSession>, String> {
         Err(format!("broker {leader} is played by the test"))
     }
@@ -120,7 +120,7 @@ impl Leader {
         let controller = Arc::new(TestController { image, silent: Mutex::default(), requests: Mutex::default() });
         let runtime = Runtime::simulated(7, Arc::new(SimDisk::new()));
         let folders = Folders::open(&runtime, &Layout::one(Path::new("data")), Some("boot")).await.unwrap();
-        let cluster = Some(ClusterPorts { controller: controller.clone(), leaders: Arc::new(Nobody) });
+        let cluster = Some(ClusterPorts { controller: controller.clone(), leaders: Arc::new(NoLeaders) });
         let deps = Deps { runtime, metrics: Metrics::new(), image: watched, cold: None, cluster };
         Self { partitions: Partitions::start(Config::new(ME), folders, deps).await.unwrap(), controller }
     }

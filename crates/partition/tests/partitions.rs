@@ -2,10 +2,10 @@
 
 #![cfg(test)]
 
+#[path = "partitions/group_commit.rs"]
+mod group_commit;
 #[path = "partitions/node.rs"]
 mod node;
-#[path = "partitions/together.rs"]
-mod together;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -443,10 +443,10 @@ async fn checkpoints_are_kafkas() {
     }
 }
 
-struct Shelf(Vec<Bytes>);
+struct MemoryColdReader(Vec<Bytes>);
 
 #[async_trait]
-impl ColdReader for Shelf {
+impl ColdReader for MemoryColdReader {
     async fn read(&self, _: TopicPartition, from: Offset, _: usize) -> Result<Option<Bytes>, ColdError> {
         let Some(bytes) = self.0.get(usize::try_from(from.0).unwrap()) else { return Ok(None) };
         if bytes.is_empty() {
@@ -468,7 +468,8 @@ impl ColdReader for Shelf {
 async fn what_is_not_local_is_read_from_the_cold_reader() {
     let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
     let disk = disk();
-    let shelf = Shelf(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
+    let shelf =
+        MemoryColdReader(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
     let runtime = Runtime::simulated(7, disk);
     let node = Node::over(runtime, std::path::Path::new("data"), image(&overrides), Some(Arc::new(shelf))).await;
     for value in ["a", "b", "c"] {
@@ -493,7 +494,8 @@ async fn what_is_not_local_is_read_from_the_cold_reader() {
 async fn what_is_damaged_here_is_read_from_the_cold_reader_where_that_has_it() {
     let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
     let disk = disk();
-    let shelf = Shelf(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
+    let shelf =
+        MemoryColdReader(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
     let runtime = Runtime::simulated(7, disk.clone());
     let node = Node::over(runtime, std::path::Path::new("data"), image(&overrides), Some(Arc::new(shelf))).await;
     for value in ["a", "b", "c"] {

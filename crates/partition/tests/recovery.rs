@@ -72,12 +72,12 @@ impl Sent {
 }
 
 /// Actions of producers on a partition. Producers 0 and 1 are idempotent; 2 and 3 are transactional.
-struct World {
+struct Simulation {
     random: SeededRandom,
     producers: BTreeMap<i64, Producer>,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         Self { random: SeededRandom::new(seed), producers: BTreeMap::new() }
     }
@@ -184,7 +184,7 @@ async fn what_was_kept_and_the_log_after_it_say_what_the_whole_log_says() {
     let mut kept = 0;
     for seed in 0..seeds() {
         let disk = Arc::new(SimDisk::new());
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         let mut node = Node::start(&disk, image(&[])).await;
         for _ in 0..4 {
             for _ in 0..10 + world.below(40) {
@@ -209,7 +209,7 @@ async fn what_was_kept_and_is_missing_cut_or_flipped_is_done_without() {
     for damage in 0..4 {
         for rolls in [false, true] {
             let disk = Arc::new(SimDisk::new());
-            let mut world = World::new(7);
+            let mut world = Simulation::new(7);
             let node = Node::start(&disk, image(&[])).await;
             for step in 0..60 {
                 world.write(&node.t0()).await;
@@ -251,7 +251,7 @@ async fn what_was_kept_and_is_missing_cut_or_flipped_is_done_without() {
 #[tokio::test]
 async fn a_start_after_a_kill_reads_what_was_written_since_the_checkpoint() {
     let disk = Arc::new(SimDisk::new());
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     let node = Node::start(&disk, image(&[])).await;
     let mut after = 0;
     for step in 0..1_500 {
@@ -279,7 +279,7 @@ async fn a_start_after_a_kill_reads_what_was_written_since_the_checkpoint() {
 async fn what_a_power_cut_took_is_not_known_of_producers_either() {
     for seed in 0..seeds() {
         let disk = Arc::new(SimDisk::new());
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         let node = Node::start(&disk, image(&[])).await;
         for _ in 0..60 {
             world.step(&node).await;
@@ -299,7 +299,7 @@ async fn what_a_power_cut_took_is_not_known_of_producers_either() {
 async fn producers_are_known_after_all_their_records_went() {
     for is_asked_for in [true, false] {
         let disk = Arc::new(SimDisk::new());
-        let mut world = World::new(1);
+        let mut world = Simulation::new(1);
         // The timestamps of the producers are from 1970.
         let node = Node::start(&disk, image(&[("retention.ms", "60000")])).await;
         for _ in 0..20 {

@@ -13,12 +13,12 @@
 //! patterns and events, and `docs/event-patterns.md` lists the differences. Numbers are equal by value: `1`, `1.0` and
 //! `1e0` are the same. This crate does no I/O.
 
+mod array_consistency;
 mod error;
 mod json;
 mod matcher;
 mod number;
 mod pattern;
-mod places;
 mod steps;
 mod test;
 mod text;

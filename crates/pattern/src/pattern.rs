@@ -1,8 +1,8 @@
 //! Parser for a pattern, and its evaluation on one event.
 
+use crate::array_consistency::{Leaf, match_fields};
 use crate::error::Error;
 use crate::json::{Event, distinct};
-use crate::places::{Leaf, match_fields};
 use crate::steps::Steps;
 use crate::test::{Test, refused, shown};
 use serde_json::{Deserializer, Map, Value};
@@ -89,8 +89,8 @@ impl Pattern {
         };
         // As in Event Ruler, `$or` is an ordinary field name if its content is not a list of alternatives.
         let drafts = Grammar { has_or: true }
-            .object(&Place::default(), object, 1)
-            .or_else(|error| Grammar { has_or: false }.object(&Place::default(), object, 1).map_err(|_| error))?;
+            .object(&PatternPath::default(), object, 1)
+            .or_else(|error| Grammar { has_or: false }.object(&PatternPath::default(), object, 1).map_err(|_| error))?;
         let mut steps = Steps::default();
         let way =
             |draft: Draft| Way { fields: draft.into_iter().map(|(path, tests)| (steps.field(&path), tests)).collect() };
@@ -127,7 +127,7 @@ pub(crate) fn check_size(what: &'static str, found: usize, limit: usize) -> Resu
 
 /// Position in a pattern.
 #[derive(Debug, Clone, Default)]
-struct Place {
+struct PatternPath {
     /// Path of the event's field that is tested here.
     path: String,
     /// Position for messages, including `$or[1]` within an alternative.
@@ -135,7 +135,7 @@ struct Place {
     is_in_or: bool,
 }
 
-impl Place {
+impl PatternPath {
     fn field(&self, name: &str) -> Self {
         Self { path: joined(&self.path, name), shown: joined(&self.shown, name), is_in_or: self.is_in_or }
     }
@@ -161,7 +161,7 @@ struct Grammar {
 }
 
 impl Grammar {
-    fn object(self, place: &Place, object: &Map<String, Value>, depth: usize) -> Result<Vec<Draft>, Error> {
+    fn object(self, place: &PatternPath, object: &Map<String, Value>, depth: usize) -> Result<Vec<Draft>, Error> {
         if depth > DEPTH_MAX {
             let unit = "objects within objects";
             return Err(Error::TooLarge { what: "pattern", found: depth, limit: DEPTH_MAX, unit });
@@ -193,7 +193,7 @@ impl Grammar {
         Ok(all)
     }
 
-    fn alternatives(self, place: &Place, ways: &[Value], depth: usize) -> Result<Vec<Draft>, Error> {
+    fn alternatives(self, place: &PatternPath, ways: &[Value], depth: usize) -> Result<Vec<Draft>, Error> {
         let within = place.field(OR);
         if ways.len() < 2 {
             return Err(within.refuse("a list of two or more patterns", shown(&Value::from(ways))));
@@ -210,7 +210,7 @@ impl Grammar {
 }
 
 /// Combines each draft of the first list with each of the second.
-fn product(one: &[Draft], two: &[Draft], place: &Place) -> Result<Vec<Draft>, Error> {
+fn product(one: &[Draft], two: &[Draft], place: &PatternPath) -> Result<Vec<Draft>, Error> {
     check_ways(one.len().saturating_mul(two.len()))?;
     let mut all = Vec::with_capacity(one.len() * two.len());
     for first in one {

@@ -3,8 +3,8 @@
 //! Dots separate the steps of a path, in patterns and in events: `{"detail.state": 1}` and `{"detail": {"state": 1}}`
 //! have the same field, as in Event Ruler.
 
+use crate::array_consistency::{Element, Leaf};
 use crate::json::{Event, Node};
-use crate::places::{Element, Leaf};
 use std::collections::BTreeMap;
 
 /// Tree of numbered field paths.

@@ -49,7 +49,7 @@ pub(crate) enum Reply {
 }
 
 /// The controller as known to this node.
-enum Place {
+enum ControllerLocation {
     Here,
     At(String),
 }
@@ -78,8 +78,8 @@ impl Handle {
                 () = clock.sleep(left) => return Err(Error::NoLeader { waited: limit }),
             };
             let outcome = match place {
-                Place::Here => self.decide(|image| command.decide(image)).await,
-                Place::At(address) => self.forward(&address, command.clone(), limit).await,
+                ControllerLocation::Here => self.decide(|image| command.decide(image)).await,
+                ControllerLocation::At(address) => self.forward(&address, command.clone(), limit).await,
             };
             match outcome {
                 // A leader without a majority also gives this answer.
@@ -95,7 +95,7 @@ impl Handle {
 
     /// Waits until a controller is known. While none is, or if earlier attempts failed, returns another member, which
     /// passes the command on.
-    async fn place(&self, attempt: usize) -> Result<Place, Error> {
+    async fn place(&self, attempt: usize) -> Result<ControllerLocation, Error> {
         let shared = self.shared();
         // `as_leader` reads these metrics. The library updates the server metrics before them, so a wait for those could miss
         // the election.
@@ -104,7 +104,7 @@ impl Handle {
             self.health()?;
             let is_member = leaders.borrow_watched().membership_config.membership().nodes().next().is_some();
             match self.known_place() {
-                Some(place) if attempt % 4 < 3 || matches!(place, Place::Here) => return Ok(place),
+                Some(place) if attempt % 4 < 3 || matches!(place, ControllerLocation::Here) => return Ok(place),
                 _ => {}
             }
             let others = self.other_addresses();
@@ -113,20 +113,20 @@ impl Handle {
                 biased;
                 changed = leaders.changed() => changed.map_err(|_| self.stopped())?,
                 () = shared.runtime.clock.sleep(patience), if !others.is_empty() => {
-                    return Ok(Place::At(others[attempt % others.len()].clone()));
+                    return Ok(ControllerLocation::At(others[attempt % others.len()].clone()));
                 }
                 () = shared.runtime.clock.sleep(RETRY), if others.is_empty() => {}
             }
         }
     }
 
-    fn known_place(&self) -> Option<Place> {
+    fn known_place(&self) -> Option<ControllerLocation> {
         let other = match self.shared().raft.as_leader() {
-            Ok(_) => return Some(Place::Here),
+            Ok(_) => return Some(ControllerLocation::Here),
             Err(other) => other,
         };
         let leader = other.leader_id.filter(|id| *id != self.replica_id())?;
-        address_of(&self.image(), leader, &other.leader_node.unwrap_or_default()).map(Place::At)
+        address_of(&self.image(), leader, &other.leader_node.unwrap_or_default()).map(ControllerLocation::At)
     }
 
     /// Addresses of all members that this node has heard of.
@@ -183,8 +183,8 @@ impl Handle {
     /// Answers a command from another node: decides, or passes the command on to the controller.
     pub(crate) async fn answer(&self, mut forwarded: Forwarded) -> Reply {
         match self.known_place() {
-            Some(Place::Here) => self.decide_for_another(forwarded.request).await,
-            Some(Place::At(address)) if !forwarded.relayed => {
+            Some(ControllerLocation::Here) => self.decide_for_another(forwarded.request).await,
+            Some(ControllerLocation::At(address)) if !forwarded.relayed => {
                 forwarded.relayed = true;
                 self.call_controller(&address, &forwarded, self.shared().config.leader_wait).await
             }

@@ -4,7 +4,7 @@ use crate::controller::{Controller, Job, Reply, Wait, is_applied};
 use crate::hard_state::HardState;
 use crate::inbound::{Inbound, Incoming};
 use crate::log_writer::Command;
-use crate::patient_disk::Room;
+use crate::patient_disk::FreeSpace;
 use crate::raft_types::{ReplicaId, TypeConfig};
 use crate::sessions::Sessions;
 use crate::state_machine::{Published, StateMachine};
@@ -62,7 +62,7 @@ pub(crate) struct Shared {
     pub controller: Mutex<Controller>,
     pub proposals: mpsc::Sender<Job>,
     pub log_commands: mpsc::Sender<Command>,
-    pub room: Arc<Room>,
+    pub room: Arc<FreeSpace>,
     pub hard: Arc<HardState>,
     /// Set if a power failure may have lost the newest records of this node's logs.
     pub lost_writes: bool,

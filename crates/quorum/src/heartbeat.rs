@@ -21,7 +21,7 @@ const RETURN_RETRY: Duration = Duration::from_millis(500);
 
 /// A heartbeat.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Beat {
+pub(crate) struct BrokerHeartbeat {
     pub broker: BrokerId,
     /// Epoch of the sender's registration.
     pub epoch: BrokerEpoch,
@@ -110,7 +110,7 @@ impl Handle {
     }
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
-        let Ok(body) = wire::to_json(&Beat { broker: self.node_id(), epoch }) else { return };
+        let Ok(body) = wire::to_json(&BrokerHeartbeat { broker: self.node_id(), epoch }) else { return };
         let Err(error) = peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await else { return };
         tracing::debug!(controller = %controller.id, %error, "heartbeat failed");
         if peers.is_dead(&controller.address).await {

@@ -2,7 +2,7 @@
 
 use crate::Handle;
 use crate::forward::Forwarded;
-use crate::heartbeat::Beat;
+use crate::heartbeat::BrokerHeartbeat;
 use crate::raft_types::{Snapshot, TypeConfig};
 use crate::wire::{self, Part, decode_append, decode_part, for_member, from_json, to_json};
 use bytes::{Bytes, BytesMut};
@@ -39,7 +39,7 @@ impl Inbound {
                 answer(Ok::<_, String>(self.0.answer(forwarded).await))
             }
             wire::HEARTBEAT => {
-                let beat: Beat = from_json(&body)?;
+                let beat: BrokerHeartbeat = from_json(&body)?;
                 answer(self.0.note_heartbeat(beat))
             }
             wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?))),

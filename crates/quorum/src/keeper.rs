@@ -1,11 +1,11 @@
 //! Work of the controller beside its decisions: it fences brokers that have died, and lets the quorum's members follow
 //! the registered brokers.
 
-use crate::heartbeat::Beat;
+use crate::heartbeat::BrokerHeartbeat;
 use crate::members::{Change, Member, next_change};
 use crate::network::{address_of, cluster_address};
 use crate::raft_types::{Peer, ReplicaId};
-use crate::sessions::Pulse;
+use crate::sessions::Liveness;
 use crate::{Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::{Broker, Command, GrowReplicas, brokers};
@@ -97,11 +97,11 @@ impl Handle {
         };
         let dead = join_all(judged.into_iter().map(|(pulse, broker)| async move {
             let reason = match (pulse, cluster_address(&broker)) {
-                (Pulse::Expired, _) => "it sent no heartbeat in time",
-                (Pulse::Suspicious, Some(address)) if shared.config.peers.is_dead(&address).await => {
+                (Liveness::Expired, _) => "it sent no heartbeat in time",
+                (Liveness::Suspicious, Some(address)) if shared.config.peers.is_dead(&address).await => {
                     "its process has ended"
                 }
-                (Pulse::Suspicious | Pulse::Regular, _) => return None,
+                (Liveness::Suspicious | Liveness::Regular, _) => return None,
             };
             Some((broker, reason))
         }));
@@ -115,7 +115,7 @@ impl Handle {
     }
 
     /// Notes a heartbeat.
-    pub(crate) fn note_heartbeat(&self, beat: Beat) -> Result<(), Error> {
+    pub(crate) fn note_heartbeat(&self, beat: BrokerHeartbeat) -> Result<(), Error> {
         let shared = self.shared();
         let term = shared.raft.as_leader().map_err(|_| Error::Superseded)?.leader_id().term;
         let mut sessions = shared.sessions.lock();

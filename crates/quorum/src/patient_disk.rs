@@ -16,7 +16,7 @@ use tokio::sync::watch;
 const RETRY: Duration = Duration::from_millis(500);
 
 /// State of the disk's free space, and whether writes wait for it.
-pub(crate) struct Room {
+pub(crate) struct FreeSpace {
     clock: Arc<dyn Clock>,
     disk: Arc<dyn Disk>,
     folder: PathBuf,
@@ -25,7 +25,7 @@ pub(crate) struct Room {
     is_full: watch::Sender<bool>,
 }
 
-impl Room {
+impl FreeSpace {
     pub(crate) fn new(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>, folder: &Path) -> Arc<Self> {
         let (waits, is_full) = (watch::Sender::new(false), watch::Sender::new(false));
         Arc::new(Self { clock, disk, folder: folder.to_owned(), waits, is_full })
@@ -83,7 +83,7 @@ fn is_full(error: &io::Error) -> bool {
 /// Disk adapter that retries writes: see the module documentation.
 pub(crate) struct PatientDisk {
     pub disk: Arc<dyn Disk>,
-    pub room: Arc<Room>,
+    pub room: Arc<FreeSpace>,
 }
 
 #[async_trait]
@@ -140,7 +140,7 @@ impl Disk for PatientDisk {
 
 struct PatientFile {
     file: Arc<dyn DiskFile>,
-    room: Arc<Room>,
+    room: Arc<FreeSpace>,
 }
 
 #[async_trait]

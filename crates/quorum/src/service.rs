@@ -9,9 +9,9 @@ use crate::identity::{Expected, establish, lock, renew};
 use crate::keeper::{keep_members, keep_sessions};
 use crate::log_store::LogStore;
 use crate::network::Network;
-use crate::patient_disk::{PatientDisk, Room};
+use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::recall::is_old_copy;
+use crate::restored_folder::is_old_copy;
 use crate::state_machine::{Progress, Published, StateMachine};
 use crate::{Config, Error};
 use millstream_metadata::Image;
@@ -89,7 +89,7 @@ async fn build(
     (mut identity, lock): (FolderIdentity, Arc<dyn DiskFile>),
 ) -> Result<Handle, Error> {
     let dir = config.data_dir.join(FOLDER);
-    let room = Room::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
+    let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
     let patient = Arc::new(PatientDisk { disk: runtime.disk.clone(), room: room.clone() });
     let runtime = &Runtime { disk: patient, ..runtime.clone() };
     let published = Published {

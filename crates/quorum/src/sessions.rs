@@ -26,7 +26,7 @@ struct Session {
 
 /// Judgement about a broker from its heartbeats alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pulse {
+pub(crate) enum Liveness {
     Regular,
     /// The broker may be dead. Only a look at its process can tell now.
     Suspicious,
@@ -50,16 +50,16 @@ impl Sessions {
     }
 
     /// Judges a registered broker.
-    pub(crate) fn pulse(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration, timeout: Duration) -> Pulse {
+    pub(crate) fn pulse(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration, timeout: Duration) -> Liveness {
         let session = self.brokers.entry(broker).or_insert(Session { epoch, last: now, has_beaten: false });
         if session.epoch < epoch {
             *session = Session { epoch, last: now, has_beaten: false };
         }
         let silence = now.saturating_sub(session.last);
         match () {
-            () if silence >= timeout => Pulse::Expired,
-            () if !session.has_beaten || silence >= SUSPICIOUS => Pulse::Suspicious,
-            () => Pulse::Regular,
+            () if silence >= timeout => Liveness::Expired,
+            () if !session.has_beaten || silence >= SUSPICIOUS => Liveness::Suspicious,
+            () => Liveness::Regular,
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
         sessions.begin(1);
         sessions.heartbeat(ONE, EPOCH, at(1_000));
         let pulse = [1_300, 1_450, 2_999, 3_000].map(|now| sessions.pulse(ONE, EPOCH, at(now), TIMEOUT));
-        assert_eq!(pulse, [Pulse::Regular, Pulse::Suspicious, Pulse::Suspicious, Pulse::Expired]);
+        assert_eq!(pulse, [Liveness::Regular, Liveness::Suspicious, Liveness::Suspicious, Liveness::Expired]);
     }
 
     #[test]
@@ -103,9 +103,9 @@ mod tests {
         sessions.begin(1);
         sessions.heartbeat(ONE, EPOCH, at(1_000));
         sessions.begin(2);
-        assert_eq!(sessions.pulse(ONE, EPOCH, at(60_000), TIMEOUT), Pulse::Suspicious);
-        assert_eq!(sessions.pulse(ONE, EPOCH, at(61_999), TIMEOUT), Pulse::Suspicious);
-        assert_eq!(sessions.pulse(ONE, EPOCH, at(62_000), TIMEOUT), Pulse::Expired);
+        assert_eq!(sessions.pulse(ONE, EPOCH, at(60_000), TIMEOUT), Liveness::Suspicious);
+        assert_eq!(sessions.pulse(ONE, EPOCH, at(61_999), TIMEOUT), Liveness::Suspicious);
+        assert_eq!(sessions.pulse(ONE, EPOCH, at(62_000), TIMEOUT), Liveness::Expired);
     }
 
     #[test]
@@ -113,9 +113,13 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.heartbeat(ONE, EPOCH, at(0));
         let newer = BrokerEpoch(6);
-        assert_eq!(sessions.pulse(ONE, newer, at(9_000), TIMEOUT), Pulse::Suspicious);
+        assert_eq!(sessions.pulse(ONE, newer, at(9_000), TIMEOUT), Liveness::Suspicious);
         sessions.heartbeat(ONE, EPOCH, at(9_500));
-        assert_eq!(sessions.pulse(ONE, newer, at(11_000), TIMEOUT), Pulse::Expired, "the old process does not count");
+        assert_eq!(
+            sessions.pulse(ONE, newer, at(11_000), TIMEOUT),
+            Liveness::Expired,
+            "the old process does not count"
+        );
     }
 
     #[test]
@@ -123,7 +127,7 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.heartbeat(ONE, EPOCH, at(0));
         sessions.stood_still(at(10_000));
-        assert_eq!(sessions.pulse(ONE, EPOCH, at(10_100), TIMEOUT), Pulse::Regular);
+        assert_eq!(sessions.pulse(ONE, EPOCH, at(10_100), TIMEOUT), Liveness::Regular);
         assert!(sessions.is_alive(ONE, at(10_100), TIMEOUT));
     }
 }

@@ -2,7 +2,7 @@
 #![allow(missing_docs)]
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use millstream_record::{Batch, BatchBuilder, Codec, DoorRules, Limits, check};
+use millstream_record::{Batch, BatchBuilder, Codec, Limits, ValidationRules, check};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use std::hint::black_box;
 
@@ -23,7 +23,7 @@ fn door(c: &mut Criterion) {
     for codec in [Codec::None, Codec::Lz4] {
         let bytes = batch(codec).into_bytes();
         group.throughput(Throughput::Bytes(bytes.len() as u64));
-        let rules = DoorRules::client(1 << 20);
+        let rules = ValidationRules::client(1 << 20);
         group.bench_with_input(BenchmarkId::from_parameter(codec), &bytes, |b, bytes| {
             b.iter(|| check(black_box(bytes.clone()), &rules))
         });

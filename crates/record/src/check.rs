@@ -13,7 +13,7 @@ const BROKEN_MAX: usize = 1_000;
 
 /// Validation rules for incoming batches.
 #[derive(Debug, Clone)]
-pub struct DoorRules {
+pub struct ValidationRules {
     /// Maximum batch size: `max.message.bytes`.
     pub batch_bytes_max: usize,
     /// Require exactly one batch with base offset 0 that is not a control batch, as Kafka does for clients.
@@ -33,7 +33,7 @@ pub struct DoorRules {
     pub limits: Limits,
 }
 
-impl DoorRules {
+impl ValidationRules {
     /// Rules for client batches on a topic without further restrictions.
     #[must_use]
     pub fn client(batch_bytes_max: usize) -> Self {
@@ -83,7 +83,7 @@ impl DoorRules {
 ///
 /// # Errors
 /// Returns the first violated rule. Nothing may be appended then.
-pub fn check(records: Bytes, rules: &DoorRules) -> Result<Vec<Batch>, Error> {
+pub fn check(records: Bytes, rules: &ValidationRules) -> Result<Vec<Batch>, Error> {
     let mut batches = Vec::with_capacity(1);
     let mut rest = records;
     let mut position = 0;
@@ -110,7 +110,7 @@ pub fn check_stored(records: Bytes) -> (Vec<Batch>, Option<Error>) {
     while !rest.is_empty() {
         let batch = Batch::cut(&mut rest, position).and_then(|batch| {
             batch.check_crc()?;
-            check_header(&batch, &DoorRules::replica())?;
+            check_header(&batch, &ValidationRules::replica())?;
             Ok(batch)
         });
         let batch = match batch {
@@ -129,7 +129,7 @@ pub fn check_stored(records: Bytes) -> (Vec<Batch>, Option<Error>) {
     (batches, None)
 }
 
-fn check_batch(batch: Batch, rules: &DoorRules) -> Result<Batch, Error> {
+fn check_batch(batch: Batch, rules: &ValidationRules) -> Result<Batch, Error> {
     check_size(&batch, rules)?;
     batch.check_crc()?;
     check_header(&batch, rules)?;
@@ -157,12 +157,12 @@ fn check_batch(batch: Batch, rules: &DoorRules) -> Result<Batch, Error> {
     Ok(batch)
 }
 
-fn check_size(batch: &Batch, rules: &DoorRules) -> Result<(), Error> {
+fn check_size(batch: &Batch, rules: &ValidationRules) -> Result<(), Error> {
     let (bytes, limit) = (batch.size(), rules.batch_bytes_max);
     if bytes > limit { Err(Error::TooLarge { bytes, limit, option: "max.message.bytes" }) } else { Ok(()) }
 }
 
-fn check_header(batch: &Batch, rules: &DoorRules) -> Result<(), Error> {
+fn check_header(batch: &Batch, rules: &ValidationRules) -> Result<(), Error> {
     let (record_count, last_offset_delta) = (batch.record_count(), batch.last_offset_delta());
     if !rules.from_client {
         // A compacted batch has fewer records than offsets, or none.
@@ -190,7 +190,7 @@ fn check_header(batch: &Batch, rules: &DoorRules) -> Result<(), Error> {
 }
 
 /// Returns the largest timestamp of the records.
-fn walk_records(batch: &Batch, plain: &[u8], rules: &DoorRules) -> Result<i64, Error> {
+fn walk_records(batch: &Batch, plain: &[u8], rules: &ValidationRules) -> Result<i64, Error> {
     let count = usize::try_from(batch.record_count()).unwrap_or_default();
     let base_timestamp = batch.base_timestamp().0;
     if !rules.is_forged(batch)

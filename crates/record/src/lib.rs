@@ -19,12 +19,12 @@ mod walk;
 
 pub use batch::{Batch, TimestampType, split};
 pub use builder::{BatchBuilder, encode};
-pub use check::{DoorRules, check, check_stored};
+pub use check::{ValidationRules, check, check_stored};
 pub use codec::{Codec, Compression, Limits};
 pub use columns::{BinaryColumn, Columns, HeaderColumn};
 pub use error::{BrokenRecord, Error, Reason};
 pub use layout::{BATCH_HEADER_BYTES, CRC_COVERS_FROM, Crc32c, LENGTH_PREFIX_BYTES, crc32c};
 pub use outcome::{Failure, Outcome, Output};
-pub use retain::{Kept, Retain, Retained};
+pub use retain::{Retain, Retained, RetainedBatch};
 pub use stored::{Malformed, StoredReader, StoredRecord, StoredWriter};
 pub use walk::{Headers, RecordRef};

@@ -29,7 +29,7 @@ pub struct Retain {
 
 /// Remaining part of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Kept {
+pub enum RetainedBatch {
     /// The batch is unchanged.
     Whole,
     /// The batch is replaced by this one.
@@ -41,7 +41,7 @@ pub enum Kept {
 /// Remaining part of a batch and record counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Retained {
-    pub kept: Kept,
+    pub kept: RetainedBatch,
     /// Number of records before.
     pub read: usize,
     /// Number of remaining records.
@@ -49,7 +49,7 @@ pub struct Retained {
 }
 
 /// Record that remains in the batch.
-struct Staying<'a> {
+struct RetainedRecord<'a> {
     timestamp: i64,
     offset_delta: i64,
     body: &'a [u8],
@@ -68,23 +68,27 @@ impl Batch {
             read += 1;
             if keep(&record) {
                 has_tombstone |= record.value.is_none();
-                staying.push(Staying { timestamp: record.timestamp.0, offset_delta: raw.offset_delta, body: raw.body });
+                staying.push(RetainedRecord {
+                    timestamp: record.timestamp.0,
+                    offset_delta: raw.offset_delta,
+                    body: raw.body,
+                });
             }
         })?;
         let records = staying.len();
         let gets_horizon = (has_tombstone || how.needs_horizon) && self.delete_horizon().is_none();
         let kept = if staying.is_empty() {
-            Kept::Nothing
+            RetainedBatch::Nothing
         } else if records == read && !gets_horizon {
-            Kept::Whole
+            RetainedBatch::Whole
         } else {
             let horizon = if gets_horizon { Some(how.horizon) } else { self.delete_horizon() };
-            Kept::Rewritten(self.rewritten(&staying, horizon)?)
+            RetainedBatch::Rewritten(self.rewritten(&staying, horizon)?)
         };
         Ok(Retained { kept, read, records })
     }
 
-    fn rewritten(&self, staying: &[Staying<'_>], horizon: Option<TimestampMs>) -> Result<Self, Error> {
+    fn rewritten(&self, staying: &[RetainedRecord<'_>], horizon: Option<TimestampMs>) -> Result<Self, Error> {
         let first = staying.first().map_or(-1, |record| record.timestamp);
         let base_timestamp = horizon.map_or(first, |horizon| horizon.0);
         let mut plain = Vec::with_capacity(staying.iter().map(|record| record.body.len() + 16).sum());
@@ -129,7 +133,7 @@ impl Batch {
     }
 }
 
-fn write(out: &mut Vec<u8>, record: &Staying<'_>, base_timestamp: i64) {
+fn write(out: &mut Vec<u8>, record: &RetainedRecord<'_>, base_timestamp: i64) {
     let timestamp_delta = record.timestamp.wrapping_sub(base_timestamp);
     let size = 1 + varint::size(timestamp_delta) + varint::size(record.offset_delta) + record.body.len();
     varint::write(out, i64::try_from(size).unwrap_or(i64::MAX));
@@ -179,7 +183,7 @@ mod tests {
     fn rewritten(batch: &Batch, how: &Retain, keep: &str) -> Batch {
         let retained = batch.retain(how, |record| keep.as_bytes().contains(&record.key.unwrap()[0])).unwrap();
         match retained.kept {
-            Kept::Rewritten(batch) => batch,
+            RetainedBatch::Rewritten(batch) => batch,
             other => panic!("{other:?}"),
         }
     }
@@ -206,7 +210,7 @@ mod tests {
         assert_eq!(first.delete_horizon(), Some(TimestampMs(1_000_000)));
         assert_eq!(keys(&first), keys(&before));
         let later = Retain { horizon: TimestampMs(2_000_000), ..HOW };
-        assert_eq!(first.retain(&later, |_| true).unwrap().kept, Kept::Whole);
+        assert_eq!(first.retain(&later, |_| true).unwrap().kept, RetainedBatch::Whole);
         let second = rewritten(&first, &later, "ac");
         assert_eq!(second.delete_horizon(), Some(TimestampMs(1_000_000)));
         assert_eq!(keys(&second), [(10, 500, "a".to_owned()), (12, 505, "c".to_owned())]);
@@ -216,8 +220,8 @@ mod tests {
     fn a_batch_that_keeps_all_and_no_tombstone_is_not_touched() {
         let before = rewritten(&batch(Codec::Gzip), &HOW, "abd");
         let retained = before.retain(&HOW, |_| true).unwrap();
-        assert_eq!(retained, Retained { kept: Kept::Whole, read: 3, records: 3 });
-        assert_eq!(before.retain(&HOW, |_| false).unwrap().kept, Kept::Nothing);
+        assert_eq!(retained, Retained { kept: RetainedBatch::Whole, read: 3, records: 3 });
+        assert_eq!(before.retain(&HOW, |_| false).unwrap().kept, RetainedBatch::Nothing);
         let forced = Retain { needs_horizon: true, ..HOW };
         assert_eq!(rewritten(&before, &forced, "abd").delete_horizon(), Some(HOW.horizon));
     }

@@ -64,7 +64,7 @@ fn blob<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 
 /// Facts about the records of a batch that validation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct RecordSummary {
     pub timestamp_delta_min: i64,
     pub timestamp_delta_max: i64,
     /// Set if every record has a key.
@@ -74,8 +74,8 @@ pub struct Seen {
 /// Fast path of the validation, about twice as fast as parsing. It accepts `count` (at least one) records that fill
 /// `bytes`, are in order, have no headers, and whose numbers take at most two bytes, as in most batches. For all other
 /// input it returns `None`, and [`next`] finds the exact error.
-pub fn look_over(bytes: &[u8], count: usize) -> Option<Seen> {
-    let mut seen = Seen { timestamp_delta_min: i64::MAX, timestamp_delta_max: i64::MIN, are_keyed: true };
+pub fn look_over(bytes: &[u8], count: usize) -> Option<RecordSummary> {
+    let mut seen = RecordSummary { timestamp_delta_min: i64::MAX, timestamp_delta_max: i64::MIN, are_keyed: true };
     let mut at = 0;
     for place in (0..).take(count) {
         let length = usize::try_from(varint::read_short(bytes, &mut at)?).ok()?;
@@ -175,12 +175,12 @@ mod tests {
     }
 
     /// Computes the expected result of [`look_over`] by parsing each record.
-    fn read(mut bytes: &[u8], count: usize) -> Option<Seen> {
+    fn read(mut bytes: &[u8], count: usize) -> Option<RecordSummary> {
         let raws: Result<Vec<Raw<'_>>, Error> = (0..count).map(|index| next(&mut bytes, index)).collect();
         let raws = raws.ok().filter(|_| bytes.is_empty())?;
         let in_order = raws.iter().zip(0..).all(|(raw, place)| raw.offset_delta == place);
         let deltas = raws.iter().map(|raw| raw.timestamp_delta);
-        in_order.then_some(Seen {
+        in_order.then_some(RecordSummary {
             timestamp_delta_min: deltas.clone().min()?,
             timestamp_delta_max: deltas.max()?,
             are_keyed: raws.iter().all(|raw| raw.key.is_some()),

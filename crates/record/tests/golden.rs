@@ -2,7 +2,9 @@
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
 
 use bytes::Bytes;
-use millstream_record::{Batch, BatchBuilder, Codec, Columns, DoorRules, Error, Limits, TimestampType, check, split};
+use millstream_record::{
+    Batch, BatchBuilder, Codec, Columns, Error, Limits, TimestampType, ValidationRules, check, split,
+};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 fn golden(name: &str) -> Bytes {
@@ -73,7 +75,7 @@ fn a_transactional_batch_is_written_byte_for_byte_as_kafka_does() {
     }
     let batch = builder.build(Offset(0), LeaderEpoch(-1)).unwrap();
     assert_eq!(batch.bytes(), &golden("transactional"));
-    assert_eq!(check(golden("transactional"), &DoorRules::client(1 << 20)).unwrap(), [batch]);
+    assert_eq!(check(golden("transactional"), &ValidationRules::client(1 << 20)).unwrap(), [batch]);
 }
 
 #[test]
@@ -85,8 +87,8 @@ fn a_marker_is_a_control_batch_that_no_client_may_write() {
     // Key: version 0, type 1 (commit). Value: version and coordinator epoch.
     assert_eq!(columns.keys.get(0), Some([0, 0, 0, 1].as_slice()));
     let client = batch.placed(Offset(0), LeaderEpoch(0), None).concat();
-    assert_eq!(check(client.into(), &DoorRules::client(1 << 20)), Err(Error::Control));
-    assert_eq!(check(golden("control-commit"), &DoorRules::replica()).unwrap().len(), 1);
+    assert_eq!(check(client.into(), &ValidationRules::client(1 << 20)), Err(Error::Control));
+    assert_eq!(check(golden("control-commit"), &ValidationRules::replica()).unwrap().len(), 1);
 }
 
 #[test]
@@ -100,7 +102,7 @@ fn the_append_time_is_every_records_time() {
 fn a_record_without_timestamp_keeps_none() {
     let batch = one("no-timestamp");
     assert_eq!((batch.base_timestamp(), batch.max_timestamp()), (TimestampMs::NONE, TimestampMs::NONE));
-    let mut rules = DoorRules::client(1 << 20);
+    let mut rules = ValidationRules::client(1 << 20);
     rules.timestamps = Some(1_000..=2_000);
     assert_eq!(check(golden("no-timestamp"), &rules).unwrap(), [batch]);
 }

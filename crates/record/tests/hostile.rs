@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use millstream_record::{
-    Batch, BatchBuilder, BrokenRecord, Codec, Columns, Compression, DoorRules, Error, Limits, Reason, check, crc32c,
-    split,
+    Batch, BatchBuilder, BrokenRecord, Codec, Columns, Compression, Error, Limits, Reason, ValidationRules, check,
+    crc32c, split,
 };
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
@@ -41,7 +41,7 @@ fn with_payload(codec: Codec, payload: &[u8], count: i32) -> Bytes {
 }
 
 fn refused(bytes: Bytes) -> (Error, Reason) {
-    let error = check(bytes, &DoorRules::client(1 << 20)).unwrap_err();
+    let error = check(bytes, &ValidationRules::client(1 << 20)).unwrap_err();
     let reason = error.reason();
     (error, reason)
 }
@@ -159,17 +159,17 @@ fn records_that_lie_are_named() {
 fn a_batch_larger_than_the_topic_takes_is_told_the_limit() {
     let good = batch(Codec::None);
     let bytes = good.bytes().len();
-    let error = check(good.bytes().clone(), &DoorRules::client(bytes - 1)).unwrap_err();
+    let error = check(good.bytes().clone(), &ValidationRules::client(bytes - 1)).unwrap_err();
     assert_eq!(
         (error.reason(), error),
         (Reason::MessageTooLarge, Error::TooLarge { bytes, limit: bytes - 1, option: "max.message.bytes" })
     );
-    assert!(check(good.bytes().clone(), &DoorRules::client(bytes)).is_ok());
+    assert!(check(good.bytes().clone(), &ValidationRules::client(bytes)).is_ok());
 }
 
 #[test]
 fn a_timestamp_outside_the_range_is_named() {
-    let mut rules = DoorRules::client(1 << 20);
+    let mut rules = ValidationRules::client(1 << 20);
     rules.timestamps = Some(0..=1001);
     for codec in [Codec::None, Codec::Gzip] {
         let error = check(batch(codec).bytes().clone(), &rules).unwrap_err();
@@ -179,7 +179,7 @@ fn a_timestamp_outside_the_range_is_named() {
 
 #[test]
 fn a_compacted_topic_takes_no_record_without_key() {
-    let mut rules = DoorRules::client(1 << 20);
+    let mut rules = ValidationRules::client(1 << 20);
     rules.keys_required = true;
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(codec);
@@ -192,7 +192,7 @@ fn a_compacted_topic_takes_no_record_without_key() {
 
 #[test]
 fn every_record_that_its_topic_does_not_take_is_told() {
-    let rules = DoorRules { keys_required: true, timestamps: Some(0..=10), ..DoorRules::client(1 << 20) };
+    let rules = ValidationRules { keys_required: true, timestamps: Some(0..=10), ..ValidationRules::client(1 << 20) };
     let mut builder = BatchBuilder::new(Codec::None);
     for (time, key) in [(1, None), (1, Some(b"k".as_slice())), (11, Some(b"k"))] {
         builder.push(TimestampMs(time), key, None, []);
@@ -220,16 +220,16 @@ fn a_compressed_batch_that_nobody_can_read_is_found_by_its_time() {
 fn a_largest_timestamp_that_lies_is_put_right() {
     let good = batch(Codec::None);
     let lying = changed(&good, 35, &i64::MAX.to_be_bytes());
-    assert_eq!(check(lying, &DoorRules::client(1 << 20)).unwrap(), std::slice::from_ref(&good));
+    assert_eq!(check(lying, &ValidationRules::client(1 << 20)).unwrap(), std::slice::from_ref(&good));
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(TimestampMs(-5), None, None, []);
     let early = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
-    let told = check(early.into_bytes(), &DoorRules::client(1 << 20)).unwrap().remove(0);
+    let told = check(early.into_bytes(), &ValidationRules::client(1 << 20)).unwrap().remove(0);
     assert_eq!((told.base_timestamp(), told.max_timestamp()), (TimestampMs(-5), TimestampMs::NONE));
     // A LogAppendTime type set by the client is replaced by the topic's type, as in Kafka. Undefined bits are cleared
     // too.
     let typed = changed(&good, 21, &[0, 0x88]);
-    assert_eq!(check(typed, &DoorRules::client(1 << 20)).unwrap(), [good]);
+    assert_eq!(check(typed, &ValidationRules::client(1 << 20)).unwrap(), [good]);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn a_bomb_is_an_error_for_every_codec() {
         builder.push(TimestampMs(1), None, Some(&vec![0; 64 << 20]), []);
         let bomb = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
         assert_eq!(bomb.records(&limits), Err(Error::Bomb { codec, limit: 1 << 20 }));
-        let mut rules = DoorRules::client(64 << 20);
+        let mut rules = ValidationRules::client(64 << 20);
         rules.walk_compressed = true;
         rules.limits = limits;
         assert_eq!(check(bomb.into_bytes(), &rules), Err(Error::Bomb { codec, limit: 1 << 20 }));
@@ -284,7 +284,7 @@ fn a_cut_at_the_end_of_a_fetch_is_left_out() {
 fn a_header_name_that_is_not_utf8_is_taken_and_shown_with_replacements() {
     // One record with one header whose name is the byte 0xff.
     let record = [18, 0, 0, 0, 1, 1, 2, 2, 0xff, 0];
-    let checked = check(with_payload(Codec::None, &record, 1), &DoorRules::client(1 << 20)).unwrap();
+    let checked = check(with_payload(Codec::None, &record, 1), &ValidationRules::client(1 << 20)).unwrap();
     let columns = checked[0].records(&Limits::default()).unwrap();
     assert_eq!(columns.headers.get(0).collect::<Vec<_>>(), [("\u{fffd}", Some(b"".as_slice()))]);
 }
@@ -307,7 +307,7 @@ fn a_batch_is_recoded_where_the_topic_asks_and_its_records_stay() {
     for sent in Codec::ALL {
         for stored in Codec::ALL {
             let batch = batch(sent);
-            let rules = DoorRules { stored: Some(stored.into()), ..DoorRules::client(1 << 20) };
+            let rules = ValidationRules { stored: Some(stored.into()), ..ValidationRules::client(1 << 20) };
             let taken = check(batch.bytes().clone(), &rules).unwrap().remove(0);
             taken.check_crc().unwrap();
             assert_eq!(taken.codec(), stored, "from {sent}");
@@ -321,7 +321,7 @@ fn a_batch_is_recoded_where_the_topic_asks_and_its_records_stay() {
         builder.push(TimestampMs(1), None, Some(&[7; 5000]), []);
         builder.build(Offset(0), LeaderEpoch(0)).unwrap().into_bytes()
     };
-    let rules = DoorRules { stored: Some(Codec::None.into()), ..DoorRules::client(1000) };
+    let rules = ValidationRules { stored: Some(Codec::None.into()), ..ValidationRules::client(1000) };
     let error = check(large, &rules).unwrap_err();
     assert_eq!(error.reason(), Reason::MessageTooLarge, "it is measured as it would be stored: {error}");
 }
@@ -335,7 +335,8 @@ fn a_higher_level_makes_a_recoded_batch_smaller() {
     let sent = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
     for (codec, low, high) in [(Codec::Gzip, 1, 9), (Codec::Zstd, -50, 19)] {
         let [low, high] = [low, high].map(|level| {
-            let rules = DoorRules { stored: Some(Compression { codec, level }), ..DoorRules::client(1 << 20) };
+            let rules =
+                ValidationRules { stored: Some(Compression { codec, level }), ..ValidationRules::client(1 << 20) };
             let stored = check(sent.bytes().clone(), &rules).unwrap().remove(0);
             assert_eq!(stored.records(&Limits::default()).unwrap(), sent.records(&Limits::default()).unwrap());
             stored.size()

@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 use bytes::Bytes;
-use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, DoorRules, Limits, check, crc32c, split};
+use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -82,7 +82,7 @@ fn no_changed_batch_panics_the_door_or_a_reader() {
     let (taken, refused, read) = (Cell::new(0u32), Cell::new(0u32), Cell::new(0u32));
     let outcome = runner.run(&mutation(), |mutation| {
         let bytes = mutated(&mutation);
-        match check(bytes.clone(), &DoorRules::client(1 << 20)) {
+        match check(bytes.clone(), &ValidationRules::client(1 << 20)) {
             Ok(batches) => {
                 taken.set(taken.get() + 1);
                 prop_assert_eq!(batches.len(), 1);

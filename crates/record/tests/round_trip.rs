@@ -2,7 +2,7 @@
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
 
 use bytes::Bytes;
-use millstream_record::{BatchBuilder, Codec, Columns, DoorRules, Limits, TimestampType, check, encode, split};
+use millstream_record::{BatchBuilder, Codec, Columns, Limits, TimestampType, ValidationRules, check, encode, split};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use proptest::prelude::*;
 
@@ -29,7 +29,7 @@ proptest! {
     fn what_is_built_passes_the_door_and_is_read(records in proptest::collection::vec(record(), 1..40), codec in 0u8..5) {
         let wanted = columns(&records);
         let batch = encode(&wanted, Codec::from_id(codec).unwrap()).unwrap();
-        let mut rules = DoorRules::client(1 << 24);
+        let mut rules = ValidationRules::client(1 << 24);
         rules.walk_compressed = true;
         let checked = check(batch.bytes().clone(), &rules).unwrap();
         prop_assert_eq!(&checked, &[batch]);
@@ -71,7 +71,7 @@ proptest! {
         // The CRC does not cover the leader epoch, which the broker sets.
         prop_assume!(!(12 * 8..16 * 8).contains(&bit));
         bytes[bit / 8] ^= 1 << (bit % 8);
-        prop_assert!(check(bytes.into(), &DoorRules::client(1 << 24)).is_err());
+        prop_assert!(check(bytes.into(), &ValidationRules::client(1 << 24)).is_err());
     }
 
     #[test]
@@ -85,7 +85,7 @@ proptest! {
             bytes[57..61].copy_from_slice(&[0, 0, 0, count]);
         }
         let bytes = Bytes::from(bytes);
-        let _ = check(bytes.clone(), &DoorRules::client(1 << 20));
+        let _ = check(bytes.clone(), &ValidationRules::client(1 << 20));
         for batch in split(bytes).unwrap_or_default() {
             let _ = batch.records(&Limits { decompressed_bytes_max: 1 << 16, records_max: 1000 });
         }

@@ -6,7 +6,7 @@ mod tree;
 
 use crate::disk::{Disk, DiskFile, EntryKind, OpenMode};
 use async_trait::async_trait;
-use file::{Nature, SimFile};
+use file::{DiskProperties, SimFile};
 use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;
@@ -40,7 +40,7 @@ pub enum Fault {
 #[derive(Default)]
 pub struct SimDisk {
     tree: Mutex<Tree>,
-    nature: Arc<Nature>,
+    nature: Arc<DiskProperties>,
 }
 
 impl SimDisk {
@@ -52,14 +52,14 @@ impl SimDisk {
     /// Creates an empty disk whose syncs let other tasks run first, so that a crash can happen during a sync.
     #[must_use]
     pub fn slow() -> Self {
-        Self { nature: Arc::new(Nature { slow: true, ..Nature::default() }), ..Self::default() }
+        Self { nature: Arc::new(DiskProperties { slow: true, ..DiskProperties::default() }), ..Self::default() }
     }
 
     /// Returns the disk after a power failure at this moment. `draw(n)` must return a number in `0..=n`. Tasks that
     /// still use this disk do not affect the returned one.
     #[must_use]
     pub fn after_power_cut(&self, draw: impl FnMut(u64) -> u64) -> Self {
-        let nature = Arc::new(Nature { slow: self.nature.slow, ..Nature::default() });
+        let nature = Arc::new(DiskProperties { slow: self.nature.slow, ..DiskProperties::default() });
         Self { tree: Mutex::new(self.tree.lock().after_crash(&nature, draw)), nature }
     }
 

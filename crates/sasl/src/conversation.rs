@@ -229,9 +229,9 @@ mod tests {
     use super::*;
     use crate::{Credential, Scram};
 
-    struct Nobody;
+    struct NoUsers;
 
-    impl Users for Nobody {
+    impl Users for NoUsers {
         fn credential(&self, scram: Scram, user: &str) -> Credential {
             Credential::of_nobody(scram, user, b"secret")
         }
@@ -254,7 +254,7 @@ mod tests {
         }
 
         fn asks(&mut self, request: &Request<'_>) -> Verdict {
-            self.conversation.take(request, self.now_ms, &self.rules, &Nobody)
+            self.conversation.take(request, self.now_ms, &self.rules, &NoUsers)
         }
 
         fn chooses(&mut self, version: i16, mechanism: &str) -> Verdict {

@@ -7,7 +7,7 @@ pub(crate) mod http;
 mod workers;
 
 use self::core::Core;
-use self::following::{Door, Following};
+use self::following::{DynamicListener, Following};
 use self::http::HttpServing;
 use self::workers::Parts;
 use crate::cluster::{HomeFinder, HomeNode, Links};
@@ -15,7 +15,7 @@ use crate::settings::ListenerLimits;
 use crate::{Error, Settings};
 use millstream_connect::Environment;
 use millstream_metadata::CLUSTER_LISTENER;
-use millstream_net::{Adopted, Budget, Listener, ListenerConfig, Places, Serving, Tls};
+use millstream_net::{Adopted, Budget, ConnectionQuota, Listener, ListenerConfig, Serving, Tls};
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
@@ -66,7 +66,7 @@ impl Node {
     async fn start_on(runtime: Runtime, mut settings: Settings, environment: Environment) -> Result<Self, Error> {
         // Ports are bound first, so that a port in use is reported before any file changes.
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let places = Places::new(settings.connection_limits(files)?);
+        let places = ConnectionQuota::new(settings.connection_limits(files)?);
         let (listeners, doors) = bind(&runtime, &settings, &places).await?;
         let http = TcpListener::bind(settings.http).await;
         let http = http.map_err(|source| Error::Http { address: settings.http, source })?;
@@ -143,8 +143,8 @@ impl Node {
 async fn bind(
     runtime: &Runtime,
     settings: &Settings,
-    places: &Arc<Places>,
-) -> Result<(Vec<Listener>, Vec<Door>), Error> {
+    places: &Arc<ConnectionQuota>,
+) -> Result<(Vec<Listener>, Vec<DynamicListener>), Error> {
     let (mut listeners, mut doors) = (Vec::new(), Vec::new());
     // The listeners share this memory as well as the connection limits.
     let budget = Budget::new(settings.request_memory()?);
@@ -163,7 +163,7 @@ async fn bind(
             let interval = settings.tls_reload_interval;
             config.tls = Some(Tls::open(runtime, &listener.name, files.clone(), interval).await?);
         }
-        doors.push(Door { places: config.places.clone(), tls: config.tls.clone() });
+        doors.push(DynamicListener { places: config.places.clone(), tls: config.tls.clone() });
         listeners.push(Listener::bind(config).await?);
     }
     Ok((listeners, doors))

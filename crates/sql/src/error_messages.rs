@@ -5,7 +5,7 @@ use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
 
 /// Context for error messages.
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct ErrorContext<'a> {
     /// Names of the existing tables.
     pub(crate) tables: &'a dyn Fn() -> Vec<String>,
     /// Memory limit of the query.
@@ -17,7 +17,7 @@ const CANDIDATES_MAX: usize = 5;
 /// Catalog and schema prefix of table names in DataFusion's messages.
 const PREFIX: &str = "millstream.public.";
 
-pub(crate) fn rewrite(error: DataFusionError, around: &Surroundings<'_>) -> Error {
+pub(crate) fn rewrite(error: DataFusionError, around: &ErrorContext<'_>) -> Error {
     match error {
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => rewrite(*inner, around),
         DataFusionError::Shared(inner) => of_ref(inner.as_ref(), around),
@@ -36,7 +36,7 @@ pub(crate) fn rewrite(error: DataFusionError, around: &Surroundings<'_>) -> Erro
     }
 }
 
-fn of_ref(error: &DataFusionError, around: &Surroundings<'_>) -> Error {
+fn of_ref(error: &DataFusionError, around: &ErrorContext<'_>) -> Error {
     match error {
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => of_ref(inner, around),
         DataFusionError::Shared(inner) => of_ref(inner, around),
@@ -136,7 +136,7 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
     }
 }
 
-fn plan(reason: &str, around: &Surroundings<'_>) -> Error {
+fn plan(reason: &str, around: &ErrorContext<'_>) -> Error {
     let named = reason.strip_prefix("table '").and_then(|rest| rest.split_once("' not found"));
     let Some((table, _)) = named else {
         let function = reason.strip_prefix("Invalid function '").and_then(|rest| rest.split_once('\''));

@@ -6,9 +6,9 @@ mod comparison;
 mod difference;
 mod json_path;
 mod json_values;
-mod meanings;
 mod modulo;
 mod percentile_disc;
+mod postgres_semantics;
 mod sum;
 mod template;
 mod to_char;
@@ -34,7 +34,7 @@ const AGGREGATE_NAMES: [(&str, &[&str]); 2] = [("var", &["variance"]), ("bool_an
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     // The first planner or rewrite that supports an expression wins, so these must precede those of the JSON functions.
     state.register_expr_planner(Arc::new(json_path::PathOperators))?;
-    state.register_function_rewrite(Arc::new(meanings::Meanings))?;
+    state.register_function_rewrite(Arc::new(postgres_semantics::PostgresSemantics))?;
     datafusion_functions_json::register_all(state)?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(age::Age::new())))?;

@@ -36,12 +36,12 @@ pub(crate) const ROWS_OF_ENDS: usize = 32;
 #[derive(Debug)]
 struct Guarded {
     inner: Arc<dyn ExecutionPlan>,
-    rows: Fate,
+    rows: RowUse,
 }
 
 /// Use of the rows by the parent operator.
 #[derive(Debug, Clone)]
-enum Fate {
+enum RowUse {
     /// The parent processes one batch at a time.
     Passed,
     /// The parent buffers all rows without reserving memory.
@@ -65,11 +65,11 @@ pub(crate) fn guarded(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionP
         }
         if let Some(unnest) = node.downcast_ref::<UnnestExec>() {
             let lists = unnest.list_column_indices().iter().map(|list| list.index_in_input_schema).collect();
-            let input = around(unnest.input().clone(), Fate::Unnested(lists));
-            return Ok(Transformed::yes(around(replace_children_if_necessary(node, vec![input])?, Fate::Passed)));
+            let input = around(unnest.input().clone(), RowUse::Unnested(lists));
+            return Ok(Transformed::yes(around(replace_children_if_necessary(node, vec![input])?, RowUse::Passed)));
         }
         if let Some(window) = node.downcast_ref::<WindowAggExec>() {
-            let input = around(window.input().clone(), Fate::Kept);
+            let input = around(window.input().clone(), RowUse::Kept);
             return Ok(Transformed::yes(replace_children_if_necessary(node, vec![input])?));
         }
         let makes_rows = node.children().is_empty()
@@ -78,12 +78,12 @@ pub(crate) fn guarded(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionP
             || node.is::<NestedLoopJoinExec>()
             || node.is::<PiecewiseMergeJoinExec>()
             || node.is::<SortMergeJoinExec>();
-        Ok(if makes_rows { Transformed::yes(around(node, Fate::Passed)) } else { Transformed::no(node) })
+        Ok(if makes_rows { Transformed::yes(around(node, RowUse::Passed)) } else { Transformed::no(node) })
     })?;
     Ok(guarded.data)
 }
 
-impl Fate {
+impl RowUse {
     fn check(&self, batch: &RecordBatch, kept: &MemoryReservation) -> Result<(), DataFusionError> {
         match self {
             Self::Passed => Ok(()),

@@ -38,5 +38,5 @@ pub use limits::Limits;
 pub use output::{Format, encode};
 pub use query::QueryStream;
 pub use statement::{StatementKind, drop_stream_name, is_statement_ddl, statement_kind};
-pub use stream::{Creation, Found, FoundTopic, StreamKind, StreamSpec, decide as decide_stream};
-pub use system::{NoSystem, SystemTable, SystemTables, SystemType};
+pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
+pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};

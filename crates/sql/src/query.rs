@@ -2,7 +2,7 @@
 
 use crate::bounded::volume;
 use crate::counters::{Counters, LeftOut, Stats};
-use crate::error_messages::{Surroundings, rewrite};
+use crate::error_messages::{ErrorContext, rewrite};
 use crate::limits::{BATCHES_AHEAD, RESULT_BYTES_MAX};
 use crate::log::Log;
 use crate::watch::Watch;
@@ -38,7 +38,7 @@ impl std::fmt::Debug for Context {
 impl Context {
     /// Converts an error of DataFusion.
     pub(crate) fn explain(&self, error: DataFusionError) -> Error {
-        rewrite(error, &Surroundings { tables: &|| self.table_names(), memory_bytes_max: self.limits.memory_bytes_max })
+        rewrite(error, &ErrorContext { tables: &|| self.table_names(), memory_bytes_max: self.limits.memory_bytes_max })
     }
 }
 

@@ -8,5 +8,5 @@ mod ownership;
 mod spec;
 
 pub use kind::StreamKind;
-pub use ownership::{Creation, Found, FoundTopic, decide};
+pub use ownership::{Creation, ExistingNames, ExistingTopic, decide};
 pub use spec::StreamSpec;

@@ -15,7 +15,7 @@ pub const RECOVERY_CHUNK_BYTES: usize = 1 << 20;
 
 /// Position of a batch in its file, and the header fields that lookups need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct BatchPosition {
     pub position: u64,
     pub size: u64,
     pub base: Offset,
@@ -25,7 +25,7 @@ pub struct Place {
     pub epoch: LeaderEpoch,
 }
 
-impl Place {
+impl BatchPosition {
     pub fn of(batch: &Batch, position: u64) -> Self {
         Self {
             position,
@@ -74,7 +74,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next batch, or `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Place>, Error> {
+    pub async fn next(&mut self) -> Result<Option<BatchPosition>, Error> {
         if self.position >= self.end {
             return Ok(None);
         }
@@ -85,9 +85,9 @@ impl<'a> Scan<'a> {
         Ok(Some(place))
     }
 
-    fn parse(&self, header: &Bytes) -> Result<Place, String> {
+    fn parse(&self, header: &Bytes) -> Result<BatchPosition, String> {
         let batch = Batch::header(header).map_err(|error| error.to_string())?;
-        let place = Place::of(&batch, self.position);
+        let place = BatchPosition::of(&batch, self.position);
         if place.end() > self.end {
             return Err(format!(
                 "a batch of {} bytes does not fit in the {} bytes that are left",
@@ -127,7 +127,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Reads the batch at `place` and checks its CRC.
-    pub async fn batch(&mut self, place: &Place) -> Result<Batch, Error> {
+    pub async fn batch(&mut self, place: &BatchPosition) -> Result<Batch, Error> {
         let corrupt = |problem: String| Error::corrupt(self.path, place.position, problem);
         let bytes = self.bytes(place.position, usize::try_from(place.size).unwrap_or(usize::MAX)).await?;
         let batches = split(bytes).map_err(|error| corrupt(error.to_string()))?;
@@ -137,7 +137,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Checks the CRC of the batch at `place`. Memory use is bounded even if the length field is wrong.
-    pub async fn check_crc(&mut self, place: &Place) -> Result<(), Error> {
+    pub async fn check_crc(&mut self, place: &BatchPosition) -> Result<(), Error> {
         let header = self.bytes(place.position, BATCH_HEADER_BYTES).await?;
         let stored =
             Batch::header(&header).map_err(|error| Error::corrupt(self.path, place.position, error.to_string()))?.crc();

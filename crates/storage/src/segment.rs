@@ -16,12 +16,12 @@ pub use roll::Next;
 use crate::error::Error;
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::names::{self, Suffix};
-use crate::scan::{Place, Scan};
+use crate::scan::{BatchPosition, Scan};
 use bytes::Bytes;
 use millstream_runtime::{DiskFile, OpenMode, Runtime};
 use millstream_types::{Offset, TimestampMs};
 use parking_lot::Mutex;
-use preallocation::Ahead;
+use preallocation::Preallocation;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub struct Largest {
 
 struct Tail {
     size: u64,
-    ahead: Ahead,
+    ahead: Preallocation,
     next: Offset,
     /// `None` for a closed segment until the first request.
     largest: Option<Largest>,
@@ -61,7 +61,7 @@ struct Tail {
     first_timestamp: Option<i64>,
     created: TimestampMs,
     bytes_since_entry: u64,
-    recent: VecDeque<Place>,
+    recent: VecDeque<BatchPosition>,
 }
 
 /// Consistent snapshot of a segment's size and end offset.
@@ -83,7 +83,7 @@ impl Segment {
         segment.times.create().await?;
         let mut tail = segment.tail.lock();
         tail.size = 0;
-        tail.ahead = Ahead::none(0);
+        tail.ahead = Preallocation::none(0);
         tail.next = base;
         tail.largest = Some(Largest { timestamp: -1, offset: base });
         drop(tail);
@@ -98,7 +98,7 @@ impl Segment {
         let log = runtime.disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;
         let tail = Tail {
             size: log.len(),
-            ahead: Ahead::none(log.len()),
+            ahead: Preallocation::none(log.len()),
             next: base,
             largest: None,
             first_timestamp: None,
@@ -159,7 +159,7 @@ impl Segment {
     }
 
     /// Registers appended batches, and adds index entries by Kafka's rules.
-    pub fn grow(&self, places: impl Iterator<Item = Place>, index_interval_bytes: u64) {
+    pub fn grow(&self, places: impl Iterator<Item = BatchPosition>, index_interval_bytes: u64) {
         let mut tail = self.tail.lock();
         for place in places {
             tail.first_timestamp.get_or_insert(place.max_timestamp.0);
@@ -235,7 +235,7 @@ impl Segment {
     /// records.
     async fn cut_file(&self, len: u64) -> Result<(), Error> {
         self.log.truncate(len).await.map_err(Error::io("cut", &self.path))?;
-        self.tail.lock().ahead = Ahead::none(len);
+        self.tail.lock().ahead = Preallocation::none(len);
         self.sync_log().await
     }
 
@@ -257,7 +257,7 @@ impl Segment {
     }
 
     /// Prepares the segment for appends. `first` is its first batch, if any. The indexes must be in memory.
-    async fn go_on(&self, first: Option<Place>) -> Result<(), Error> {
+    async fn go_on(&self, first: Option<BatchPosition>) -> Result<(), Error> {
         let largest = self.largest().await?;
         let mut tail = self.tail.lock();
         tail.largest = Some(largest);

@@ -4,13 +4,13 @@
 
 #[path = "compaction/model.rs"]
 mod model;
+#[path = "compaction/simulation.rs"]
+mod simulation;
 #[path = "compaction/stopping_disk.rs"]
 mod stopping_disk;
-#[path = "compaction/world.rs"]
-mod world;
 
+use simulation::Simulation;
 use std::collections::BTreeMap;
-use world::World;
 
 /// The environment variable `MODEL_SEEDS` sets a larger number.
 const SEEDS: u64 = 120;
@@ -44,7 +44,7 @@ async fn a_compacted_log_has_what_the_model_has() {
     let mut done = BTreeMap::new();
     let first = number("MODEL_FIRST", 0);
     for seed in first..first + number("MODEL_SEEDS", SEEDS) {
-        let mut world = World::new(seed).await;
+        let mut world = Simulation::new(seed).await;
         for _ in 0..STEPS {
             world.step().await;
         }

@@ -2,10 +2,10 @@
 //! index files match the log, and they are checked before they are served.
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
 
-#[path = "recovery/ahead.rs"]
-mod ahead;
 #[path = "recovery/node.rs"]
 mod node;
+#[path = "recovery/preallocation.rs"]
+mod preallocation;
 
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode, Random, SeededRandom};

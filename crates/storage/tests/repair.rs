@@ -26,12 +26,12 @@ fn id(partition: i32) -> LogId {
     LogId { dir: PathBuf::from("data"), topic: "t".into(), partition }
 }
 
-struct World {
+struct Harness {
     disk: Arc<SimDisk>,
     runtime: Runtime,
 }
 
-impl World {
+impl Harness {
     /// Creates two partitions with twenty batches each and closes them cleanly.
     async fn new() -> Self {
         let disk = Arc::new(SimDisk::new());
@@ -91,7 +91,7 @@ async fn a_damaged_batch_is_taken_out_wherever_it_is_and_the_log_goes_on() {
     for number in [0, 5, 8, 18, BATCHES - 1] {
         // A value, the length, the record count and the last offset delta.
         for (byte, mask) in [(80, 1), (8, 0x40), (11, 0x01), (60, 0x02), (26, 0x01)] {
-            let world = World::new().await;
+            let world = Harness::new().await;
             world.flip(number, byte, mask);
             let found = world.damages(0).await;
             let offsets = [Offset(number * 2)..Offset(number * 2 + 2)];
@@ -125,7 +125,7 @@ async fn a_damaged_batch_is_taken_out_wherever_it_is_and_the_log_goes_on() {
 
 #[tokio::test]
 async fn damage_in_several_places_is_repaired_at_once() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     for number in [2, 3, 9, 19] {
         world.flip(number, 80, 1);
     }
@@ -137,7 +137,7 @@ async fn damage_in_several_places_is_repaired_at_once() {
 
 #[tokio::test]
 async fn records_stay_where_only_their_place_in_the_log_was_damaged() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     // Raises the base offset of batch 8 by 4.
     world.flip(8, 7, 4);
     let repaired = world.repair().await;
@@ -148,7 +148,7 @@ async fn records_stay_where_only_their_place_in_the_log_was_damaged() {
 
 #[tokio::test]
 async fn an_append_that_a_kill_interrupted_is_no_damage() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     let log = world.open(0, Recovery::CLEAN).await.unwrap();
     log.append(&[batch()], LeaderEpoch(0)).await.unwrap();
     world.flip(BATCHES, 80, 1);

@@ -18,14 +18,14 @@ fn batch() -> Batch {
     builder.build(Offset(0), LeaderEpoch(0)).unwrap()
 }
 
-struct World {
+struct Harness {
     disk: Arc<SimDisk>,
     runtime: Runtime,
     log: Log,
     closed: Vec<ClosedSegment>,
 }
 
-impl World {
+impl Harness {
     /// Creates forty batches of one record in segments of about six.
     async fn new() -> Self {
         let disk = Arc::new(SimDisk::new());
@@ -75,7 +75,7 @@ impl World {
 
 #[tokio::test]
 async fn a_sound_log_has_no_damage_and_all_of_it_was_read() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     let bytes = world.closed.iter().map(|segment| segment.size).sum();
     assert_eq!(world.scrub().await, Scrubbed { bytes, damages: Vec::new() });
     assert_eq!(world.served().await, (0..40).collect::<Vec<_>>());
@@ -83,7 +83,7 @@ async fn a_sound_log_has_no_damage_and_all_of_it_was_read() {
 
 #[tokio::test]
 async fn a_flipped_bit_is_named_by_file_and_offset_and_only_its_batch_is_not_served() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     let at = world.flip(1, 80, 1);
     assert_eq!(world.served().await.len(), 40, "nobody knows yet");
     let scrubbed = world.scrub().await;
@@ -99,7 +99,7 @@ async fn a_flipped_bit_is_named_by_file_and_offset_and_only_its_batch_is_not_ser
 
 #[tokio::test]
 async fn what_the_crc_leaves_out_is_checked_as_well() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     // Segment 2 has batches with an epoch after 0.
     let at = world.flip(2, EPOCH_AT + 3, 0x03);
     let base = world.closed[0].base + 2;
@@ -112,7 +112,7 @@ async fn what_the_crc_leaves_out_is_checked_as_well() {
 
 #[tokio::test]
 async fn batches_after_one_whose_header_is_damaged_are_found_and_served() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     let at = world.flip(1, LENGTH_AT, 0x40);
     let scrubbed = world.scrub().await;
     let [damage] = scrubbed.damages.as_slice() else { panic!("{scrubbed:?}") };
@@ -122,7 +122,7 @@ async fn batches_after_one_whose_header_is_damaged_are_found_and_served() {
 
 #[tokio::test]
 async fn it_ends_where_it_is_told_to_stop() {
-    let world = World::new().await;
+    let world = Harness::new().await;
     let pace = Pace::new(&world.runtime, world.runtime.tasks.shutdown(), 1.0);
     world.runtime.tasks.stop();
     assert_eq!(world.log.scrub(&pace).await.unwrap(), None);

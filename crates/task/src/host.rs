@@ -6,7 +6,7 @@ mod verbs;
 
 use crate::context::Context;
 use crate::positions::Positions;
-use crate::status::Board;
+use crate::status::StatusBoard;
 use crate::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore, Kind, LoggedError, State,
     Topics, instruments,
@@ -125,8 +125,10 @@ impl Host {
 
     fn status_of(&self, deployment: &Deployment) -> DeploymentStatus {
         let entry = self.inner.entries.lock().get(&deployment.key).cloned();
-        let board = entry
-            .map_or_else(|| Arc::new(Board::new(deployment, State::Starting, Arc::default())), |entry| entry.board());
+        let board = entry.map_or_else(
+            || Arc::new(StatusBoard::new(deployment, State::Starting, Arc::default())),
+            |entry| entry.board(),
+        );
         board.status()
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Position of a task in its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct InputPosition {
     /// Next offset to read.
     pub offset: Offset,
     /// Leader epoch of the last batch read. It reveals whether the log was truncated before the task continues.
@@ -65,7 +65,7 @@ pub(crate) const fn ends(kind: ErrorKind) -> Ends {
 /// Uncommitted progress and the reason for a failed transaction, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    moved: BTreeMap<TopicPartition, Place>,
+    moved: BTreeMap<TopicPartition, InputPosition>,
     /// Time of the first uncommitted progress.
     opened: Option<Duration>,
     broken: Option<Error>,
@@ -74,7 +74,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Records that a task has written all results of its input before `place`. Returns whether this is the first
     /// progress since the last commit.
-    pub fn settle(&mut self, partition: TopicPartition, place: Place, now: Duration) -> bool {
+    pub fn settle(&mut self, partition: TopicPartition, place: InputPosition, now: Duration) -> bool {
         self.moved.insert(partition, place);
         let is_first = self.opened.is_none();
         self.opened.get_or_insert(now);
@@ -104,7 +104,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The error that prevents further commits.
-    pub fn take(&mut self) -> Result<Vec<(TopicPartition, Place)>, Error> {
+    pub fn take(&mut self) -> Result<Vec<(TopicPartition, InputPosition)>, Error> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
         }
@@ -124,8 +124,8 @@ mod tests {
         TopicPartition::new(TopicId::ZERO, PartitionIndex(index))
     }
 
-    const fn place(offset: i64) -> Place {
-        Place { offset: Offset(offset), epoch: LeaderEpoch::FIRST }
+    const fn place(offset: i64) -> InputPosition {
+        InputPosition { offset: Offset(offset), epoch: LeaderEpoch::FIRST }
     }
 
     fn failure(message: &str) -> Error {

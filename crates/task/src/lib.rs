@@ -42,7 +42,7 @@ pub use error::Error;
 pub use error_log::LoggedError;
 pub use host::{Host, Ports};
 pub use millstream_record::{Failure, Outcome, Output};
-pub use operator::{ErrorPolicy, Guarantee, Kind, Operator, OperatorError, Plan, Work};
+pub use operator::{ErrorPolicy, Guarantee, Kind, Operator, OperatorError, Plan, StartAt, Work};
 pub use partitioner::of_key as partition_of;
 pub use positions::SOURCE_POSITIONS_TOPIC;
 pub use producer::Producer;

@@ -4,11 +4,12 @@ use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Handling of records that an operator could not process.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorPolicy {
     /// The task stops with the record's error and reads no further until an operator acts.
@@ -21,7 +22,7 @@ pub enum ErrorPolicy {
 }
 
 /// Processing guarantee of a deployment (`processing.guarantee`).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
     /// Outputs, dead letters and progress are committed in one transaction. Readers of committed records see the
@@ -30,6 +31,17 @@ pub enum Guarantee {
     ExactlyOnce,
     /// Outputs are visible as soon as they are written, and some are repeated after a crash.
     AtLeastOnce,
+}
+
+/// Initial position of a task without a committed offset.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum StartAt {
+    /// Start of the log.
+    #[default]
+    Earliest,
+    /// End of the log.
+    Latest,
 }
 
 /// Error for a whole batch. After a retriable kind, the task retries the batch with backoff. After `Guest`, it bisects
@@ -124,8 +136,8 @@ pub struct Plan {
     pub guarantee: Guarantee,
     /// Commit interval, or `None` for the host's default.
     pub commit_interval: Option<Duration>,
-    /// Initial position of a task without a committed offset: the start of the log if set, otherwise the end.
-    pub from_earliest: bool,
+    /// Initial position of a task without a committed offset.
+    pub start_at: StartAt,
     /// Maximum number of log bytes to read for one batch.
     pub batch_bytes_max: usize,
     /// Creates the operator of one task.

@@ -18,11 +18,11 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// Cache of the stored positions, with the next offset of the topic to read.
 pub(crate) struct Positions {
     topics: Arc<dyn Topics>,
-    known: Mutex<Known>,
+    known: Mutex<PositionCache>,
 }
 
 #[derive(Default)]
-struct Known {
+struct PositionCache {
     partition: Option<TopicPartition>,
     read_to: Offset,
     positions: HashMap<String, Value>,
@@ -64,7 +64,7 @@ impl Positions {
 
     async fn append(
         &self,
-        known: &mut Known,
+        known: &mut PositionCache,
         entries: &[(String, Option<Value>)],
         now: TimestampMs,
     ) -> Result<(), Error> {
@@ -84,7 +84,7 @@ impl Positions {
 
     /// Returns the topic's only partition. If the topic was lost, it is created again with the known positions, so that
     /// no source starts over.
-    async fn partition(&self, known: &mut Known) -> Result<TopicPartition, Error> {
+    async fn partition(&self, known: &mut PositionCache) -> Result<TopicPartition, Error> {
         let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
         let topic = match self.topics.topic(SOURCE_POSITIONS_TOPIC) {
             Some(topic) => topic,
@@ -108,7 +108,7 @@ impl Positions {
         Ok(partition)
     }
 
-    async fn catch_up(&self, known: &mut Known) -> Result<(), Error> {
+    async fn catch_up(&self, known: &mut PositionCache) -> Result<(), Error> {
         let partition = self.partition(known).await?;
         let start = self.topics.bounds(partition).await?.log_start;
         known.read_to = known.read_to.max(start);
@@ -134,7 +134,7 @@ impl Positions {
     }
 }
 
-impl Known {
+impl PositionCache {
     fn replay(&mut self, records: &Columns) -> Result<(), Error> {
         for at in 0..records.len() {
             let key = String::from_utf8_lossy(records.keys.get(at).unwrap_or_default()).into_owned();

@@ -8,10 +8,10 @@ use crate::outlet::{Job, Outlet};
 use crate::positions::Positions;
 use crate::source_task::{SourceJob, SourceTask};
 use crate::start;
-use crate::status::{Board, Progress};
+use crate::status::{Progress, StatusBoard};
 use crate::task::Task;
 use crate::transaction::Transaction;
-use crate::{Deployment, Error, Kind, Plan, SourcePlan, State, TopicView, Work};
+use crate::{Deployment, Error, Kind, Plan, SourcePlan, StartAt, State, TopicView, Work};
 use futures::FutureExt;
 use millstream_runtime::{Shutdown, Tasks};
 use millstream_types::{ErrorKind, LeaderEpoch, TopicPartition};
@@ -32,12 +32,12 @@ pub(crate) struct Runner {
     pub positions: Arc<Positions>,
     pub kind: Arc<dyn Kind>,
     pub deployment: Deployment,
-    pub board: Arc<Board>,
+    pub board: Arc<StatusBoard>,
     pub shutdown: Shutdown,
 }
 
 /// Tasks of a run, and the notification that one of them has ended.
-struct Crew {
+struct RunningTasks {
     tasks: Tasks,
     ended: Arc<Notify>,
 }
@@ -47,11 +47,11 @@ struct Operation<'a> {
     job: Arc<Job>,
     plan: &'a Plan,
     inputs: &'a [TopicView],
-    crew: &'a Crew,
+    crew: &'a RunningTasks,
     transaction: Option<Arc<Transaction>>,
 }
 
-impl Crew {
+impl RunningTasks {
     fn new() -> Self {
         Self { tasks: Tasks::new(), ended: Arc::new(Notify::new()) }
     }
@@ -74,7 +74,7 @@ impl Runner {
         match self.retry(|| self.kind.work(&self.deployment)).await? {
             Work::Operator(plan) => self.run_operator(plan).await,
             Work::Source(plan) => {
-                let crew = Crew::new();
+                let crew = RunningTasks::new();
                 let ended = self.run_source(plan, &crew).await;
                 self.disband(&crew).await;
                 ended
@@ -82,7 +82,7 @@ impl Runner {
         }
     }
 
-    async fn disband(&self, crew: &Crew) {
+    async fn disband(&self, crew: &RunningTasks) {
         if !crew.tasks.stop_and_wait(self.context.config.stop_grace + STOP_SLACK).await {
             tracing::error!(deployment = %self.deployment.key.name, "tasks of a deployment did not stop in time");
         }
@@ -136,7 +136,7 @@ impl Runner {
         let mut backoff = Backoff::default();
         let mut is_first = true;
         loop {
-            let crew = Crew::new();
+            let crew = RunningTasks::new();
             let transaction = self.transaction(&plan, &job, &crew).await?;
             let operation = Operation {
                 job: job.clone(),
@@ -168,7 +168,7 @@ impl Runner {
 
     /// Starts the transaction of the next attempt if the plan has exactly-once outputs. In any case it aborts an open
     /// transaction of an earlier run: otherwise that run's offsets could be committed after the offsets are read.
-    async fn transaction(&self, plan: &Plan, job: &Job, crew: &Crew) -> Result<Option<Arc<Transaction>>, Halt> {
+    async fn transaction(&self, plan: &Plan, job: &Job, crew: &RunningTasks) -> Result<Option<Arc<Transaction>>, Halt> {
         if !plan.is_transactional() {
             self.retry(|| async { self.context.topics.abort(&job.key.group()).await }).await?;
             return Ok(None);
@@ -217,10 +217,10 @@ impl Runner {
         }
         let partitions: Vec<TopicPartition> = new.iter().map(|(_, partition)| *partition).collect();
         // A partition that was added later has no records from before the deploy, so it is read from its start.
-        let from_earliest = plan.from_earliest || !started.is_empty();
+        let start_at = if started.is_empty() { plan.start_at } else { StartAt::Earliest };
         let group = self.deployment.key.group();
         let topics = self.context.topics.as_ref();
-        let positions = self.retry(|| start::positions(topics, &group, &partitions, from_earliest)).await?;
+        let positions = self.retry(|| start::positions(topics, &group, &partitions, start_at)).await?;
         for ((topic, partition), position) in new.into_iter().zip(positions) {
             let input = Input { topic: topic.name.clone(), partition, bytes_max: plan.batch_bytes_max };
             let operator = self.retry(|| async { (plan.operator)(partition) }).await?;
@@ -246,7 +246,7 @@ impl Runner {
         Ok(())
     }
 
-    async fn run_source(&self, plan: SourcePlan, crew: &Crew) -> Result<(), Halt> {
+    async fn run_source(&self, plan: SourcePlan, crew: &RunningTasks) -> Result<(), Halt> {
         self.board.note(|head| {
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
@@ -279,7 +279,7 @@ impl Runner {
     /// Spawns a task that reports its result. A task that does not stop in time is dropped, so it commits nothing more.
     fn spawn(
         &self,
-        crew: &Crew,
+        crew: &RunningTasks,
         progress: Arc<Progress>,
         run: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
@@ -309,7 +309,7 @@ impl Runner {
     }
 
     /// Waits until a task has ended or it is time to check for new partitions. Returns an error if a task has failed.
-    async fn watch(&self, crew: &Crew) -> Result<(), Halt> {
+    async fn watch(&self, crew: &RunningTasks) -> Result<(), Halt> {
         tokio::select! {
             biased;
             () = self.shutdown.requested() => return Err(Halt::Stopped),

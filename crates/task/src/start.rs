@@ -1,7 +1,7 @@
 //! Preparation of a deployment before its tasks start: creates its topics, and commits an initial offset for each
 //! partition.
 
-use crate::{CommittedOffset, Error, Plan, TopicView, Topics, check_not_internal};
+use crate::{CommittedOffset, Error, Plan, StartAt, TopicView, Topics, check_not_internal};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ pub(crate) async fn positions(
     topics: &dyn Topics,
     group: &str,
     partitions: &[TopicPartition],
-    from_earliest: bool,
+    start_at: StartAt,
 ) -> Result<Vec<Offset>, Error> {
     let committed = topics.committed(group, partitions).await?;
     // If the group has any committed offset, it has seen every partition that existed. A partition without one was
@@ -91,7 +91,8 @@ pub(crate) async fn positions(
             Some(offset) => offset,
             None => {
                 let bounds = topics.bounds(*partition).await?;
-                let offset = if from_earliest || begun { bounds.log_start } else { bounds.high_watermark };
+                let offset =
+                    if start_at == StartAt::Earliest || begun { bounds.log_start } else { bounds.high_watermark };
                 new.push(progress(*partition, offset));
                 offset
             }

@@ -256,13 +256,13 @@ impl Progress {
 }
 
 /// Status of one run of a deployment.
-pub(crate) struct Board {
+pub(crate) struct StatusBoard {
     head: Mutex<DeploymentStatus>,
     tasks: Mutex<BTreeMap<String, Arc<Progress>>>,
     errors: Arc<ErrorLog>,
 }
 
-impl Board {
+impl StatusBoard {
     pub fn new(deployment: &Deployment, state: State, errors: Arc<ErrorLog>) -> Self {
         let head = DeploymentStatus {
             key: deployment.key.clone(),

@@ -7,7 +7,7 @@
 
 use crate::context::{Backoff, Halt};
 use crate::input::Batch;
-use crate::ledger::Place;
+use crate::ledger::InputPosition;
 use crate::outlet::Outlet;
 use crate::policy;
 use crate::{Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
@@ -171,7 +171,7 @@ impl Task {
         self.position = stop.as_ref().map_or(batch.next, |(at, _)| *at);
         self.epoch = batch.epoch;
         if let Some(writing) = writing {
-            writing.done(self.outlet.input.partition, Place { offset: self.position, epoch: self.epoch });
+            writing.done(self.outlet.input.partition, InputPosition { offset: self.position, epoch: self.epoch });
         }
         stop.map_or(Ok(()), |(_, error)| Err(Halt::Failed(error)))
     }
@@ -277,7 +277,7 @@ impl Task {
         if settled <= self.committed {
             return Ok(());
         }
-        let offset = Place { offset: settled, epoch: self.epoch }.of(self.outlet.input.partition);
+        let offset = InputPosition { offset: settled, epoch: self.epoch }.of(self.outlet.input.partition);
         let context = &self.outlet.job.context;
         match context.topics.commit(&self.outlet.job.key.group(), &[offset]).await {
             Ok(()) => {

@@ -9,7 +9,7 @@
 //! If a task ends during a write, the transaction contains part of a batch and must not be committed.
 
 use crate::context::Context;
-use crate::ledger::{Due, Ledger, Place};
+use crate::ledger::{Due, InputPosition, Ledger};
 use crate::outlet::Job;
 use crate::status::Progress;
 use crate::{CommittedOffset, Error, Producer};
@@ -153,7 +153,7 @@ impl Transaction {
         }
     }
 
-    fn note(&self, moved: &[(TopicPartition, Place)]) {
+    fn note(&self, moved: &[(TopicPartition, InputPosition)]) {
         let watched = self.watched.lock();
         for (partition, place) in moved {
             if let Some(progress) = watched.get(partition) {
@@ -191,7 +191,7 @@ impl Transaction {
 
 impl Writing<'_> {
     /// Records that all results of the input before `place` are written.
-    pub fn done(mut self, partition: TopicPartition, place: Place) {
+    pub fn done(mut self, partition: TopicPartition, place: InputPosition) {
         self.is_done = true;
         let transaction = self.transaction;
         let is_first = transaction.ledger.lock().settle(partition, place, transaction.context.runtime.clock.elapsed());
@@ -212,7 +212,7 @@ impl Drop for Writing<'_> {
     }
 }
 
-impl Place {
+impl InputPosition {
     /// Returns the place as an offset to commit.
     pub fn of(&self, partition: TopicPartition) -> CommittedOffset {
         CommittedOffset { partition, offset: self.offset, leader_epoch: self.epoch, metadata: String::new() }

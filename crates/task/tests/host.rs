@@ -11,8 +11,8 @@ mod errors;
 mod exactly;
 #[path = "host/failures.rs"]
 mod failures;
-#[path = "host/kit.rs"]
-mod kit;
+#[path = "host/harness.rs"]
+mod harness;
 #[path = "host/lifecycle.rs"]
 mod lifecycle;
 #[path = "host/sources.rs"]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Result of a search by timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Found {
+pub struct TimestampMatch {
     pub offset: Offset,
     pub timestamp: TimestampMs,
     pub leader_epoch: LeaderEpoch,
@@ -101,7 +101,11 @@ impl Tier {
     ///
     /// # Errors
     /// See [`Tier::read`].
-    pub async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Found>, Error> {
+    pub async fn offset_for_time(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Option<TimestampMatch>, Error> {
         let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
         match self.find_by((&partition, &manifest), time).await {
@@ -117,14 +121,14 @@ impl Tier {
         &self,
         (partition, manifest): (&Partition, &Manifest),
         time: TimestampMs,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<TimestampMatch>, Error> {
         for segment in
             manifest.segments.iter().filter(|segment| segment.max_timestamp >= time && segment.end > manifest.log_start)
         {
             let found = self.find_in((partition, segment), manifest.log_start, time).await?;
             if let Some((offset, timestamp)) = found {
                 let leader_epoch = manifest.epoch_at(offset).unwrap_or(LeaderEpoch::NONE);
-                return Ok(Some(Found { offset, timestamp, leader_epoch }));
+                return Ok(Some(TimestampMatch { offset, timestamp, leader_epoch }));
             }
         }
         Ok(None)

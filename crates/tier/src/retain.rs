@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 /// Result of one maintenance round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tended {
+pub struct MaintenanceOutcome {
     pub offloaded: Offloaded,
     /// Number of dropped local segments.
     pub dropped_local: usize,
@@ -30,10 +30,10 @@ impl Tier {
     ///
     /// # Errors
     /// See [`Tier::offload`].
-    pub async fn tend(&self, source: &dyn SegmentSource) -> Result<Tended, Error> {
+    pub async fn tend(&self, source: &dyn SegmentSource) -> Result<MaintenanceOutcome, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         if !partition.is_due(self.0.runtime.clock.elapsed()) {
-            return Ok(Tended::default());
+            return Ok(MaintenanceOutcome::default());
         }
         let _writer = partition.writer.lock().await;
         let outcome = self.0.round(&partition, source).await;
@@ -97,8 +97,9 @@ impl Tier {
 }
 
 impl Shared {
-    async fn round(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<Tended, Error> {
-        let mut tended = Tended { offloaded: self.offload(partition, source).await?, ..Tended::default() };
+    async fn round(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<MaintenanceOutcome, Error> {
+        let mut tended =
+            MaintenanceOutcome { offloaded: self.offload(partition, source).await?, ..MaintenanceOutcome::default() };
         if !source.still_leads().await {
             return Ok(tended);
         }

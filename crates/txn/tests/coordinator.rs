@@ -26,7 +26,7 @@ fn partition(index: i32) -> Partition {
 }
 
 /// A shard whose writes succeed immediately, and its log.
-struct Desk {
+struct Harness {
     shard: Shard,
     log: Vec<StoredRecord>,
     endings: Vec<millstream_txn::Ending>,
@@ -34,27 +34,27 @@ struct Desk {
     fails: Option<WriteError>,
 }
 
-impl Desk {
+impl Harness {
     fn new() -> Self {
-        let mut desk = Self {
+        let mut harness = Self {
             shard: Shard::new(Config::default(), 0),
             log: Vec::new(),
             endings: Vec::new(),
             now: at(0),
             fails: None,
         };
-        desk.shard.loaded(desk.now);
-        desk
+        harness.shard.loaded(harness.now);
+        harness
     }
 
     /// Creates a shard with one initialized transactional id whose epoch was increased to `epoch`.
     fn at_epoch(epoch: i16) -> Self {
-        let mut desk = Self::new();
-        let mut given = desk.init(None);
+        let mut harness = Self::new();
+        let mut given = harness.init(None);
         while given.unwrap().epoch < ProducerEpoch(epoch) {
-            given = desk.init(None);
+            given = harness.init(None);
         }
-        desk
+        harness
     }
 
     fn run(&mut self, effects: Effects) -> Vec<(Waiter, Reply)> {
@@ -151,35 +151,35 @@ fn not_now(state: TransactionState, asked: &'static str) -> Reply {
 
 #[test]
 fn a_transaction_commits_and_each_end_bumps_the_epoch() {
-    let mut desk = Desk::at_epoch(0);
+    let mut harness = Harness::at_epoch(0);
     for epoch in 0..3 {
-        assert_eq!(desk.add(me(epoch), &[0]), Ok(me(epoch)));
-        assert_eq!(desk.add(me(epoch), &[0, 1]), Ok(me(epoch)));
-        let records = desk.log.len();
-        assert_eq!(desk.add(me(epoch), &[1]), Ok(me(epoch)));
-        assert_eq!(desk.log.len(), records, "what is known is not written again");
-        assert_eq!(desk.end(me(epoch), Outcome::Commit), Ok(me(epoch + 1)));
-        assert_eq!(desk.state(), TransactionState::PrepareCommit);
-        let ending = &desk.endings[0];
+        assert_eq!(harness.add(me(epoch), &[0]), Ok(me(epoch)));
+        assert_eq!(harness.add(me(epoch), &[0, 1]), Ok(me(epoch)));
+        let records = harness.log.len();
+        assert_eq!(harness.add(me(epoch), &[1]), Ok(me(epoch)));
+        assert_eq!(harness.log.len(), records, "what is known is not written again");
+        assert_eq!(harness.end(me(epoch), Outcome::Commit), Ok(me(epoch + 1)));
+        assert_eq!(harness.state(), TransactionState::PrepareCommit);
+        let ending = &harness.endings[0];
         assert_eq!((ending.marker.epoch, ending.partitions.len()), (ProducerEpoch(epoch + 1), 2));
-        desk.mark();
-        assert_eq!(desk.state(), TransactionState::CompleteCommit);
+        harness.mark();
+        assert_eq!(harness.state(), TransactionState::CompleteCommit);
     }
 }
 
 #[test]
 fn a_classic_client_keeps_its_epoch() {
-    let mut desk = Desk::at_epoch(4);
+    let mut harness = Harness::at_epoch(4);
     let partitions = [partition(0)].into_iter().collect();
     let request = AddRequest { id: ID.to_owned(), identity: me(4), partitions, version: Version::Classic };
-    let effects = desk.shard.add(&request, WAITER, desk.now);
-    assert_eq!(desk.one(effects), Ok(me(4)));
-    let commit = |desk: &mut Desk| desk.end_as(me(4), Outcome::Commit, Version::Classic);
-    assert_eq!(commit(&mut desk), Ok(me(4)));
-    assert_eq!(commit(&mut desk), concurrent());
-    desk.mark();
-    assert_eq!(commit(&mut desk), Ok(me(4)), "the same request again");
-    let abort = desk.end_as(me(4), Outcome::Abort, Version::Classic);
+    let effects = harness.shard.add(&request, WAITER, harness.now);
+    assert_eq!(harness.one(effects), Ok(me(4)));
+    let commit = |harness: &mut Harness| harness.end_as(me(4), Outcome::Commit, Version::Classic);
+    assert_eq!(commit(&mut harness), Ok(me(4)));
+    assert_eq!(commit(&mut harness), concurrent());
+    harness.mark();
+    assert_eq!(commit(&mut harness), Ok(me(4)), "the same request again");
+    let abort = harness.end_as(me(4), Outcome::Abort, Version::Classic);
     assert_eq!(abort, not_now(TransactionState::CompleteCommit, "abort"));
 }
 
@@ -212,259 +212,259 @@ fn every_end_gets_kafkas_answer() {
         (S::CompleteAbort, 3, Abort, fenced(3, 5)),
     ];
     for (state, epoch, outcome, expected) in table {
-        let mut desk = match state {
-            S::Empty => Desk::at_epoch(5),
+        let mut harness = match state {
+            S::Empty => Harness::at_epoch(5),
             S::Ongoing => {
-                let mut desk = Desk::at_epoch(5);
-                desk.add(me(5), &[0]).unwrap();
-                desk
+                let mut harness = Harness::at_epoch(5);
+                harness.add(me(5), &[0]).unwrap();
+                harness
             }
             decided => {
-                let mut desk = Desk::at_epoch(4);
-                desk.add(me(4), &[0]).unwrap();
+                let mut harness = Harness::at_epoch(4);
+                harness.add(me(4), &[0]).unwrap();
                 let how = if matches!(decided, S::PrepareCommit | S::CompleteCommit) { Commit } else { Abort };
-                desk.end(me(4), how).unwrap();
+                harness.end(me(4), how).unwrap();
                 if matches!(decided, S::CompleteCommit | S::CompleteAbort) {
-                    desk.mark();
+                    harness.mark();
                 }
-                desk
+                harness
             }
         };
-        assert_eq!(desk.state(), state);
-        assert_eq!(desk.end(me(epoch), outcome), expected, "{state:?}, epoch {epoch}, {outcome:?}");
+        assert_eq!(harness.state(), state);
+        assert_eq!(harness.end(me(epoch), outcome), expected, "{state:?}, epoch {epoch}, {outcome:?}");
     }
 }
 
 #[test]
 fn who_is_not_the_current_producer_adds_nothing() {
-    let mut desk = Desk::at_epoch(1);
-    assert_eq!(desk.add(me(0), &[0]), fenced(0, 1));
+    let mut harness = Harness::at_epoch(1);
+    assert_eq!(harness.add(me(0), &[0]), fenced(0, 1));
     let stranger = Identity { producer: ProducerId(99), ..me(1) };
     let refused = Err(Error::InvalidProducerIdMapping { id: ID.to_owned(), sent: ProducerId(99) });
-    assert_eq!(desk.add(stranger, &[0]), refused);
-    desk.add(me(1), &[0]).unwrap();
+    assert_eq!(harness.add(stranger, &[0]), refused);
+    harness.add(me(1), &[0]).unwrap();
     let asked = [partition(0), partition(1)].into_iter().collect();
-    assert_eq!(desk.shard.verify(ID, me(1), &asked), Ok([partition(0)].into_iter().collect()));
-    desk.end(me(1), Outcome::Commit).unwrap();
-    assert_eq!(desk.add(me(2), &[0]), concurrent(), "the markers are on their way");
-    assert_eq!(desk.shard.verify(ID, me(2), &asked), Err(Error::ConcurrentTransactions { id: ID.to_owned() }));
-    desk.mark();
-    assert_eq!(desk.shard.verify(ID, me(2), &asked), Ok(std::collections::BTreeSet::new()));
+    assert_eq!(harness.shard.verify(ID, me(1), &asked), Ok([partition(0)].into_iter().collect()));
+    harness.end(me(1), Outcome::Commit).unwrap();
+    assert_eq!(harness.add(me(2), &[0]), concurrent(), "the markers are on their way");
+    assert_eq!(harness.shard.verify(ID, me(2), &asked), Err(Error::ConcurrentTransactions { id: ID.to_owned() }));
+    harness.mark();
+    assert_eq!(harness.shard.verify(ID, me(2), &asked), Ok(std::collections::BTreeSet::new()));
 }
 
 #[test]
 fn a_new_instance_fences_the_old_one_and_aborts_its_transaction() {
-    let mut desk = Desk::at_epoch(0);
-    desk.add(me(0), &[0]).unwrap();
-    assert_eq!(desk.init(None), concurrent());
-    assert_eq!(desk.state(), TransactionState::PrepareAbort);
-    assert_eq!(desk.endings[0].marker.epoch, ProducerEpoch(1), "the end of a transaction fences by itself");
-    assert_eq!(desk.init(None), concurrent());
-    assert_eq!(desk.end(me(0), Outcome::Commit), concurrent());
-    desk.mark();
-    assert_eq!(desk.end(me(0), Outcome::Commit), aborted());
-    assert_eq!(desk.init(None), Ok(me(2)));
-    assert_eq!(desk.end(me(0), Outcome::Commit), fenced(0, 2));
+    let mut harness = Harness::at_epoch(0);
+    harness.add(me(0), &[0]).unwrap();
+    assert_eq!(harness.init(None), concurrent());
+    assert_eq!(harness.state(), TransactionState::PrepareAbort);
+    assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(1), "the end of a transaction fences by itself");
+    assert_eq!(harness.init(None), concurrent());
+    assert_eq!(harness.end(me(0), Outcome::Commit), concurrent());
+    harness.mark();
+    assert_eq!(harness.end(me(0), Outcome::Commit), aborted());
+    assert_eq!(harness.init(None), Ok(me(2)));
+    assert_eq!(harness.end(me(0), Outcome::Commit), fenced(0, 2));
 }
 
 #[test]
 fn a_client_goes_on_after_an_error_unless_another_took_over() {
-    let mut desk = Desk::at_epoch(0);
-    assert_eq!(desk.init(Some(me(0))), Ok(me(1)));
-    assert_eq!(desk.init(Some(me(0))), Ok(me(1)), "it did not hear the answer");
-    assert_eq!(desk.init(None), Ok(me(2)));
-    assert_eq!(desk.init(Some(me(1))), fenced(1, 2));
+    let mut harness = Harness::at_epoch(0);
+    assert_eq!(harness.init(Some(me(0))), Ok(me(1)));
+    assert_eq!(harness.init(Some(me(0))), Ok(me(1)), "it did not hear the answer");
+    assert_eq!(harness.init(None), Ok(me(2)));
+    assert_eq!(harness.init(Some(me(1))), fenced(1, 2));
     let stranger = Identity { producer: ProducerId(3), ..me(2) };
-    assert_eq!(desk.init(Some(stranger)), fenced(2, 2));
-    assert_eq!(desk.init(Some(me(2))), Ok(me(3)));
+    assert_eq!(harness.init(Some(stranger)), fenced(2, 2));
+    assert_eq!(harness.init(Some(me(2))), Ok(me(3)));
 }
 
 #[test]
 fn used_up_epochs_lead_to_another_producer_id() {
     let last = i16::MAX - 1;
     let after = Identity { producer: FRESH, epoch: ProducerEpoch(0) };
-    let mut desk = Desk::at_epoch(last);
-    assert_eq!(desk.init(Some(me(last))), Ok(after));
-    assert_eq!(desk.init(Some(me(last))), Ok(after), "it did not hear the answer");
+    let mut harness = Harness::at_epoch(last);
+    assert_eq!(harness.init(Some(me(last))), Ok(after));
+    assert_eq!(harness.init(Some(me(last))), Ok(after), "it did not hear the answer");
 
-    let mut desk = Desk::at_epoch(last);
-    desk.add(me(last), &[0]).unwrap();
-    assert_eq!(desk.end(me(last), Outcome::Commit), Ok(after));
-    assert_eq!(desk.endings[0].marker.epoch, ProducerEpoch(i16::MAX), "of the producer id that wrote");
-    assert_eq!(desk.endings[0].marker.producer, PRODUCER);
-    desk.mark();
-    assert_eq!(desk.end(me(last), Outcome::Commit), Ok(after), "it did not hear the answer");
-    assert_eq!(desk.add(after, &[0]), Ok(after));
+    let mut harness = Harness::at_epoch(last);
+    harness.add(me(last), &[0]).unwrap();
+    assert_eq!(harness.end(me(last), Outcome::Commit), Ok(after));
+    assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(i16::MAX), "of the producer id that wrote");
+    assert_eq!(harness.endings[0].marker.producer, PRODUCER);
+    harness.mark();
+    assert_eq!(harness.end(me(last), Outcome::Commit), Ok(after), "it did not hear the answer");
+    assert_eq!(harness.add(after, &[0]), Ok(after));
 
-    let mut desk = Desk::at_epoch(last);
-    desk.add(me(last), &[0]).unwrap();
-    assert_eq!(desk.init(None), concurrent());
-    assert_eq!(desk.endings[0].marker.epoch, ProducerEpoch(i16::MAX));
-    desk.mark();
-    assert_eq!(desk.init(None), Ok(after));
+    let mut harness = Harness::at_epoch(last);
+    harness.add(me(last), &[0]).unwrap();
+    assert_eq!(harness.init(None), concurrent());
+    assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(i16::MAX));
+    harness.mark();
+    assert_eq!(harness.init(None), Ok(after));
 }
 
 #[test]
 fn a_producer_id_is_asked_for_only_when_it_is_needed() {
-    let mut desk = Desk::new();
+    let mut harness = Harness::new();
     let mut request = InitRequest { id: ID.to_owned(), timeout_ms: 1_000, expected: None, fresh: None };
-    let effects = desk.shard.init(&request, WAITER, desk.now);
-    assert_eq!(desk.one(effects), Err(Error::IdsUsedUp));
+    let effects = harness.shard.init(&request, WAITER, harness.now);
+    assert_eq!(harness.one(effects), Err(Error::IdsUsedUp));
     request.fresh = Some(PRODUCER);
-    let effects = desk.shard.init(&request, WAITER, desk.now);
-    assert_eq!(desk.one(effects), Ok(me(0)));
+    let effects = harness.shard.init(&request, WAITER, harness.now);
+    assert_eq!(harness.one(effects), Ok(me(0)));
     request.fresh = None;
-    let effects = desk.shard.init(&request, WAITER, desk.now);
-    assert_eq!(desk.one(effects), Ok(me(1)));
+    let effects = harness.shard.init(&request, WAITER, harness.now);
+    assert_eq!(harness.one(effects), Ok(me(1)));
 }
 
 #[test]
 fn timeouts_have_a_cap() {
-    let mut desk = Desk::new();
+    let mut harness = Harness::new();
     for (timeout_ms, is_fine) in [(0, false), (-1, false), (1, true), (900_000, true), (900_001, false)] {
         let request = InitRequest { id: ID.to_owned(), timeout_ms, expected: None, fresh: Some(PRODUCER) };
-        let effects = desk.shard.init(&request, WAITER, desk.now);
-        assert_eq!(desk.one(effects).is_ok(), is_fine, "{timeout_ms}");
+        let effects = harness.shard.init(&request, WAITER, harness.now);
+        assert_eq!(harness.one(effects).is_ok(), is_fine, "{timeout_ms}");
     }
 }
 
 #[test]
 fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() {
-    let mut desk = Desk::at_epoch(0);
-    desk.add(me(0), &[0]).unwrap();
+    let mut harness = Harness::at_epoch(0);
+    harness.add(me(0), &[0]).unwrap();
     for (ms, state) in [(999, TransactionState::Ongoing), (10_000, TransactionState::PrepareAbort)] {
-        desk.now = at(ms);
-        let effects = desk.shard.tick(desk.now);
-        assert!(desk.run(effects).is_empty());
-        assert_eq!(desk.state(), state);
+        harness.now = at(ms);
+        let effects = harness.shard.tick(harness.now);
+        assert!(harness.run(effects).is_empty());
+        assert_eq!(harness.state(), state);
     }
-    assert_eq!(desk.end(me(0), Outcome::Commit), concurrent());
-    desk.mark();
-    assert_eq!(desk.state(), TransactionState::CompleteAbort);
-    assert_eq!(desk.end(me(0), Outcome::Commit), aborted());
-    assert_eq!(desk.add(me(0), &[0]), fenced(0, 1));
-    assert_eq!(desk.end(me(0), Outcome::Abort), Ok(me(1)), "it may go on after it has heard of it");
+    assert_eq!(harness.end(me(0), Outcome::Commit), concurrent());
+    harness.mark();
+    assert_eq!(harness.state(), TransactionState::CompleteAbort);
+    assert_eq!(harness.end(me(0), Outcome::Commit), aborted());
+    assert_eq!(harness.add(me(0), &[0]), fenced(0, 1));
+    assert_eq!(harness.end(me(0), Outcome::Abort), Ok(me(1)), "it may go on after it has heard of it");
 }
 
 #[test]
 fn an_id_that_nobody_uses_expires() {
-    let mut desk = Desk::at_epoch(0);
+    let mut harness = Harness::at_epoch(0);
     let week = 7 * 24 * 3_600_000;
     for (ms, known) in [(week - 1, true), (week + 3_600_000, false)] {
-        desk.now = at(ms);
-        let effects = desk.shard.tick(desk.now);
-        desk.run(effects);
-        assert_eq!(desk.shard.describe(ID).is_ok(), known);
+        harness.now = at(ms);
+        let effects = harness.shard.tick(harness.now);
+        harness.run(effects);
+        assert_eq!(harness.shard.describe(ID).is_ok(), known);
     }
-    assert_eq!(desk.log.last().unwrap().value, None, "a tombstone");
-    desk.reload();
-    assert!(desk.shard.is_empty());
+    assert_eq!(harness.log.last().unwrap().value, None, "a tombstone");
+    harness.reload();
+    assert!(harness.shard.is_empty());
 }
 
 #[test]
 fn a_decided_end_goes_on_after_a_crash() {
     for outcome in [Outcome::Commit, Outcome::Abort] {
-        let mut desk = Desk::at_epoch(0);
-        desk.add(me(0), &[0, 1]).unwrap();
-        desk.end(me(0), outcome).unwrap();
-        desk.reload();
-        let ending = &desk.endings[0];
+        let mut harness = Harness::at_epoch(0);
+        harness.add(me(0), &[0, 1]).unwrap();
+        harness.end(me(0), outcome).unwrap();
+        harness.reload();
+        let ending = &harness.endings[0];
         assert_eq!((ending.marker.outcome, ending.partitions.len(), ending.marker.coordinator_epoch), (outcome, 2, 1));
-        desk.mark();
-        assert_eq!(desk.end(me(0), outcome), Ok(me(1)), "the client asks again");
-        desk.reload();
-        assert!(desk.endings.is_empty());
+        harness.mark();
+        assert_eq!(harness.end(me(0), outcome), Ok(me(1)), "the client asks again");
+        harness.reload();
+        assert!(harness.endings.is_empty());
     }
 }
 
 #[test]
 fn what_could_not_be_written_has_not_happened() {
-    let mut desk = Desk::at_epoch(0);
-    desk.fails = Some(WriteError::NotAvailable);
+    let mut harness = Harness::at_epoch(0);
+    harness.fails = Some(WriteError::NotAvailable);
     let refused = Err(Error::CoordinatorNotAvailable { id: ID.to_owned() });
-    assert_eq!(desk.add(me(0), &[0]), refused);
-    assert_eq!(desk.init(None), refused);
-    desk.fails = None;
-    assert_eq!(desk.add(me(0), &[0]), Ok(me(0)));
-    desk.fails = Some(WriteError::NotAvailable);
-    assert_eq!(desk.end(me(0), Outcome::Commit), refused);
-    desk.fails = None;
-    assert_eq!(desk.state(), TransactionState::Ongoing);
-    assert_eq!(desk.end(me(0), Outcome::Commit), Ok(me(1)));
-    desk.fails = Some(WriteError::NotAvailable);
-    desk.mark();
-    assert_eq!(desk.state(), TransactionState::PrepareCommit, "every marker is there, but nothing says so");
-    desk.fails = None;
-    desk.now = at(10_000);
-    let effects = desk.shard.tick(desk.now);
-    desk.run(effects);
-    assert_eq!(desk.state(), TransactionState::CompleteCommit);
+    assert_eq!(harness.add(me(0), &[0]), refused);
+    assert_eq!(harness.init(None), refused);
+    harness.fails = None;
+    assert_eq!(harness.add(me(0), &[0]), Ok(me(0)));
+    harness.fails = Some(WriteError::NotAvailable);
+    assert_eq!(harness.end(me(0), Outcome::Commit), refused);
+    harness.fails = None;
+    assert_eq!(harness.state(), TransactionState::Ongoing);
+    assert_eq!(harness.end(me(0), Outcome::Commit), Ok(me(1)));
+    harness.fails = Some(WriteError::NotAvailable);
+    harness.mark();
+    assert_eq!(harness.state(), TransactionState::PrepareCommit, "every marker is there, but nothing says so");
+    harness.fails = None;
+    harness.now = at(10_000);
+    let effects = harness.shard.tick(harness.now);
+    harness.run(effects);
+    assert_eq!(harness.state(), TransactionState::CompleteCommit);
 }
 
 #[test]
 fn a_fence_that_could_not_be_written_does_not_bump_twice() {
     for version in [Version::Classic, Version::Bumping] {
-        let mut desk = Desk::at_epoch(0);
-        desk.add_as(me(0), &[0], version).unwrap();
-        desk.fails = Some(WriteError::NotAvailable);
+        let mut harness = Harness::at_epoch(0);
+        harness.add_as(me(0), &[0], version).unwrap();
+        harness.fails = Some(WriteError::NotAvailable);
         for at_ms in [20_000, 40_000, 60_000] {
-            desk.now = at(at_ms);
-            let effects = desk.shard.tick(desk.now);
-            assert!(desk.run(effects).is_empty());
-            assert_eq!(desk.shard.describe(ID).unwrap().epoch, ProducerEpoch(0));
+            harness.now = at(at_ms);
+            let effects = harness.shard.tick(harness.now);
+            assert!(harness.run(effects).is_empty());
+            assert_eq!(harness.shard.describe(ID).unwrap().epoch, ProducerEpoch(0));
         }
-        desk.fails = None;
-        desk.now = at(80_000);
-        let effects = desk.shard.tick(desk.now);
-        assert!(desk.run(effects).is_empty());
-        assert_eq!(desk.endings[0].marker.epoch, ProducerEpoch(1), "{version:?}");
-        desk.mark();
+        harness.fails = None;
+        harness.now = at(80_000);
+        let effects = harness.shard.tick(harness.now);
+        assert!(harness.run(effects).is_empty());
+        assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(1), "{version:?}");
+        harness.mark();
         assert_eq!(
-            desk.add_as(me(0), &[0], version),
+            harness.add_as(me(0), &[0], version),
             Err(Error::ProducerFenced { sent: ProducerEpoch(0), current: ProducerEpoch(1) })
         );
-        assert_eq!(desk.init(Some(me(0))), Ok(me(1)), "its producer goes on ({version:?})");
+        assert_eq!(harness.init(Some(me(0))), Ok(me(1)), "its producer goes on ({version:?})");
     }
 }
 
 #[test]
 fn one_step_at_a_time() {
-    let mut desk = Desk::at_epoch(0);
+    let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
     let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::Bumping };
-    let pending = desk.shard.add(&request, Waiter(9), desk.now);
-    assert_eq!(desk.add(me(0), &[1]), concurrent());
-    assert_eq!(desk.init(None), concurrent());
-    assert_eq!(desk.end(me(0), Outcome::Abort), concurrent());
+    let pending = harness.shard.add(&request, Waiter(9), harness.now);
+    assert_eq!(harness.add(me(0), &[1]), concurrent());
+    assert_eq!(harness.init(None), concurrent());
+    assert_eq!(harness.end(me(0), Outcome::Abort), concurrent());
     let another = Identity { producer: FRESH, epoch: ProducerEpoch(0) };
-    assert_eq!(desk.end(another, Outcome::Abort), concurrent(), "also to whom the id is not");
-    assert_eq!(desk.add(another, &[1]), concurrent());
+    assert_eq!(harness.end(another, Outcome::Abort), concurrent(), "also to whom the id is not");
+    assert_eq!(harness.add(another, &[1]), concurrent());
     assert!(
-        desk.end_as(another, Outcome::Abort, Version::Classic) != concurrent(),
+        harness.end_as(another, Outcome::Abort, Version::Classic) != concurrent(),
         "a classic client is looked at first"
     );
-    assert_eq!(desk.run(pending), [(Waiter(9), Ok(me(0)))]);
-    let left = desk.shard.unload();
+    assert_eq!(harness.run(pending), [(Waiter(9), Ok(me(0)))]);
+    let left = harness.shard.unload();
     assert!(left.replies.is_empty());
 }
 
 #[test]
 fn who_waits_when_the_coordinator_goes_is_sent_away() {
-    let mut desk = Desk::at_epoch(0);
+    let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
     let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::Bumping };
-    let _ = desk.shard.add(&request, WAITER, desk.now);
-    let gone = desk.shard.unload();
+    let _ = harness.shard.add(&request, WAITER, harness.now);
+    let gone = harness.shard.unload();
     assert_eq!(gone.replies, [(WAITER, Err(Error::NotCoordinator { id: ID.to_owned() }))]);
-    assert_eq!(desk.shard.written(Ticket(1), Ok(()), desk.now), Effects::default());
+    assert_eq!(harness.shard.written(Ticket(1), Ok(()), harness.now), Effects::default());
 }
 
 #[test]
 fn lists_are_filtered() {
-    let mut desk = Desk::at_epoch(0);
-    desk.add(me(0), &[0]).unwrap();
+    let mut harness = Harness::at_epoch(0);
+    harness.add(me(0), &[0]).unwrap();
     let now = TimestampMs(500);
-    let count = |filter: ListFilter| desk.shard.list(&filter, now).len();
+    let count = |filter: ListFilter| harness.shard.list(&filter, now).len();
     let any = || ListFilter { longer_than_ms: -1, ..ListFilter::default() };
     assert_eq!(count(any()), 1);
     assert_eq!(count(ListFilter { states: vec![TransactionState::Empty], ..any() }), 0);

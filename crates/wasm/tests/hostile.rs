@@ -7,7 +7,7 @@
 mod guests;
 
 use bytes::Bytes;
-use guests::{Kept, component, engine, instance, instance_with, records, texts};
+use guests::{RecordedLogs, component, engine, instance, instance_with, records, texts};
 use millstream_types::ErrorKind;
 use millstream_wasm::{Compiled, Engine, Error, Limits, LogLevel};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn tight() -> Limits {
 async fn deed(word: &str) -> Error {
     let engine = engine();
     let mut instance =
-        instance_with(&hostile(&engine).await, &format!("\"{word}\""), tight(), Arc::new(Kept::default()));
+        instance_with(&hostile(&engine).await, &format!("\"{word}\""), tight(), Arc::new(RecordedLogs::default()));
     let error = instance.process(&records(&["a", "b"])).await.expect_err(word);
     assert_eq!(error.kind(), ErrorKind::Guest, "{word}: {error}");
     assert!(error.to_string().contains("under-test"), "{word}: {error}");
@@ -108,7 +108,7 @@ async fn an_instance_that_leaks_is_replaced_before_its_limit() {
         &hostile(&engine).await,
         "\"leak\"",
         Limits { memory_bytes: 32 << 20, ..Limits::default() },
-        Arc::new(Kept::default()),
+        Arc::new(RecordedLogs::default()),
     );
     for _ in 0..20 {
         instance.process(&records(&["a"])).await.unwrap();
@@ -125,8 +125,10 @@ async fn settings_that_are_refused_are_the_caller_s_to_mend() {
     assert!(refused.to_string().contains("I do not like these settings"), "{refused}");
     let trapped = instance(&compiled, "\"configure-trap\"").prepare().await.unwrap_err();
     assert!(trapped.to_string().contains("no configuration today"), "{trapped}");
-    let looped =
-        instance_with(&compiled, "\"configure-loop\"", tight(), Arc::new(Kept::default())).prepare().await.unwrap_err();
+    let looped = instance_with(&compiled, "\"configure-loop\"", tight(), Arc::new(RecordedLogs::default()))
+        .prepare()
+        .await
+        .unwrap_err();
     assert!(matches!(&looped, Error::Cpu { call: "configure", .. }), "{looped}");
 }
 
@@ -134,11 +136,11 @@ async fn settings_that_are_refused_are_the_caller_s_to_mend() {
 async fn a_flood_of_log_lines_is_cut_and_counted() {
     let engine = engine();
     let compiled = hostile(&engine).await;
-    let kept = Arc::new(Kept::default());
+    let kept = Arc::new(RecordedLogs::default());
     let mut flooding = instance_with(&compiled, "\"flood-log\"", Limits::default(), kept.clone());
     flooding.process(&records(&["a"])).await.unwrap();
     assert!(kept.lines().len() < 2000, "{}", kept.lines().len());
-    let kept = Arc::new(Kept::default());
+    let kept = Arc::new(RecordedLogs::default());
     instance_with(&compiled, "\"long-line\"", Limits::default(), kept.clone()).process(&records(&["a"])).await.unwrap();
     let lines = kept.lines();
     assert!(
@@ -153,7 +155,7 @@ async fn a_healthy_guest_beside_hostile_ones_is_unharmed() {
     let engine = engine();
     let compiled = hostile(&engine).await;
     let wrongdoers = ["loop", "eat", "trap", "recurse", "flood-emit", "nonsense"].map(|word| {
-        let mut instance = instance_with(&compiled, &format!("\"{word}\""), tight(), Arc::new(Kept::default()));
+        let mut instance = instance_with(&compiled, &format!("\"{word}\""), tight(), Arc::new(RecordedLogs::default()));
         async move {
             for _ in 0..3 {
                 assert_eq!(instance.process(&records(&["a"])).await.unwrap_err().kind(), ErrorKind::Guest);
@@ -209,7 +211,7 @@ async fn a_component_past_the_limit_is_refused_by_size() {
 async fn a_standard_library_gets_an_empty_machine() {
     let engine = engine();
     let compiled = engine.compile(component("hostile/hostile-wasi.wasm")).await.unwrap();
-    let kept = Arc::new(Kept::default());
+    let kept = Arc::new(RecordedLogs::default());
     for word in ["print", "files"] {
         instance_with(&compiled, &format!("\"{word}\""), Limits::default(), kept.clone())
             .process(&records(&["a"]))
@@ -229,7 +231,7 @@ async fn a_guest_that_waits_is_sent_away() {
     let engine = engine();
     let compiled = engine.compile(component("hostile/hostile-wasi.wasm")).await.unwrap();
     let limits = Limits { wall: Duration::from_millis(100), ..Limits::default() };
-    let error = instance_with(&compiled, "\"sleep\"", limits, Arc::new(Kept::default()))
+    let error = instance_with(&compiled, "\"sleep\"", limits, Arc::new(RecordedLogs::default()))
         .process(&records(&["a"]))
         .await
         .unwrap_err();

@@ -38,7 +38,7 @@ fn assembler(input: &Columns) -> Assembler<'_> {
 
 /// Action of a guest for one record.
 #[derive(Debug, Clone)]
-enum Deed {
+enum GuestAction {
     Drop,
     Keep(u8),
     Fail(String),
@@ -67,13 +67,13 @@ fn row() -> impl Strategy<Value = Row> {
     })
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn deed() -> impl Strategy<Value = GuestAction> {
     prop_oneof![
-        Just(Deed::Drop),
-        (0..3u8).prop_map(Deed::Keep),
-        "[ -~é]{0,30}".prop_map(Deed::Fail),
-        vec(row(), 1..4).prop_map(Deed::Rows),
-        vec(row(), 1..3).prop_map(Deed::KeepAndRows),
+        Just(GuestAction::Drop),
+        (0..3u8).prop_map(GuestAction::Keep),
+        "[ -~é]{0,30}".prop_map(GuestAction::Fail),
+        vec(row(), 1..4).prop_map(GuestAction::Rows),
+        vec(row(), 1..3).prop_map(GuestAction::KeepAndRows),
     ]
 }
 
@@ -97,20 +97,20 @@ fn send(out: &mut Guest, row: &Row) {
     sent.send();
 }
 
-fn packed_by_guest(records: usize, deeds: &[Deed]) -> Vec<u8> {
+fn packed_by_guest(records: usize, deeds: &[GuestAction]) -> Vec<u8> {
     let mut out = Guest::new();
     out.clear(records);
     for (index, deed) in deeds.iter().enumerate() {
         out.begin(index);
         match deed {
-            Deed::Drop => {}
-            Deed::Keep(topic) => out.keep_to(*topic),
-            Deed::Fail(message) => {
+            GuestAction::Drop => {}
+            GuestAction::Keep(topic) => out.keep_to(*topic),
+            GuestAction::Fail(message) => {
                 out.value("taken back");
                 out.fail(message);
             }
-            Deed::Rows(rows) => rows.iter().for_each(|row| send(&mut out, row)),
-            Deed::KeepAndRows(rows) => {
+            GuestAction::Rows(rows) => rows.iter().for_each(|row| send(&mut out, row)),
+            GuestAction::KeepAndRows(rows) => {
                 out.keep();
                 rows.iter().for_each(|row| send(&mut out, row));
             }
@@ -120,7 +120,7 @@ fn packed_by_guest(records: usize, deeds: &[Deed]) -> Vec<u8> {
 }
 
 /// Computes the expected result without the packed format.
-fn expected(records: &[Plain], deeds: &[Deed]) -> (Vec<Output>, Vec<Failure>) {
+fn expected(records: &[Plain], deeds: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
     let mut outputs: Vec<Output> = (0..3).map(|topic| Output { topic, ..Output::default() }).collect();
     let mut failures = Vec::new();
     let mut put = |topic: usize, index: usize, (time, key, value, headers): Plain| {
@@ -135,14 +135,14 @@ fn expected(records: &[Plain], deeds: &[Deed]) -> (Vec<Output>, Vec<Failure>) {
     };
     for (index, (deed, record)) in deeds.iter().zip(records).enumerate() {
         let (kept, rows) = match deed {
-            Deed::Drop => (None, &[][..]),
-            Deed::Keep(topic) => (Some(usize::from(*topic)), &[][..]),
-            Deed::Fail(message) => {
+            GuestAction::Drop => (None, &[][..]),
+            GuestAction::Keep(topic) => (Some(usize::from(*topic)), &[][..]),
+            GuestAction::Fail(message) => {
                 failures.push(Failure { input: index as u32, message: message.clone() });
                 (None, &[][..])
             }
-            Deed::Rows(rows) => (None, &rows[..]),
-            Deed::KeepAndRows(rows) => (Some(0), &rows[..]),
+            GuestAction::Rows(rows) => (None, &rows[..]),
+            GuestAction::KeepAndRows(rows) => (Some(0), &rows[..]),
         };
         if let Some(topic) = kept {
             put(topic, index, record.clone());
@@ -181,7 +181,7 @@ proptest! {
 
     #[test]
     fn the_host_reads_what_the_sdk_packs(pairs in vec((plain(), deed()), 0..30)) {
-        let (records, deeds): (Vec<Plain>, Vec<Deed>) = pairs.into_iter().unzip();
+        let (records, deeds): (Vec<Plain>, Vec<GuestAction>) = pairs.into_iter().unzip();
         let input = columns(&records);
         let outcome = assembler(&input).assemble(&[packed_by_guest(records.len(), &deeds)]).unwrap();
         let (outputs, failures) = expected(&records, &deeds);
@@ -195,7 +195,7 @@ proptest! {
         mutations in vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in option::of(any::<prop::sample::Index>()),
     ) {
-        let (records, deeds): (Vec<Plain>, Vec<Deed>) = pairs.into_iter().unzip();
+        let (records, deeds): (Vec<Plain>, Vec<GuestAction>) = pairs.into_iter().unzip();
         let input = columns(&records);
         let mut packed = packed_by_guest(records.len(), &deeds);
         for (at, byte) in mutations {
@@ -229,7 +229,8 @@ proptest! {
 #[test]
 fn a_filter_answers_with_bits() {
     let records: Vec<Plain> = (0..1000).map(|index| (index, None, Some(vec![b'x'; 100]), Vec::new())).collect();
-    let deeds: Vec<Deed> = (0..1000).map(|index| if index % 2 == 0 { Deed::Keep(0) } else { Deed::Drop }).collect();
+    let deeds: Vec<GuestAction> =
+        (0..1000).map(|index| if index % 2 == 0 { GuestAction::Keep(0) } else { GuestAction::Drop }).collect();
     let packed = packed_by_guest(records.len(), &deeds);
     assert!(packed.len() < 32 + 21 * 8 + 1000 / 8 + 8, "{}", packed.len());
     assert_eq!(assembler(&columns(&records)).assemble(&[packed]).unwrap().outputs[0].records.len(), 500);
@@ -240,7 +241,10 @@ fn several_answers_are_one_in_order_of_input() {
     let records: Vec<Plain> = (0..4).map(|index| (index, None, Some(vec![b'0' + index as u8]), Vec::new())).collect();
     let first = packed_by_guest(
         4,
-        &[Deed::Keep(0), Deed::Rows(vec![Row { topic: 0, key: None, value: None, time: None, headers: None }])],
+        &[
+            GuestAction::Keep(0),
+            GuestAction::Rows(vec![Row { topic: 0, key: None, value: None, time: None, headers: None }]),
+        ],
     );
     let mut second = Guest::new();
     second.clear(4);

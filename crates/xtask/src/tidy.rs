@@ -18,7 +18,7 @@ const SIDE: [&str; 4] = ["e2e", "bench", "fuzz", "xtask"];
 pub fn check(root: &Path) -> Result<String, String> {
     let mut breaches = String::new();
     check_arrows(root, &mut breaches)?;
-    let mut riddles = Riddles::default();
+    let mut riddles = QuestionOpenings::default();
     for file in rust_files(root)? {
         let text = fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
         let name = file.strip_prefix(root).unwrap_or(&file).display().to_string();
@@ -35,12 +35,12 @@ fn breach(breaches: &mut String, text: std::fmt::Arguments<'_>) {
 
 /// Comment lines that start with a question word. They are hard to read, because the sentence has no subject (`docs/style.md`).
 #[derive(Default)]
-struct Riddles {
+struct QuestionOpenings {
     comment_lines: usize,
     found: Vec<String>,
 }
 
-impl Riddles {
+impl QuestionOpenings {
     fn count(&mut self, name: &str, text: &str) {
         for (number, line) in text.lines().enumerate() {
             let Some(comment) = ["/// ", "//! ", "// "].iter().find_map(|start| line.trim_start().strip_prefix(start))
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn comments_that_start_with_question_words_are_counted() {
-        let mut riddles = Riddles::default();
+        let mut riddles = QuestionOpenings::default();
         riddles.count("a.rs", "//! Whose turn it is.\n/// Returns the turn.\nfn f() {} // What\n    // Whatever.\n");
         assert_eq!((riddles.comment_lines, riddles.found.as_slice()), (3, ["a.rs:1".to_owned()].as_slice()));
         let mut breaches = String::new();

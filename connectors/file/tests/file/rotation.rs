@@ -1,6 +1,6 @@
 //! Files that are renamed, copied, compressed, truncated or replaced, while the node runs and while it is stopped.
 
-use crate::kit::{Node, key, spec, state, until};
+use crate::harness::{Node, key, spec, state, until};
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
 use millstream_record::Columns;

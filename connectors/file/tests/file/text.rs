@@ -1,6 +1,6 @@
 //! Line ends, byte order marks, holes and encodings that occur in practice.
 
-use crate::kit::{Node, key, read, spec, state};
+use crate::harness::{Node, key, read, spec, state};
 use millstream_task::State;
 use serde_json::{Value, json};
 

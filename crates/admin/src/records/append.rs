@@ -1,7 +1,7 @@
 //! Appends the records of a request. All records are checked before the first one is written. Errors contain the index
 //! of the record.
 
-use super::content::{Given, Headers};
+use super::content::{Headers, RequestContent};
 use super::translate::{Encode, Encoder};
 use super::{partition, topic};
 use crate::answer::{Answer, Body, Refusal};
@@ -174,14 +174,15 @@ impl NewRecord {
     }
 
     fn content(&self, encoder: Option<&Encoder>) -> Result<Content, String> {
-        let given = |json: &Option<Box<RawValue>>| json.as_deref().map_or(Ok(Given::Null), Given::parse);
+        let given =
+            |json: &Option<Box<RawValue>>| json.as_deref().map_or(Ok(RequestContent::Null), RequestContent::parse);
         let value = given(&self.value).map_err(|reason| format!("value: {reason}"))?;
         let value = match encoder {
             Some(encoder) => encoder.value(value)?,
             None => value,
         };
         let header = |(name, value): &(String, Box<RawValue>)| {
-            let value = Given::parse(value).map_err(|reason| format!("header {name:?}: {reason}"))?;
+            let value = RequestContent::parse(value).map_err(|reason| format!("header {name:?}: {reason}"))?;
             Ok((name.clone(), value.into_bytes()))
         };
         Ok(Content {

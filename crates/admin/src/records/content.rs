@@ -38,7 +38,7 @@ impl Serialize for Shown<'_> {
 
 /// Content in a request.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Given {
+pub enum RequestContent {
     Null,
     /// Bytes of a string.
     Text(Vec<u8>),
@@ -54,7 +54,7 @@ struct Encoded {
     base64: String,
 }
 
-impl Given {
+impl RequestContent {
     /// Parses one JSON value.
     ///
     /// # Errors
@@ -145,23 +145,29 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn given(json: &str) -> Result<Given, String> {
-        Given::parse(&RawValue::from_string(json.to_owned()).expect("JSON"))
+    fn given(json: &str) -> Result<RequestContent, String> {
+        RequestContent::parse(&RawValue::from_string(json.to_owned()).expect("JSON"))
     }
 
     #[test]
     fn every_form_is_read() {
-        assert_eq!(given("null"), Ok(Given::Null));
-        assert_eq!(given(r#""a\n\"b""#), Ok(Given::Text(b"a\n\"b".to_vec())));
-        assert_eq!(given(r#"{"base64":"/wA="}"#), Ok(Given::Bytes(vec![255, 0])));
-        assert_eq!(given(r#"{"base64":"/wA=","b":1}"#), Ok(Given::Json(br#"{"base64":"/wA=","b":1}"#.to_vec())));
+        assert_eq!(given("null"), Ok(RequestContent::Null));
+        assert_eq!(given(r#""a\n\"b""#), Ok(RequestContent::Text(b"a\n\"b".to_vec())));
+        assert_eq!(given(r#"{"base64":"/wA="}"#), Ok(RequestContent::Bytes(vec![255, 0])));
+        assert_eq!(
+            given(r#"{"base64":"/wA=","b":1}"#),
+            Ok(RequestContent::Json(br#"{"base64":"/wA=","b":1}"#.to_vec()))
+        );
         assert!(given(r#"{"base64":"no!"}"#).expect_err("not base64").contains("not base64"));
     }
 
     #[test]
     fn json_keeps_its_order_and_its_numbers() {
         let json = "{ \"z\" : 12345678901234567890123 ,\n \"a\\\" \" : [ 1.10, \" \\\\\" ] }";
-        assert_eq!(given(json), Ok(Given::Json(br#"{"z":12345678901234567890123,"a\" ":[1.10," \\"]}"#.to_vec())));
+        assert_eq!(
+            given(json),
+            Ok(RequestContent::Json(br#"{"z":12345678901234567890123,"a\" ":[1.10," \\"]}"#.to_vec()))
+        );
     }
 
     proptest! {
@@ -169,7 +175,7 @@ mod tests {
         fn what_is_shown_is_read_as_it_was(bytes in any::<Option<Vec<u8>>>(), text in any::<String>()) {
             for bytes in [bytes.as_deref(), Some(text.as_bytes()), Some(br#"{"base64":"/wA="}"#)] {
                 let json = to_raw_value(&Shown::Exact(bytes)).expect("JSON");
-                let read = Given::parse(&json).expect("it was just written").into_bytes();
+                let read = RequestContent::parse(&json).expect("it was just written").into_bytes();
                 prop_assert_eq!(read.as_deref(), bytes);
             }
         }

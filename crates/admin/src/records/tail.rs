@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 const STEP_MAX: i64 = 4096;
 
 /// A partition that is read backwards.
-struct Back {
+struct BackwardCursor {
     partition: TopicPartition,
     start: Offset,
     /// End of the range that was not read yet.
@@ -37,7 +37,7 @@ pub async fn starts(
         return Ok((ranges.iter().map(|(_, start, _)| *start).collect(), None));
     }
     let step = i64::try_from(count).unwrap_or(STEP_MAX).clamp(1, STEP_MAX);
-    let back = |(partition, start, end): &(TopicPartition, Offset, Offset)| Back {
+    let back = |(partition, start, end): &(TopicPartition, Offset, Offset)| BackwardCursor {
         partition: *partition,
         start: *start,
         unread: *end,
@@ -45,7 +45,7 @@ pub async fn starts(
         found: VecDeque::new(),
         first: *end,
     };
-    let mut partitions: Vec<Back> = ranges.iter().map(back).collect();
+    let mut partitions: Vec<BackwardCursor> = ranges.iter().map(back).collect();
     let mut unfit = 0;
     for _ in 0..count {
         for one in &mut partitions {
@@ -63,7 +63,7 @@ pub async fn starts(
     Ok((partitions.iter().map(|one| one.first).collect(), Some(unfit)))
 }
 
-impl Back {
+impl BackwardCursor {
     async fn step_back(&mut self, source: &Source) -> Result<usize, Error> {
         let from = self.start.max(Offset(self.unread.0.saturating_sub(self.step)));
         let (mut next, mut unfit) = (from, 0);

@@ -1,6 +1,6 @@
 //! Converts values between their stored form and JSON with the registered schemas.
 
-use super::content::{Given, Shown, compact};
+use super::content::{RequestContent, Shown, compact};
 use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -66,7 +66,7 @@ impl Decoder {
         if self.decode == Decode::Json && text.trim_start().starts_with(['{', '[']) {
             let line = String::from_utf8(compact(&text)).ok().and_then(|line| RawValue::from_string(line).ok());
             // An object that a client would parse as base64 bytes is returned as a string.
-            if let Some(json) = line.filter(|json| matches!(Given::parse(json), Ok(Given::Json(_)))) {
+            if let Some(json) = line.filter(|json| matches!(RequestContent::parse(json), Ok(RequestContent::Json(_)))) {
                 return Shown::Json(json);
             }
         }
@@ -129,14 +129,14 @@ impl Encoder {
     ///
     /// # Errors
     /// The value does not match the schema. The message contains the field and the reason.
-    pub fn value(&self, given: Given) -> Result<Given, String> {
+    pub fn value(&self, given: RequestContent) -> Result<RequestContent, String> {
         let json = match given {
-            Given::Json(json) => json,
-            Given::Text(text) if self.encode == Encode::Text && !self.is_encoded(&text) => text,
+            RequestContent::Json(json) => json,
+            RequestContent::Text(text) if self.encode == Encode::Text && !self.is_encoded(&text) => text,
             other => return Ok(other),
         };
         let encoded = self.form.encode(&json).map_err(|error| error.to_string())?;
-        Ok(Given::Bytes([&self.prefix, encoded.as_ref()].concat()))
+        Ok(RequestContent::Bytes([&self.prefix, encoded.as_ref()].concat()))
     }
 
     /// Returns whether a value already starts with the id of a known schema.

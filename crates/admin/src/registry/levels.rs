@@ -44,7 +44,7 @@ pub fn routes() -> Api {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct CompatibilityRequest {
     compatibility: String,
 }
 
@@ -55,7 +55,7 @@ struct Flags {
 }
 
 fn wanted(body: &Bytes) -> Result<String, Refusal> {
-    let wanted: Result<Wanted, _> = serde_json::from_slice(body);
+    let wanted: Result<CompatibilityRequest, _> = serde_json::from_slice(body);
     wanted
         .map(|wanted| wanted.compatibility.to_uppercase())
         .map_err(|error| Refusal::new(42203, format!("the body is not {{\"compatibility\": LEVEL}}: {error}")))

@@ -7,7 +7,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
 
 /// User names with password verifiers. The passwords themselves are not stored.
-pub struct Known {
+pub struct StaticUsers {
     /// Random key of this process, so that the verifiers are useless elsewhere.
     secret: [u8; 32],
     users: BTreeMap<String, User>,
@@ -18,7 +18,7 @@ struct User {
     credentials: [(Scram, Credential); 2],
 }
 
-impl Known {
+impl StaticUsers {
     /// Derives verifiers for these names and passwords.
     pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
         let secret = random::<32>()?;
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn passwords_fit_their_users_only() {
-        let known = Known::new(&read_users("alice:one\nbob:two").unwrap()).unwrap();
+        let known = StaticUsers::new(&read_users("alice:one\nbob:two").unwrap()).unwrap();
         assert!(known.has_password("alice", "one") && known.has_password("bob", "two"));
         for (user, password) in [("alice", "two"), ("alice", ""), ("carol", "one"), ("", ""), ("carol", "nobody")] {
             assert!(!known.has_password(user, password), "{user} {password}");

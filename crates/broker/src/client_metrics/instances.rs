@@ -1,6 +1,6 @@
 //! Client instances that push metrics: their push intervals and last values.
 
-use super::subscription::Asked;
+use super::subscription::ClientSubscription;
 use super::{INSTANCES_MAX, SERIES_PER_INSTANCE_MAX};
 use millstream_protocol::telemetry::Point;
 use millstream_telemetry::Metrics;
@@ -26,7 +26,7 @@ pub(crate) struct Instance {
     client_id: String,
     /// Version of the subscriptions for which this client's subscription was computed.
     version: u64,
-    asked: Asked,
+    asked: ClientSubscription,
     asked_at: Option<Duration>,
     pushed_at: Option<Duration>,
     ended: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    fn new(id: Uuid, version: u64, asked: Asked) -> Self {
+    fn new(id: Uuid, version: u64, asked: ClientSubscription) -> Self {
         Self {
             id,
             client_id: String::new(),
@@ -50,7 +50,7 @@ impl Instance {
         }
     }
 
-    pub(crate) const fn asked(&self) -> &Asked {
+    pub(crate) const fn asked(&self) -> &ClientSubscription {
         &self.asked
     }
 
@@ -137,7 +137,7 @@ impl Instances {
         metrics: &Metrics,
         id: Uuid,
         version: u64,
-        asked: impl FnOnce() -> Asked,
+        asked: impl FnOnce() -> ClientSubscription,
     ) -> &mut Instance {
         if !self.0.contains_key(&id) && self.0.len() >= INSTANCES_MAX {
             let oldest = self.0.iter().min_by_key(|(_, instance)| instance.seen_at()).map(|(id, _)| *id);
@@ -174,8 +174,8 @@ mod tests {
         instances.client(metrics, ID, version, asked)
     }
 
-    const fn asked() -> Asked {
-        Asked { id: 1, metrics: Vec::new(), interval_ms: 10_000 }
+    const fn asked() -> ClientSubscription {
+        ClientSubscription { id: 1, metrics: Vec::new(), interval_ms: 10_000 }
     }
 
     fn point(name: &str, value: f64, is_delta: bool) -> Point {

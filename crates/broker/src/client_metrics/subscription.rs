@@ -36,7 +36,7 @@ pub(crate) struct Client<'a> {
 
 /// Subscription of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct ClientSubscription {
     /// Subscription id. A push with another id belongs to an outdated subscription.
     pub(crate) id: i32,
     /// Metric name prefixes. A single `*` selects all metrics.
@@ -44,7 +44,7 @@ pub(crate) struct Asked {
     pub(crate) interval_ms: i32,
 }
 
-impl Asked {
+impl ClientSubscription {
     /// Push interval.
     pub(crate) fn interval(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.interval_ms).unwrap_or(0))
@@ -61,7 +61,7 @@ pub(crate) fn version(image: &Image) -> u64 {
 }
 
 /// Computes the subscription of a client from the current metadata.
-pub(crate) fn asked(image: &Image, client: &Client<'_>) -> Asked {
+pub(crate) fn asked(image: &Image, client: &Client<'_>) -> ClientSubscription {
     let mut metrics = BTreeSet::new();
     let mut interval_ms = None;
     for options in image.client_metrics().values() {
@@ -81,7 +81,7 @@ pub(crate) fn asked(image: &Image, client: &Client<'_>) -> Asked {
     (&metrics, interval_ms, client.instance).hash(&mut hasher);
     let folded = hasher.finish().to_be_bytes();
     let id = i32::from_be_bytes([folded[0], folded[1], folded[2], folded[3]]);
-    Asked { id, metrics, interval_ms }
+    ClientSubscription { id, metrics, interval_ms }
 }
 
 /// Validates a list of match patterns. The error describes the invalid pattern.

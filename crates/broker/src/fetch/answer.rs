@@ -1,6 +1,6 @@
 //! Fetch response: header fields from a read pass, and slots for the records, which stay in their files.
 
-use crate::fetch::pass::Found;
+use crate::fetch::pass::PartitionRead;
 use crate::fetch::session::{Key, Outcome, TopicKey};
 use millstream_net::Part;
 use millstream_partition::{AbortedTxn, Chunk, EpochEnd, Isolation};
@@ -25,7 +25,7 @@ impl Assembly {
     }
 
     /// Adds the result of one partition.
-    pub(crate) fn add(&mut self, (topic, partition): &Key, found: Found) {
+    pub(crate) fn add(&mut self, (topic, partition): &Key, found: PartitionRead) {
         if self.last.as_ref() != Some(topic) {
             self.answer.topics.push(topic_answer(topic));
             self.records.push(Vec::new());
@@ -91,28 +91,32 @@ fn topic_answer(topic: &TopicKey) -> TopicAnswer {
 }
 
 /// Returns the fields that a session compares with the previous response.
-pub(crate) fn outcome(found: &Found) -> Outcome {
+pub(crate) fn outcome(found: &PartitionRead) -> Outcome {
     match found {
-        Found::Read(read) => Outcome {
+        PartitionRead::Read(read) => Outcome {
             high_watermark: read.bounds.high_watermark,
             log_start: read.bounds.log_start,
             bytes: read.len,
             is_special: false,
         },
-        Found::Diverges(_, bounds) => {
+        PartitionRead::Diverges(_, bounds) => {
             Outcome { high_watermark: bounds.high_watermark, log_start: bounds.log_start, bytes: 0, is_special: true }
         }
-        Found::Failed(_) => {
+        PartitionRead::Failed(_) => {
             Outcome { high_watermark: Offset::NONE, log_start: Offset::NONE, bytes: 0, is_special: true }
         }
     }
 }
 
-fn partition_answer(partition: PartitionIndex, found: Found, isolation: Isolation) -> (PartitionAnswer, Vec<Chunk>) {
+fn partition_answer(
+    partition: PartitionIndex,
+    found: PartitionRead,
+    isolation: Isolation,
+) -> (PartitionAnswer, Vec<Chunk>) {
     let (bounds, records, records_len, diverging, aborted) = match found {
-        Found::Failed(failure) => return (PartitionAnswer::empty(partition, failure.code.code()), Vec::new()),
-        Found::Read(read) => (read.bounds, read.records, read.len, None, read.aborted),
-        Found::Diverges(EpochEnd { epoch, end_offset }, bounds) => {
+        PartitionRead::Failed(failure) => return (PartitionAnswer::empty(partition, failure.code.code()), Vec::new()),
+        PartitionRead::Read(read) => (read.bounds, read.records, read.len, None, read.aborted),
+        PartitionRead::Diverges(EpochEnd { epoch, end_offset }, bounds) => {
             (bounds, Vec::new(), 0, Some(DivergingEpoch { epoch, end_offset }), Vec::new())
         }
     };

@@ -21,7 +21,7 @@ const BEGIN: i32 = 0;
 
 /// Position of a follower in one partition, with the size limit of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct FollowerPosition {
     pub(crate) position: FetchPosition,
     pub(crate) max_bytes: i32,
 }
@@ -33,7 +33,7 @@ pub(crate) struct FollowerRequest {
     /// Epoch of the broker's registration (KIP-903).
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) epoch: i32,
-    pub(crate) wanted: Vec<Wanted>,
+    pub(crate) wanted: Vec<FollowerPosition>,
     pub(crate) forgotten: Vec<TopicPartition>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Reported {
 }
 
 struct Followed {
-    wanted: Wanted,
+    wanted: FollowerPosition,
     reported: Option<Reported>,
 }
 
@@ -111,7 +111,7 @@ impl FollowerSession {
     }
 
     /// Takes the next partition to read.
-    pub(crate) fn next_due(&mut self) -> Option<Wanted> {
+    pub(crate) fn next_due(&mut self) -> Option<FollowerPosition> {
         loop {
             let id = self.due.pop_front()?;
             self.is_due.remove(&id);
@@ -122,7 +122,7 @@ impl FollowerSession {
     }
 
     /// Partitions that are due but do not fit into the response.
-    pub(crate) fn rest(&self) -> impl Iterator<Item = Wanted> {
+    pub(crate) fn rest(&self) -> impl Iterator<Item = FollowerPosition> {
         self.due.iter().filter_map(|id| Some(self.followed.get(id)?.wanted))
     }
 
@@ -190,7 +190,7 @@ mod tests {
         TopicPartition::new(TopicId::ZERO, PartitionIndex(index))
     }
 
-    fn wanted(index: i32, offset: i64) -> Wanted {
+    fn wanted(index: i32, offset: i64) -> FollowerPosition {
         let position = FetchPosition {
             partition: id(index),
             offset: Offset(offset),
@@ -198,10 +198,10 @@ mod tests {
             leader_epoch: LeaderEpoch(0),
             last_fetched_epoch: LeaderEpoch(0),
         };
-        Wanted { position, max_bytes: 100 }
+        FollowerPosition { position, max_bytes: 100 }
     }
 
-    fn request(epoch: i32, wanted: &[Wanted]) -> FollowerRequest {
+    fn request(epoch: i32, wanted: &[FollowerPosition]) -> FollowerRequest {
         let (broker, broker_epoch) = (BrokerId(2), BrokerEpoch(1));
         FollowerRequest { broker, broker_epoch, epoch, wanted: wanted.to_vec(), forgotten: Vec::new() }
     }

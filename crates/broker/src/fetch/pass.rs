@@ -1,7 +1,7 @@
 //! One read pass over the partitions of a fetch, within its byte limit.
 
 use crate::codes::Failure;
-use crate::fetch::session::{Key, Wanted};
+use crate::fetch::session::{Key, PartitionFetch};
 use millstream_partition::{Bounds, EpochEnd, Isolation, PartitionHandle, Read, ReadRequest};
 use millstream_protocol::ResponseError;
 use millstream_types::{LeaderEpoch, Offset};
@@ -9,13 +9,13 @@ use millstream_types::{LeaderEpoch, Offset};
 /// One partition of a fetch with its resolved handle.
 pub(crate) struct Target {
     pub(crate) key: Key,
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: PartitionFetch,
     pub(crate) handle: Result<PartitionHandle, Failure>,
 }
 
 /// Result of reading one partition.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum PartitionRead {
     /// Records, or no records at the end of the log.
     Read(Read),
     /// The log was truncated after the reader fetched from it. The reader must truncate to the common offset (KIP-595).
@@ -24,7 +24,7 @@ pub(crate) enum Found {
     Failed(Failure),
 }
 
-impl Found {
+impl PartitionRead {
     /// Size of the records in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         match self {
@@ -43,7 +43,7 @@ pub(crate) struct Budget {
 
 /// Reads the partitions in order. The first one with records returns at least one batch, however large, so that a
 /// consumer always makes progress (KIP-74).
-pub(crate) async fn run(targets: &[Target], budget: Budget) -> Vec<Found> {
+pub(crate) async fn run(targets: &[Target], budget: Budget) -> Vec<PartitionRead> {
     let mut left = budget.max_bytes;
     let mut at_least_one = true;
     let mut found = Vec::with_capacity(targets.len());
@@ -57,17 +57,17 @@ pub(crate) async fn run(targets: &[Target], budget: Budget) -> Vec<Found> {
     found
 }
 
-async fn read(target: &Target, max_bytes: usize, at_least_one: bool, isolation: Isolation) -> Found {
+async fn read(target: &Target, max_bytes: usize, at_least_one: bool, isolation: Isolation) -> PartitionRead {
     let handle = match &target.handle {
         Ok(handle) => handle,
-        Err(failure) => return Found::Failed(failure.clone()),
+        Err(failure) => return PartitionRead::Failed(failure.clone()),
     };
-    let Wanted { offset, leader_epoch, last_fetched_epoch, .. } = target.wanted;
+    let PartitionFetch { offset, leader_epoch, last_fetched_epoch, .. } = target.wanted;
     if last_fetched_epoch != LeaderEpoch::NONE {
         match diverges(handle, leader_epoch, last_fetched_epoch, offset) {
             Ok(None) => {}
-            Ok(Some(end)) => return Found::Diverges(end, handle.bounds()),
-            Err(failure) => return Found::Failed(failure),
+            Ok(Some(end)) => return PartitionRead::Diverges(end, handle.bounds()),
+            Err(failure) => return PartitionRead::Failed(failure),
         }
     }
     let request = ReadRequest { from: offset, max_bytes, at_least_one, leader_epoch, isolation };
@@ -76,12 +76,12 @@ async fn read(target: &Target, max_bytes: usize, at_least_one: bool, isolation: 
         Ok(read) if target.wanted.max_bytes < 0 && offset < read.bounds.end(isolation) => {
             handle.meter().failed_fetch_requests.inc();
             let message = format!("the maximum size is {} bytes; expected 0 or more", target.wanted.max_bytes);
-            Found::Failed(Failure::new(ResponseError::UnknownServerError, message))
+            PartitionRead::Failed(Failure::new(ResponseError::UnknownServerError, message))
         }
-        Ok(read) => Found::Read(read),
+        Ok(read) => PartitionRead::Read(read),
         Err(error) => {
             handle.meter().failed_fetch_requests.inc();
-            Found::Failed(error.into())
+            PartitionRead::Failed(error.into())
         }
     }
 }
@@ -101,7 +101,7 @@ fn diverges(
 }
 
 /// Returns whether to respond now instead of waiting for more records.
-pub(crate) fn is_enough(found: &[Found], min_bytes: usize) -> bool {
-    let special = found.iter().any(|found| !matches!(found, Found::Read(_)));
-    special || found.iter().map(Found::bytes).sum::<usize>() >= min_bytes
+pub(crate) fn is_enough(found: &[PartitionRead], min_bytes: usize) -> bool {
+    let special = found.iter().any(|found| !matches!(found, PartitionRead::Read(_)));
+    special || found.iter().map(PartitionRead::bytes).sum::<usize>() >= min_bytes
 }

@@ -31,7 +31,7 @@ pub(crate) type Key = (TopicKey, i32);
 
 /// Fetch position and limits of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionFetch {
     /// First offset to fetch.
     pub(crate) offset: Offset,
     /// Maximum number of bytes.
@@ -75,7 +75,7 @@ pub(crate) struct Request {
     /// Set if the request identifies topics by id.
     pub(crate) by_id: bool,
     /// Partitions to add or update.
-    pub(crate) wanted: Vec<(Key, Wanted)>,
+    pub(crate) wanted: Vec<(Key, PartitionFetch)>,
     /// Partitions to remove.
     pub(crate) forgotten: Vec<Key>,
 }
@@ -88,11 +88,11 @@ pub(crate) struct Context {
     /// Set if the response contains only changed partitions.
     pub(crate) incremental: bool,
     /// Partitions in the order in which they share the byte limit.
-    pub(crate) partitions: Vec<(Key, Wanted)>,
+    pub(crate) partitions: Vec<(Key, PartitionFetch)>,
 }
 
 struct Cached {
-    wanted: Wanted,
+    wanted: PartitionFetch,
     /// Key in `Session::order`.
     place: u64,
     /// High watermark of the last response.
@@ -118,7 +118,7 @@ impl Session {
         Self { epoch: 1, by_id, created: now, used: now, partitions, order, next_place: 0 }
     }
 
-    fn want(&mut self, key: Key, wanted: Wanted) {
+    fn want(&mut self, key: Key, wanted: PartitionFetch) {
         if let Some(cached) = self.partitions.get_mut(&key) {
             cached.wanted = wanted;
             return;
@@ -135,7 +135,7 @@ impl Session {
         }
     }
 
-    fn in_order(&self) -> Vec<(Key, Wanted)> {
+    fn in_order(&self) -> Vec<(Key, PartitionFetch)> {
         let keys = self.order.values();
         keys.filter_map(|key| Some((key.clone(), self.partitions.get(key)?.wanted))).collect()
     }
@@ -254,9 +254,9 @@ mod tests {
         (TopicKey::Name("t".into()), partition)
     }
 
-    fn wanted(offset: i64) -> Wanted {
+    fn wanted(offset: i64) -> PartitionFetch {
         let (leader_epoch, last_fetched_epoch) = (LeaderEpoch::NONE, LeaderEpoch::NONE);
-        Wanted { offset: Offset(offset), max_bytes: 100, leader_epoch, last_fetched_epoch }
+        PartitionFetch { offset: Offset(offset), max_bytes: 100, leader_epoch, last_fetched_epoch }
     }
 
     fn request(id: i32, epoch: i32, partitions: &[i32]) -> Request {

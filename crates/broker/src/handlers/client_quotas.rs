@@ -2,7 +2,7 @@
 
 use crate::codes::Failure;
 use crate::service::Broker;
-use kafka_protocol::messages::alter_client_quotas_request::EntryData as Wish;
+use kafka_protocol::messages::alter_client_quotas_request::EntryData as AcquireRequest;
 use kafka_protocol::messages::alter_client_quotas_response::{EntityData as Altered, EntryData as Done};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
@@ -81,7 +81,7 @@ impl Broker {
     async fn alter_client_quota(
         &self,
         parts: &BTreeMap<String, Option<String>>,
-        wish: &Wish,
+        wish: &AcquireRequest,
         validate_only: bool,
     ) -> Result<(), Failure> {
         let changes = wish.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
@@ -92,12 +92,12 @@ impl Broker {
 }
 
 /// Returns the components of an entity. If a type occurs twice, the last one wins, as in Kafka.
-fn parts(wish: &Wish) -> BTreeMap<String, Option<String>> {
+fn parts(wish: &AcquireRequest) -> BTreeMap<String, Option<String>> {
     let parts = wish.entity.iter();
     parts.map(|part| (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))).collect()
 }
 
-fn named_twice(wishes: &[Wish]) -> BTreeSet<BTreeMap<String, Option<String>>> {
+fn named_twice(wishes: &[AcquireRequest]) -> BTreeSet<BTreeMap<String, Option<String>>> {
     let mut seen = BTreeSet::new();
     wishes.iter().map(parts).filter(|parts| !seen.insert(parts.clone())).collect()
 }

@@ -1,7 +1,7 @@
 //! GetTelemetrySubscriptions and PushTelemetry (KIP-714).
 
 use crate::client_metrics::instances::{Instance, Instances, Refused};
-use crate::client_metrics::subscription::{Asked, Client, asked, version};
+use crate::client_metrics::subscription::{Client, ClientSubscription, asked, version};
 use crate::client_metrics::{PUSH_BYTES_MAX, UNPACKED_BYTES_MAX};
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::{
@@ -94,7 +94,7 @@ impl Broker {
 }
 
 /// Returns the codec of a push, after checking its subscription id.
-fn codec(request: &PushTelemetryRequest, asked: &Asked) -> Result<Codec, ResponseError> {
+fn codec(request: &PushTelemetryRequest, asked: &ClientSubscription) -> Result<Codec, ResponseError> {
     if request.subscription_id != asked.id {
         return Err(ResponseError::UnknownSubscriptionId);
     }

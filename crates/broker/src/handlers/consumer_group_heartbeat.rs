@@ -7,7 +7,7 @@ use kafka_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions as Assigned,
 };
 use kafka_protocol::protocol::StrBytes;
-use millstream_group::{Beaten, ConsumerHeartbeatRequest, Partitions};
+use millstream_group::{ConsumerHeartbeatRequest, HeartbeatResponse, Partitions};
 use millstream_types::TopicId;
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ fn owned(topics: Vec<TopicPartitions>) -> Partitions {
     owned
 }
 
-fn accepted(beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
+fn accepted(beaten: HeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
     let assignment = beaten.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
             Assigned::default().with_topic_id(topic.0).with_partitions(partitions.into_iter().collect())

@@ -7,7 +7,7 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 use kafka_protocol::messages::describe_share_group_offsets_response::{
-    DescribeShareGroupOffsetsResponse as Known, DescribeShareGroupOffsetsResponseGroup as Group,
+    DescribeShareGroupOffsetsResponse as Response, DescribeShareGroupOffsetsResponseGroup as Group,
     DescribeShareGroupOffsetsResponsePartition as Partition, DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use millstream_group::share::{ShareKey, Summary, UNKNOWN};
@@ -17,7 +17,7 @@ use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use std::sync::Arc;
 
 /// Requested partitions: topic name, topic id if the topic exists, and partition indexes.
-type Asked = Vec<(String, Option<TopicId>, Vec<i32>)>;
+type RequestedTopics = Vec<(String, Option<TopicId>, Vec<i32>)>;
 
 impl Broker {
     pub(crate) async fn describe_share_group_offsets(
@@ -38,7 +38,7 @@ impl Broker {
             };
             groups.push(answer.with_group_id(id));
         }
-        DescribeShareGroupOffsetsResponse { message: Known::default().with_groups(groups), lags }
+        DescribeShareGroupOffsetsResponse { message: Response::default().with_groups(groups), lags }
     }
 
     async fn share_offsets(
@@ -65,7 +65,11 @@ impl Broker {
         Ok(topics)
     }
 
-    fn asked_shares(&self, group: DescribeShareGroupOffsetsRequestGroup, image: &Image) -> Result<Asked, Failure> {
+    fn asked_shares(
+        &self,
+        group: DescribeShareGroupOffsetsRequestGroup,
+        image: &Image,
+    ) -> Result<RequestedTopics, Failure> {
         let Some(topics) = group.topics else {
             let shared = self.coordinator.shared_partitions(&group.group_id)?.into_iter();
             let named = shared.filter_map(|(id, partitions)| {

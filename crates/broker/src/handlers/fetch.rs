@@ -10,8 +10,8 @@
 use crate::codes::Failure;
 use crate::endpoints;
 use crate::fetch::answer::{Assembly, outcome};
-use crate::fetch::pass::{self, Budget, Found, Target};
-use crate::fetch::session::{Context, Key, Refused, Request, TopicKey, Wanted};
+use crate::fetch::pass::{self, Budget, PartitionRead, Target};
+use crate::fetch::session::{Context, Key, PartitionFetch, Refused, Request, TopicKey};
 use crate::quotas::{Client, Used};
 use crate::service::{Broker, Call};
 use crate::topics;
@@ -74,7 +74,7 @@ impl Broker {
             Err(failure) if self.reads(call, &request) => return refused(call, &request, failure.code.code()),
             Err(_) => Isolation::ReadUncommitted,
         };
-        let asked = Asked::new(&request, self.fetch_max_bytes(call));
+        let asked = FetchLimits::new(&request, self.fetch_max_bytes(call));
         let context = match self.session(call, request) {
             Ok(context) => context,
             Err(refused) => {
@@ -119,12 +119,12 @@ impl Broker {
     fn session(&self, call: &Call<'_>, request: FetchRequest) -> Result<Context, Refused> {
         let by_id = call.version >= TOPICS_BY_ID;
         let key = |name: &str, id| if by_id { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(Arc::from(name)) };
-        let mut wanted: Vec<(Key, Wanted)> =
+        let mut wanted: Vec<(Key, PartitionFetch)> =
             Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
         for topic in request.topics {
             let key = key(&topic.topic, topic.topic_id);
             wanted.extend(topic.partitions.into_iter().map(|partition| {
-                let wanted = Wanted {
+                let wanted = PartitionFetch {
                     offset: Offset(partition.fetch_offset),
                     max_bytes: partition.partition_max_bytes,
                     leader_epoch: LeaderEpoch(partition.current_leader_epoch),
@@ -148,7 +148,7 @@ impl Broker {
         context
     }
 
-    fn targets(&self, asked: &Asked, context: &Context) -> Vec<Target> {
+    fn targets(&self, asked: &FetchLimits, context: &Context) -> Vec<Target> {
         let image = self.image();
         let mut last: Option<(TopicKey, _)> = None;
         let mut targets = Vec::with_capacity(context.partitions.len());
@@ -173,7 +173,7 @@ impl Broker {
     }
 
     /// Reads until there are `min_bytes` or the wait time is over.
-    async fn gather(&self, asked: &Asked, targets: &[Target], isolation: Isolation) -> Vec<Found> {
+    async fn gather(&self, asked: &FetchLimits, targets: &[Target], isolation: Isolation) -> Vec<PartitionRead> {
         let deadline = self.runtime.clock.elapsed() + asked.max_wait;
         let budget = Budget { max_bytes: asked.max_bytes, isolation };
         let mut found = pass::run(targets, budget).await;
@@ -188,9 +188,9 @@ impl Broker {
     }
 
     /// Waits at most `limit` until one of the partitions has moved past its last result. Returns whether one has.
-    async fn moved(&self, targets: &[Target], found: &[Found], limit: Duration) -> bool {
+    async fn moved(&self, targets: &[Target], found: &[PartitionRead], limit: Duration) -> bool {
         let waits = targets.iter().zip(found).filter_map(|(target, found)| match (&target.handle, found) {
-            (Ok(handle), Found::Read(read)) => Some(Box::pin(beyond(handle, read.bounds.high_watermark))),
+            (Ok(handle), PartitionRead::Read(read)) => Some(Box::pin(beyond(handle, read.bounds.high_watermark))),
             _ => None,
         });
         let waits: Vec<_> = waits.collect();
@@ -206,7 +206,7 @@ impl Broker {
         }
     }
 
-    fn assemble(&self, assembly: &mut Assembly, context: &Context, targets: &[Target], found: Vec<Found>) {
+    fn assemble(&self, assembly: &mut Assembly, context: &Context, targets: &[Target], found: Vec<PartitionRead>) {
         let mut sessions = self.sessions.lock();
         for (target, found) in targets.iter().zip(found) {
             if let Ok(handle) = &target.handle {
@@ -249,7 +249,7 @@ impl Broker {
 }
 
 /// Limits of a request.
-struct Asked {
+struct FetchLimits {
     max_wait: Duration,
     min_bytes: usize,
     max_bytes: usize,
@@ -257,7 +257,7 @@ struct Asked {
     replica: Option<i32>,
 }
 
-impl Asked {
+impl FetchLimits {
     fn new(request: &FetchRequest, max_bytes: usize) -> Self {
         let positive = |number: i32| usize::try_from(number).unwrap_or(0);
         Self {

@@ -22,7 +22,7 @@ const SHARE: i8 = 2;
 const KNOWS_SHARES: i16 = 6;
 
 /// Endpoint of a coordinator.
-struct Found {
+struct CoordinatorEndpoint {
     broker: BrokerId,
     host: StrBytes,
     port: i32,
@@ -45,7 +45,7 @@ impl Broker {
         FindCoordinatorResponse::default().with_coordinators(coordinators)
     }
 
-    async fn coordinator_of(&self, call: &Call<'_>, kind: i8, key: &str) -> Result<Found, Failure> {
+    async fn coordinator_of(&self, call: &Call<'_>, kind: i8, key: &str) -> Result<CoordinatorEndpoint, Failure> {
         let unavailable = |message: String| Failure::new(ResponseError::CoordinatorNotAvailable, message);
         let (topic, partition) = match kind {
             GROUP => (OFFSETS_TOPIC, self.coordinator.partition_of(key).await?),
@@ -75,7 +75,7 @@ impl Broker {
             return Err(unavailable(format!("partition {partition} of {topic} is being taken over: try again")));
         }
         let host = StrBytes::from_string(endpoint.host.to_owned());
-        Ok(Found { broker: endpoint.broker, host, port: i32::from(endpoint.port) })
+        Ok(CoordinatorEndpoint { broker: endpoint.broker, host, port: i32::from(endpoint.port) })
     }
 }
 
@@ -91,9 +91,9 @@ fn share_key(call: &Call<'_>, name: &str) -> Result<ShareKey, Failure> {
     }
 }
 
-fn single(found: Result<Found, Failure>) -> FindCoordinatorResponse {
+fn single(found: Result<CoordinatorEndpoint, Failure>) -> FindCoordinatorResponse {
     match found {
-        Ok(Found { broker, host, port }) => {
+        Ok(CoordinatorEndpoint { broker, host, port }) => {
             FindCoordinatorResponse::default().with_node_id(WireBroker(broker.0)).with_host(host).with_port(port)
         }
         Err(failure) => FindCoordinatorResponse::default()
@@ -104,10 +104,10 @@ fn single(found: Result<Found, Failure>) -> FindCoordinatorResponse {
     }
 }
 
-fn one_of_many(key: StrBytes, found: Result<Found, Failure>) -> Coordinator {
+fn one_of_many(key: StrBytes, found: Result<CoordinatorEndpoint, Failure>) -> Coordinator {
     let coordinator = Coordinator::default().with_key(key);
     match found {
-        Ok(Found { broker, host, port }) => {
+        Ok(CoordinatorEndpoint { broker, host, port }) => {
             coordinator.with_node_id(WireBroker(broker.0)).with_host(host).with_port(port)
         }
         Err(failure) => coordinator

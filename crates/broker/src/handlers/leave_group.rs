@@ -6,7 +6,7 @@ use kafka_protocol::messages::LeaveGroupRequest;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 use kafka_protocol::protocol::StrBytes;
-use millstream_group::{LeaveRequest, Leaving, Left};
+use millstream_group::{LeaveRequest, LeaveResult, Leaving};
 use millstream_protocol::ResponseError;
 
 /// First version with several members per request.
@@ -34,7 +34,7 @@ impl Broker {
             }
             Err(error) => return LeaveGroupResponse::default().with_error_code(Failure::from(error).code.code()),
         };
-        let code = |left: &Left| left.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
+        let code = |left: &LeaveResult| left.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
         if call.version < BATCHED {
             return LeaveGroupResponse::default().with_error_code(left.first().map_or(0, code));
         }

@@ -54,7 +54,7 @@ pub(crate) enum Produced {
 
 /// Parameters for appending a request's records.
 #[derive(Clone, Copy)]
-struct How<'a> {
+struct AppendParameters<'a> {
     options: Result<&'a AppendOptions, &'a Failure>,
     joined: &'a Joined,
     write: fn(&mut Appending),
@@ -100,7 +100,7 @@ impl Broker {
         // With several partitions, the writers sync their logs in parallel. With one, the waiting request syncs it.
         let is_one = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() == 1;
         let write = if is_one { Appending::write_and_sync } else { Appending::write };
-        let how = How { options: options.as_ref(), joined: &joined, write };
+        let how = AppendParameters { options: options.as_ref(), joined: &joined, write };
         let mut begun: Vec<BegunTopic> =
             request.topic_data.into_iter().map(|topic| self.begin_topic(call, &image, topic, how)).collect();
         if call.more {
@@ -122,7 +122,13 @@ impl Broker {
         Produced::Answer(response)
     }
 
-    fn begin_topic(&self, call: &Call<'_>, image: &Image, data: TopicProduceData, how: How<'_>) -> BegunTopic {
+    fn begin_topic(
+        &self,
+        call: &Call<'_>,
+        image: &Image,
+        data: TopicProduceData,
+        how: AppendParameters<'_>,
+    ) -> BegunTopic {
         let topic = match call.version >= TOPICS_BY_ID {
             true => topics::of_id(image, TopicId(data.topic_id)),
             false => topics::named(image, &data.name),

@@ -1,8 +1,8 @@
 //! Fetch of a follower: other brokers copy the partitions that this one leads. Only the listener `CLUSTER` accepts it.
 
 use crate::fetch::answer::Assembly;
-use crate::fetch::followers::{FollowerRequest, FollowerSession, Reported, Wanted};
-use crate::fetch::pass::Found;
+use crate::fetch::followers::{FollowerPosition, FollowerRequest, FollowerSession, Reported};
+use crate::fetch::pass::PartitionRead;
 use crate::fetch::session::TopicKey;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::fetch_request::FetchRequest;
@@ -18,7 +18,7 @@ const TOPICS_BY_ID: i16 = 13;
 
 /// Result of one partition with its offsets, if they are known.
 struct Outcome {
-    found: Found,
+    found: PartitionRead,
     bounds: Option<Bounds>,
 }
 
@@ -27,15 +27,15 @@ impl Outcome {
         let offsets =
             self.bounds.map_or((Offset::NONE, Offset::NONE), |bounds| (bounds.high_watermark, bounds.log_start));
         let error_code = match &self.found {
-            Found::Failed(failure) => failure.code.code(),
-            Found::Read(_) | Found::Diverges(..) => 0,
+            PartitionRead::Failed(failure) => failure.code.code(),
+            PartitionRead::Read(_) | PartitionRead::Diverges(..) => 0,
         };
         Reported { high_watermark: offsets.0, log_start: offsets.1, error_code }
     }
 
     /// Returns whether the follower has to act on the result.
     const fn needs_answer(&self) -> bool {
-        !matches!(&self.found, Found::Read(read) if read.len == 0)
+        !matches!(&self.found, PartitionRead::Read(read) if read.len == 0)
     }
 }
 
@@ -62,7 +62,7 @@ impl Broker {
             let bytes: usize = outcomes.values().map(|outcome| outcome.found.bytes()).sum();
             let has_news = outcomes.iter().any(|(id, outcome): (&TopicPartition, &Outcome)| {
                 let reported = outcome.reported();
-                let is_special = !matches!(outcome.found, Found::Read(_));
+                let is_special = !matches!(outcome.found, PartitionRead::Read(_));
                 (is_special && session.is_news(*id, reported)) || session.has_deleted(*id, reported.log_start)
             });
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
@@ -125,23 +125,23 @@ impl Broker {
     async fn read_for(
         &self,
         session: &FollowerSession,
-        wanted: Wanted,
+        wanted: FollowerPosition,
         max_bytes: usize,
         at_least_one: bool,
     ) -> Outcome {
         let replica = match self.partitions.get(wanted.position.partition) {
             Ok(replica) => replica,
-            Err(error) => return Outcome { found: Found::Failed(error.into()), bounds: None },
+            Err(error) => return Outcome { found: PartitionRead::Failed(error.into()), bounds: None },
         };
         // This must happen before the read, so that no later change is missed.
         replica.observe(&session.changes);
         match replica.fetch_as_replica(&fetch(session, wanted, max_bytes, at_least_one)).await {
-            Ok(FollowerRead::Records(read)) => Outcome { bounds: Some(read.bounds), found: Found::Read(read) },
+            Ok(FollowerRead::Records(read)) => Outcome { bounds: Some(read.bounds), found: PartitionRead::Read(read) },
             Ok(FollowerRead::Diverged(end)) => {
                 let bounds = replica.bounds();
-                Outcome { found: Found::Diverges(end, bounds), bounds: Some(bounds) }
+                Outcome { found: PartitionRead::Diverges(end, bounds), bounds: Some(bounds) }
             }
-            Err(error) => Outcome { found: Found::Failed(error.into()), bounds: Some(replica.bounds()) },
+            Err(error) => Outcome { found: PartitionRead::Failed(error.into()), bounds: Some(replica.bounds()) },
         }
     }
 
@@ -159,7 +159,12 @@ impl Broker {
     }
 }
 
-const fn fetch(session: &FollowerSession, wanted: Wanted, max_bytes: usize, at_least_one: bool) -> FollowerFetch {
+const fn fetch(
+    session: &FollowerSession,
+    wanted: FollowerPosition,
+    max_bytes: usize,
+    at_least_one: bool,
+) -> FollowerFetch {
     let FollowerSession { broker, broker_epoch, .. } = *session;
     FollowerFetch { broker, broker_epoch, position: wanted.position, max_bytes, at_least_one }
 }
@@ -167,7 +172,7 @@ const fn fetch(session: &FollowerSession, wanted: Wanted, max_bytes: usize, at_l
 fn follower_request(request: FetchRequest) -> FollowerRequest {
     let id = |topic, index| TopicPartition::new(TopicId(topic), PartitionIndex(index));
     let wanted = request.topics.into_iter().flat_map(|topic| {
-        let wanted = topic.partitions.into_iter().map(move |partition| Wanted {
+        let wanted = topic.partitions.into_iter().map(move |partition| FollowerPosition {
             position: FetchPosition {
                 partition: id(topic.topic_id, partition.partition),
                 offset: Offset(partition.fetch_offset),

@@ -21,13 +21,13 @@ use std::sync::Arc;
 const MEMBER_ID_MAX: usize = 36;
 
 /// First offset, last offset and the acknowledgement types for the records between them.
-type SaidBatch = (i64, i64, Vec<i8>);
+type AcknowledgementBatch = (i64, i64, Vec<i8>);
 
 /// Acknowledgements by partition. A partition may be listed without any.
 #[derive(Debug, Default)]
-pub(crate) struct Said(BTreeMap<Partition, Vec<SaidBatch>>);
+pub(crate) struct PartitionAcknowledgements(BTreeMap<Partition, Vec<AcknowledgementBatch>>);
 
-impl Said {
+impl PartitionAcknowledgements {
     /// Returns the acknowledgements within a fetch request. A partition without acknowledgements is only fetched.
     pub(crate) fn of_fetch(request: &ShareFetchRequest) -> Self {
         let mut said = Self::default();
@@ -53,7 +53,7 @@ impl Said {
         said
     }
 
-    fn add(&mut self, partition: Partition, batches: impl Iterator<Item = SaidBatch>) {
+    fn add(&mut self, partition: Partition, batches: impl Iterator<Item = AcknowledgementBatch>) {
         self.0.entry(partition).or_default().extend(batches);
     }
 
@@ -132,7 +132,7 @@ impl Broker {
         }
         let options = self.shares.options(&member.group);
         let renews = request.is_renew_ack && options.renews;
-        let said = Said::of_acknowledge(&request);
+        let said = PartitionAcknowledgements::of_acknowledge(&request);
         let acknowledged = self.acknowledged(&member, said, renews).await;
         if epoch == FINAL_EPOCH {
             self.end_share_session(&member).await;
@@ -146,10 +146,10 @@ impl Broker {
     pub(crate) async fn acknowledged(
         &self,
         member: &Member,
-        said: Said,
+        said: PartitionAcknowledgements,
         renews: bool,
     ) -> BTreeMap<Partition, Result<(), Failure>> {
-        let understood = |(partition, batches): (Partition, Vec<SaidBatch>)| {
+        let understood = |(partition, batches): (Partition, Vec<AcknowledgementBatch>)| {
             let heard = self.understood(partition, &batches, renews);
             (partition, heard)
         };
@@ -185,7 +185,7 @@ impl Broker {
     fn understood(
         &self,
         partition: Partition,
-        batches: &[SaidBatch],
+        batches: &[AcknowledgementBatch],
         renews: bool,
     ) -> Result<Vec<Acknowledgement>, Failure> {
         let image = self.image();

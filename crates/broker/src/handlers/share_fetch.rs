@@ -4,11 +4,11 @@
 
 use crate::codes::Failure;
 use crate::endpoints;
-use crate::handlers::share_acknowledge::{Said, session_refused};
+use crate::handlers::share_acknowledge::{PartitionAcknowledgements, session_refused};
 use crate::service::{Broker, Call};
 use crate::shares::{
-    FINAL_EPOCH, Got, Member, Opened, Partition, SessionContext, SessionRequest, ShareAssembly, ShareOptions, Taking,
-    endpoint, leader,
+    AcquireLimits, AcquireResult, FINAL_EPOCH, Member, Opened, Partition, SessionContext, SessionRequest,
+    ShareAssembly, ShareOptions, endpoint, leader,
 };
 use crate::topics;
 use futures::future::select_all;
@@ -40,7 +40,7 @@ struct Closed {
 }
 
 /// Limits of a request.
-struct Asked {
+struct ShareFetchLimits {
     max_wait: Duration,
     min_bytes: usize,
     max_bytes: usize,
@@ -54,7 +54,7 @@ struct Asked {
 /// Acquire mode in which a member gets at most the requested number of records (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
 
-impl Asked {
+impl ShareFetchLimits {
     fn new(request: &ShareFetchRequest, max_bytes: usize) -> Self {
         let positive = |number: i32| usize::try_from(number).unwrap_or(0);
         let max_bytes = positive(request.max_bytes).min(max_bytes);
@@ -76,9 +76,9 @@ impl Broker {
             Ok(member) => member,
             Err(failure) => return ShareAssembly::refused(failure),
         };
-        let asked = Asked::new(&request, self.fetch_max_bytes(call));
+        let asked = ShareFetchLimits::new(&request, self.fetch_max_bytes(call));
         let options = self.shares.options(&member.group);
-        let said = Said::of_fetch(&request);
+        let said = PartitionAcknowledgements::of_fetch(&request);
         if let Err(failure) = check_renewal(&request) {
             return ShareAssembly::refused(failure);
         }
@@ -98,10 +98,10 @@ impl Broker {
             self.end_share_session(&member).await;
         }
         let mut assembly = ShareAssembly::new(options.limits.lock_ms);
-        let mut found: Vec<(Partition, Got)> = found;
+        let mut found: Vec<(Partition, AcquireResult)> = found;
         for partition in acknowledged.keys() {
             if !found.iter().any(|(known, _)| known == partition) {
-                found.push((*partition, Got::Nothing));
+                found.push((*partition, AcquireResult::Nothing));
             }
         }
         // Partitions of one topic are grouped in the response.
@@ -109,7 +109,7 @@ impl Broker {
         let mut sessions = self.share_sessions.lock();
         for (partition, got) in found {
             let said = acknowledged.remove(&partition);
-            let (has_records, failed) = (got.bytes() > 0, matches!(got, Got::Failed(_)));
+            let (has_records, failed) = (got.bytes() > 0, matches!(got, AcquireResult::Failed(_)));
             let is_new = sessions.answered(&member, partition, has_records, failed);
             if is_new || said.is_some() || !context.incremental {
                 assembly.add(partition, got, said.and_then(Result::err));
@@ -159,17 +159,17 @@ impl Broker {
     /// Acquires records until there are some or the wait time is over.
     async fn share_gather(
         &self,
-        asked: &Asked,
+        asked: &ShareFetchLimits,
         context: &SessionContext,
         member: &Member,
         options: &ShareOptions,
-    ) -> Vec<(Partition, Got)> {
+    ) -> Vec<(Partition, AcquireResult)> {
         if asked.is_for_nothing {
             // A request that fetches nothing gets only the errors of missing partitions.
             let image = self.image();
             let missing = context.partitions.iter().filter_map(|partition| {
                 let failure = self.shared_log(&image, *partition).err()?;
-                Some((*partition, Got::Failed(failure)))
+                Some((*partition, AcquireResult::Failed(failure)))
             });
             return missing.collect();
         }
@@ -194,7 +194,7 @@ impl Broker {
                 false => None,
             };
             if let Some(found) = found
-                && (is_last || found.iter().any(|got| !matches!(got, Got::Nothing)))
+                && (is_last || found.iter().any(|got| !matches!(got, AcquireResult::Nothing)))
             {
                 return partitions(&targets).zip(found).collect();
             }
@@ -206,11 +206,11 @@ impl Broker {
     /// partitions and does not contain them.
     async fn take_open(
         &self,
-        asked: &Asked,
+        asked: &ShareFetchLimits,
         targets: &[Target],
         options: &ShareOptions,
         member: &Member,
-    ) -> Option<Vec<Got>> {
+    ) -> Option<Vec<AcquireResult>> {
         let is_any_open = targets.iter().any(|target| target.opened.is_ok());
         if !is_any_open || !self.has_enough(asked, targets, options, member).await {
             return None;
@@ -220,7 +220,13 @@ impl Broker {
     }
 
     /// Returns whether `min_bytes` are available. For a single byte, acquiring the records is the cheaper check.
-    async fn has_enough(&self, asked: &Asked, targets: &[Target], options: &ShareOptions, member: &Member) -> bool {
+    async fn has_enough(
+        &self,
+        asked: &ShareFetchLimits,
+        targets: &[Target],
+        options: &ShareOptions,
+        member: &Member,
+    ) -> bool {
         if asked.min_bytes <= 1 {
             return true;
         }
@@ -241,18 +247,24 @@ impl Broker {
     }
 
     /// Makes one pass over the partitions, and divides the remaining bytes evenly among the remaining partitions.
-    async fn take_all(&self, asked: &Asked, targets: &[Target], options: &ShareOptions, member: &Member) -> Vec<Got> {
+    async fn take_all(
+        &self,
+        asked: &ShareFetchLimits,
+        targets: &[Target],
+        options: &ShareOptions,
+        member: &Member,
+    ) -> Vec<AcquireResult> {
         let (mut bytes_left, mut records_left) = (asked.max_bytes, asked.records_max);
         let mut all = Vec::with_capacity(targets.len());
         for (at, target) in targets.iter().enumerate() {
             let got = match &target.opened {
-                Ok(_) if records_left <= 0 || (bytes_left == 0 && at > 0) => Got::Nothing,
+                Ok(_) if records_left <= 0 || (bytes_left == 0 && at > 0) => AcquireResult::Nothing,
                 Ok(opened) => {
                     let mut taking = taking(asked, member, bytes_left / (targets.len() - at), records_left);
-                    taking.at_least_one = all.iter().all(|got: &Got| got.bytes() == 0);
+                    taking.at_least_one = all.iter().all(|got: &AcquireResult| got.bytes() == 0);
                     self.shares.take(opened, options, &taking).await
                 }
-                Err(failure) => Got::Failed(failure.clone()),
+                Err(failure) => AcquireResult::Failed(failure.clone()),
             };
             bytes_left = bytes_left.saturating_sub(got.bytes());
             records_left = records_left.saturating_sub(got.records());
@@ -303,7 +315,7 @@ fn check_renewal(request: &ShareFetchRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-fn session_request(request: &ShareFetchRequest, said: &Said) -> SessionRequest {
+fn session_request(request: &ShareFetchRequest, said: &PartitionAcknowledgements) -> SessionRequest {
     let wanted = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), partition.partition_index))
     });
@@ -321,9 +333,9 @@ fn session_request(request: &ShareFetchRequest, said: &Said) -> SessionRequest {
     }
 }
 
-fn taking(asked: &Asked, member: &Member, bytes_max: usize, records_max: i64) -> Taking {
-    let Asked { keeps_limit, batch_records, .. } = *asked;
-    Taking { member: member.id.clone(), bytes_max, at_least_one: true, records_max, keeps_limit, batch_records }
+fn taking(asked: &ShareFetchLimits, member: &Member, bytes_max: usize, records_max: i64) -> AcquireLimits {
+    let ShareFetchLimits { keeps_limit, batch_records, .. } = *asked;
+    AcquireLimits { member: member.id.clone(), bytes_max, at_least_one: true, records_max, keeps_limit, batch_records }
 }
 
 /// Notifications that a partition may have new records.

@@ -6,7 +6,7 @@ use kafka_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use kafka_protocol::messages::share_group_heartbeat_response::{
     Assignment, ShareGroupHeartbeatResponse, TopicPartitions,
 };
-use millstream_group::{Beaten, ShareHeartbeatRequest};
+use millstream_group::{HeartbeatResponse, ShareHeartbeatRequest};
 
 impl Broker {
     /// Responds after the resulting group state is written.
@@ -36,7 +36,7 @@ impl Broker {
     }
 }
 
-fn accepted(beaten: Beaten) -> ShareGroupHeartbeatResponse {
+fn accepted(beaten: HeartbeatResponse) -> ShareGroupHeartbeatResponse {
     let assignment = beaten.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
             TopicPartitions::default().with_topic_id(topic.0).with_partitions(partitions.into_iter().collect())

@@ -2,7 +2,7 @@
 
 use crate::codes::Failure;
 use crate::fetch::answer::filled;
-use crate::shares::fetch::Got;
+use crate::shares::fetch::AcquireResult;
 use crate::shares::session::Partition;
 use bytes::Bytes;
 use kafka_protocol::messages::share_fetch_response::{
@@ -38,17 +38,17 @@ impl ShareAssembly {
     }
 
     /// Adds the acquired records of a partition and the result of its acknowledgements.
-    pub(crate) fn add(&mut self, partition: Partition, got: Got, acknowledged: Option<Failure>) {
+    pub(crate) fn add(&mut self, partition: Partition, got: AcquireResult, acknowledged: Option<Failure>) {
         let mut data = PartitionData::default().with_partition_index(partition.1).with_records(Some(Bytes::new()));
         let mut chunks = Vec::new();
         let mut records_len = 0;
         match got {
-            Got::Nothing => {}
-            Got::Records { chunks: found, len, acquired } => {
+            AcquireResult::Nothing => {}
+            AcquireResult::Records { chunks: found, len, acquired } => {
                 (chunks, records_len) = (found, len);
                 data.acquired_records = acquired.into_iter().map(told).collect();
             }
-            Got::Failed(failure) => {
+            AcquireResult::Failed(failure) => {
                 data.error_code = failure.code.code();
                 data.error_message = failure.text();
             }

@@ -6,11 +6,11 @@
 //! as for a group without a dead-letter topic.
 
 use crate::codes::Failure;
-use crate::shares::dead_letters::Letters;
+use crate::shares::dead_letters::DeadLetterWriter;
 use crate::shares::opened::{Opened, Outcome};
 use crate::shares::options::DeadLetters;
 use crate::shares::registry::Registry;
-use millstream_group::share::Buried;
+use millstream_group::share::DeadLetterRange;
 use millstream_metadata::topics::{Create, Ensure, Layout};
 use millstream_metadata::{AUTOMATIC, Topic};
 use millstream_partition::{Isolation, PartitionHandle, ReadRequest};
@@ -29,7 +29,7 @@ const READ_BYTES: usize = 1 << 20;
 const OPEN_LIMIT: Duration = Duration::from_secs(2);
 
 /// Writes dead letters for the `buried` records. Returns after they are stored.
-pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[Buried]) -> Outcome {
+pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[DeadLetterRange]) -> Outcome {
     if buried.is_empty() {
         return Ok(());
     }
@@ -44,7 +44,7 @@ pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[Buried]
         }
     };
     for one in buried {
-        let mut on_their_way = Letters::new(opened, &target, registry.runtime.clock.now().0);
+        let mut on_their_way = DeadLetterWriter::new(opened, &target, registry.runtime.clock.now().0);
         write(&mut on_their_way, &opened.log, one, letters.copies).await?;
     }
     Ok(())
@@ -93,7 +93,12 @@ async fn made(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
 
 /// Writes a dead letter for each record of `buried` that still exists. The dead letter of an unreadable record contains
 /// only its position.
-async fn write(letters: &mut Letters<'_>, log: &PartitionHandle, buried: &Buried, copies: bool) -> Outcome {
+async fn write(
+    letters: &mut DeadLetterWriter<'_>,
+    log: &PartitionHandle,
+    buried: &DeadLetterRange,
+    copies: bool,
+) -> Outcome {
     let mut next = Offset(buried.first).max(log.bounds().log_start);
     while next.0 <= buried.last {
         let batches = match read(log, next).await {
@@ -127,7 +132,11 @@ async fn write(letters: &mut Letters<'_>, log: &PartitionHandle, buried: &Buried
 }
 
 /// Writes dead letters for the unreadable records in `range`.
-async fn without_records(letters: &mut Letters<'_>, range: Range<Offset>, buried: &Buried) -> Outcome {
+async fn without_records(
+    letters: &mut DeadLetterWriter<'_>,
+    range: Range<Offset>,
+    buried: &DeadLetterRange,
+) -> Outcome {
     for offset in range.start.0.max(buried.first)..range.end.0.min(buried.last + 1) {
         letters.add(offset, None, buried).await?;
     }

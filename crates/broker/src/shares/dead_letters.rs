@@ -7,7 +7,7 @@
 
 use crate::codes::Failure;
 use crate::shares::opened::{Opened, Outcome};
-use millstream_group::share::{Buried, Cause};
+use millstream_group::share::{Cause, DeadLetterRange};
 use millstream_partition::{AppendOptions, Origin, PartitionHandle};
 use millstream_record::{BATCH_HEADER_BYTES, Codec, Columns, check, encode};
 use millstream_types::ErrorKind;
@@ -21,7 +21,7 @@ const HEADER_BYTES_MAX: usize = 10;
 const ORIGIN: usize = 6;
 
 /// Writer of dead letters for one share partition.
-pub(super) struct Letters<'a> {
+pub(super) struct DeadLetterWriter<'a> {
     opened: &'a Opened,
     target: &'a PartitionHandle,
     now_ms: i64,
@@ -31,7 +31,7 @@ pub(super) struct Letters<'a> {
     bytes_max: usize,
 }
 
-impl<'a> Letters<'a> {
+impl<'a> DeadLetterWriter<'a> {
     pub(super) fn new(opened: &'a Opened, target: &'a PartitionHandle, now_ms: i64) -> Self {
         let bytes_max = target.door_rules().batch_bytes_max.min(BATCH_BYTES);
         Self { opened, target, now_ms, waiting: Columns::default(), bytes: BATCH_HEADER_BYTES, bytes_max }
@@ -39,7 +39,12 @@ impl<'a> Letters<'a> {
 
     /// Adds the dead letter of the record at `offset`, with a copy of the record if given. Writes the pending ones
     /// first if they fill a batch.
-    pub(super) async fn add(&mut self, offset: i64, copy: Option<(&Columns, usize)>, buried: &Buried) -> Outcome {
+    pub(super) async fn add(
+        &mut self,
+        offset: i64,
+        copy: Option<(&Columns, usize)>,
+        buried: &DeadLetterRange,
+    ) -> Outcome {
         let partition = self.opened.key.partition.to_string();
         let (place, count) = (offset.to_string(), buried.count.to_string());
         // Header names and values of Kafka 4.4.

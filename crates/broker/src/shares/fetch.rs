@@ -5,7 +5,7 @@ use crate::shares::opened::Opened;
 use crate::shares::options::ShareOptions;
 use crate::shares::registry::Registry;
 use crate::shares::scan::Scanned;
-use millstream_group::share::{Acquired, Read as Shared, Wish};
+use millstream_group::share::{AcquireRequest, Acquired, Read as Shared};
 use millstream_partition::{Chunk, Error as PartitionError, Read, ReadRequest};
 use millstream_protocol::ResponseError;
 use millstream_types::Offset;
@@ -17,7 +17,7 @@ const READS_MAX: usize = 16;
 
 /// Limits for acquiring records.
 #[derive(Debug, Clone)]
-pub(crate) struct Taking {
+pub(crate) struct AcquireLimits {
     pub(crate) member: Arc<str>,
     /// Maximum number of bytes to read.
     pub(crate) bytes_max: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Taking {
 
 /// Result of acquiring records from a partition.
 #[derive(Debug)]
-pub(crate) enum Got {
+pub(crate) enum AcquireResult {
     /// No records are available now.
     Nothing,
     /// Records: their chunks, their size in bytes and the acquired ranges.
@@ -42,7 +42,7 @@ pub(crate) enum Got {
     Failed(Failure),
 }
 
-impl Got {
+impl AcquireResult {
     /// Size of the records in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         match self {
@@ -62,20 +62,25 @@ impl Got {
 
 impl Registry {
     /// Acquires the available records of a partition for a member.
-    pub(crate) async fn take(&self, opened: &Opened, options: &ShareOptions, taking: &Taking) -> Got {
+    pub(crate) async fn take(&self, opened: &Opened, options: &ShareOptions, taking: &AcquireLimits) -> AcquireResult {
         let _turn = opened.turn.lock().await;
         match self.take_in_turn(opened, options, taking).await {
             Ok(got) => got,
             Err(failure) => {
                 opened.log.meter().failed_fetch_requests.inc();
-                Got::Failed(failure)
+                AcquireResult::Failed(failure)
             }
         }
     }
 
-    async fn take_in_turn(&self, opened: &Opened, options: &ShareOptions, taking: &Taking) -> Result<Got, Failure> {
+    async fn take_in_turn(
+        &self,
+        opened: &Opened,
+        options: &ShareOptions,
+        taking: &AcquireLimits,
+    ) -> Result<AcquireResult, Failure> {
         for _ in 0..READS_MAX {
-            let Some(from) = next_offset(opened, options) else { return Ok(Got::Nothing) };
+            let Some(from) = next_offset(opened, options) else { return Ok(AcquireResult::Nothing) };
             let read = match read(opened, options, from, taking).await {
                 Ok(read) => read,
                 // Retention has deleted these records in the meantime.
@@ -87,7 +92,7 @@ impl Registry {
                 Err(failure) => return Err(failure),
             };
             if read.len == 0 {
-                return Ok(Got::Nothing);
+                return Ok(AcquireResult::Nothing);
             }
             let failed = |error: std::io::Error| {
                 Failure::new(
@@ -101,18 +106,18 @@ impl Registry {
             let (acquired, goes_on) = self.acquire(opened, taking, &shared);
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let (chunks, len) = scanned.slice(first.first, last.last);
-                return Ok(Got::Records { chunks, len, acquired });
+                return Ok(AcquireResult::Records { chunks, len, acquired });
             }
             if !goes_on {
-                return Ok(Got::Nothing);
+                return Ok(AcquireResult::Nothing);
             }
         }
-        Ok(Got::Nothing)
+        Ok(AcquireResult::Nothing)
     }
 
     /// Acquires records. Also returns whether it is worth reading further now.
-    fn acquire(&self, opened: &Opened, taking: &Taking, read: &Shared<'_>) -> (Vec<Acquired>, bool) {
-        let wish = Wish {
+    fn acquire(&self, opened: &Opened, taking: &AcquireLimits, read: &Shared<'_>) -> (Vec<Acquired>, bool) {
+        let wish = AcquireRequest {
             member: taking.member.clone(),
             records_max: taking.records_max,
             keeps_limit: taking.keeps_limit,
@@ -128,7 +133,7 @@ impl Registry {
     }
 
     /// Returns the number of bytes that [`Self::take`] would read now.
-    pub(crate) async fn readable(&self, opened: &Opened, options: &ShareOptions, taking: &Taking) -> usize {
+    pub(crate) async fn readable(&self, opened: &Opened, options: &ShareOptions, taking: &AcquireLimits) -> usize {
         let Some(from) = next_offset(opened, options) else { return 0 };
         read(opened, options, from, taking).await.map_or(0, |read| read.len)
     }
@@ -146,7 +151,7 @@ fn next_offset(opened: &Opened, options: &ShareOptions) -> Option<Offset> {
     Some(Offset(state.partition.next_fetch_offset()))
 }
 
-async fn read(opened: &Opened, options: &ShareOptions, from: Offset, taking: &Taking) -> Result<Read, Failure> {
+async fn read(opened: &Opened, options: &ShareOptions, from: Offset, taking: &AcquireLimits) -> Result<Read, Failure> {
     let request = ReadRequest {
         from,
         max_bytes: taking.bytes_max,

@@ -17,7 +17,7 @@ pub(crate) struct ShareOptions {
     /// `share.isolation.level`.
     pub(crate) isolation: Isolation,
     /// `share.auto.offset.reset`.
-    pub(crate) begins: Begins,
+    pub(crate) begins: InitialPosition,
     /// Dead-letter queue, or `None` if archived records are not copied.
     pub(crate) dead_letters: Option<DeadLetters>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct DeadLetters {
 
 /// Initial position of a group in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Begins {
+pub(crate) enum InitialPosition {
     /// First record of the log.
     Earliest,
     /// End of the log.
@@ -42,7 +42,7 @@ pub(crate) enum Begins {
     Ago(i64),
 }
 
-impl Begins {
+impl InitialPosition {
     /// Returns the query for the initial offset at time `now`.
     pub(crate) const fn query(self, now: TimestampMs) -> TimeQuery {
         match self {
@@ -79,7 +79,7 @@ impl Registry {
             Some("read_committed") => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         };
-        let begins = options.text("share.auto.offset.reset", None).map_or(Begins::Latest, begins);
+        let begins = options.text("share.auto.offset.reset", None).map_or(InitialPosition::Latest, begins);
         let renews = options.number("share.renew.acknowledge.enable", None).unwrap_or(true);
         ShareOptions { limits, renews, isolation, begins, dead_letters }
     }
@@ -127,11 +127,11 @@ impl<'a> Options<'a> {
 }
 
 /// Parses the initial position. Invalid values were refused when they were set.
-fn begins(text: &str) -> Begins {
+fn begins(text: &str) -> InitialPosition {
     match text.parse() {
-        Ok(OffsetReset::Earliest) => Begins::Earliest,
-        Ok(OffsetReset::ByDuration(ms)) => Begins::Ago(ms),
-        Ok(OffsetReset::Latest) | Err(_) => Begins::Latest,
+        Ok(OffsetReset::Earliest) => InitialPosition::Earliest,
+        Ok(OffsetReset::ByDuration(ms)) => InitialPosition::Ago(ms),
+        Ok(OffsetReset::Latest) | Err(_) => InitialPosition::Latest,
     }
 }
 
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_group_begins_where_it_says() {
-        assert_eq!(begins("earliest"), Begins::Earliest);
-        assert_eq!(begins("latest"), Begins::Latest);
-        assert_eq!(begins("by_duration:PT1M"), Begins::Ago(60_000));
+        assert_eq!(begins("earliest"), InitialPosition::Earliest);
+        assert_eq!(begins("latest"), InitialPosition::Latest);
+        assert_eq!(begins("by_duration:PT1M"), InitialPosition::Ago(60_000));
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct Registry {
 }
 
 /// Dependencies of the registry.
-pub(crate) struct Around {
+pub(crate) struct RegistryPorts {
     pub(crate) runtime: Runtime,
     pub(crate) metrics: Metrics,
     pub(crate) coordinator: Coordinator,
@@ -56,8 +56,8 @@ pub(crate) struct Around {
 
 impl Registry {
     /// Creates an empty registry.
-    pub(crate) fn new(around: Around) -> Arc<Self> {
-        let Around { runtime, metrics, coordinator, partitions, quorum, settings } = around;
+    pub(crate) fn new(around: RegistryPorts) -> Arc<Self> {
+        let RegistryPorts { runtime, metrics, coordinator, partitions, quorum, settings } = around;
         Arc::new(Self {
             runtime,
             metrics,

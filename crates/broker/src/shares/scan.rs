@@ -16,7 +16,7 @@ const WINDOW_BYTES: usize = 8 << 10;
 
 /// Header fields and position of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ScannedBatch {
     first: i64,
     end: i64,
     /// Byte position in the concatenated chunks.
@@ -31,7 +31,7 @@ pub(super) struct Seen {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scanned {
     chunks: Vec<Chunk>,
-    batches: Vec<Seen>,
+    batches: Vec<ScannedBatch>,
 }
 
 impl Scanned {
@@ -43,7 +43,7 @@ impl Scanned {
             let mut at = 0;
             while at + BATCH_HEADER_BYTES <= chunk.len() {
                 let header = Batch::header(&headers.at(at).await?).map_err(io::Error::other)?;
-                let seen = Seen {
+                let seen = ScannedBatch {
                     first: header.base_offset().0,
                     end: header.next_offset().0,
                     position: position + at,
@@ -75,7 +75,7 @@ impl Scanned {
             let of = begins.entry(transaction.producer).or_default();
             of.push((transaction.first_offset, transaction.last_offset));
         }
-        let is_aborted = |seen: &&Seen| {
+        let is_aborted = |seen: &&ScannedBatch| {
             let of = begins.get(&seen.producer);
             let within = |(first, last): &(Offset, Offset)| first.0 <= seen.first && seen.first <= last.0;
             seen.is_transactional && !seen.is_control && of.is_some_and(|of| of.iter().any(within))

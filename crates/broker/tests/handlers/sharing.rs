@@ -21,7 +21,7 @@ pub const REJECT: i8 = 3;
 pub const GROUP: &str = "workers";
 
 /// An acquired record: offset, delivery count and value.
-pub type Given = (i64, i16, String);
+pub type AcquiredRecord = (i64, i16, String);
 
 /// A member of the group with its own connection.
 pub struct Member {
@@ -59,13 +59,13 @@ impl Member {
     }
 
     /// Acquires records, and waits for at most `max_wait_ms`.
-    pub async fn take_within(&mut self, node: &Node, max_wait_ms: i32) -> Vec<Given> {
+    pub async fn take_within(&mut self, node: &Node, max_wait_ms: i32) -> Vec<AcquiredRecord> {
         let request = self.request(node, max_wait_ms);
         given(&self.ask(node, &request).await)
     }
 
     /// Acquires the records that are available now.
-    pub async fn take(&mut self, node: &Node) -> Vec<Given> {
+    pub async fn take(&mut self, node: &Node) -> Vec<AcquiredRecord> {
         self.take_within(node, 0).await
     }
 
@@ -104,12 +104,12 @@ impl Member {
 }
 
 /// Returns the acquired records of a response.
-pub fn given(response: &ShareFetchResponse) -> Vec<Given> {
+pub fn given(response: &ShareFetchResponse) -> Vec<AcquiredRecord> {
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     response.responses.iter().flat_map(|topic| &topic.partitions).flat_map(given_of).collect()
 }
 
-fn given_of(partition: &PartitionData) -> Vec<Given> {
+fn given_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
     assert_eq!(partition.error_code, 0, "{:?}", partition.error_message);
     assert_eq!(partition.acknowledge_error_code, 0, "{:?}", partition.acknowledge_error_message);
     let mut records = Vec::new();
@@ -131,7 +131,7 @@ fn given_of(partition: &PartitionData) -> Vec<Given> {
 }
 
 /// Returns offsets and delivery counts of records.
-pub fn counted(given: &[Given]) -> Vec<(i64, i16)> {
+pub fn counted(given: &[AcquiredRecord]) -> Vec<(i64, i16)> {
     given.iter().map(|(offset, count, _)| (*offset, *count)).collect()
 }
 

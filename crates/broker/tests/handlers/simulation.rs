@@ -71,7 +71,7 @@ enum Done {
     Made { name: String, code: i16 },
 }
 
-struct World {
+struct Simulation {
     seed: u64,
     disk: Arc<SimDisk>,
     draw: SeededRandom,
@@ -95,7 +95,7 @@ struct Ends {
     aborted: u64,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -405,7 +405,7 @@ fn life(live: impl AsyncFnOnce()) {
 }
 
 fn world(seed: u64) -> (u64, Ends) {
-    let mut world = World::new(seed);
+    let mut world = Simulation::new(seed);
     for _ in 0..CRASHES {
         life(async || world.live().await);
         world.crash();

@@ -24,9 +24,9 @@ async fn page(node: &Node, topics: &[&str], limit: i32, from: Option<(&str, i32)
 }
 
 /// Topics with the returned partitions, and the cursor for the next page.
-type Told = (Vec<(String, Vec<i32>)>, Option<(String, i32)>);
+type TopicPage = (Vec<(String, Vec<i32>)>, Option<(String, i32)>);
 
-fn told(page: &DescribeTopicPartitionsResponse) -> Told {
+fn told(page: &DescribeTopicPartitionsResponse) -> TopicPage {
     let topics = page.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
         (topic.name.as_ref().unwrap().to_string(), partitions.collect())

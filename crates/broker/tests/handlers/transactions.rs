@@ -32,7 +32,7 @@ const PRODUCE_BUMPING: i16 = 12;
 const PRODUCE_CLASSIC: i16 = 11;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Me {
+struct ProducerIdentity {
     id: i64,
     epoch: i16,
 }
@@ -66,8 +66,8 @@ impl Node {
     }
 
     /// Retries until the coordinator is loaded and the previous transaction is complete.
-    async fn init(&self, expected: Option<Me>) -> Result<Me, i16> {
-        let expected = expected.unwrap_or(Me { id: -1, epoch: -1 });
+    async fn init(&self, expected: Option<ProducerIdentity>) -> Result<ProducerIdentity, i16> {
+        let expected = expected.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(id()))
             .with_transaction_timeout_ms(60_000)
@@ -78,7 +78,7 @@ impl Node {
             let again =
                 [E::ConcurrentTransactions.code(), E::CoordinatorLoadInProgress.code(), E::NotCoordinator.code()];
             if !again.contains(&given.error_code) {
-                let me = Me { id: given.producer_id.0, epoch: given.producer_epoch };
+                let me = ProducerIdentity { id: given.producer_id.0, epoch: given.producer_epoch };
                 return if given.error_code == 0 { Ok(me) } else { Err(given.error_code) };
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -86,7 +86,7 @@ impl Node {
     }
 
     /// Produces one transactional record to partition `partition` of "t".
-    async fn write(&self, me: Me, version: i16, (partition, sequence): (i32, i32), value: &str) -> i16 {
+    async fn write(&self, me: ProducerIdentity, version: i16, (partition, sequence): (i32, i32), value: &str) -> i16 {
         let builder = BatchBuilder::new(Codec::None)
             .producer(ProducerId(me.id), ProducerEpoch(me.epoch), sequence)
             .transactional();
@@ -96,7 +96,7 @@ impl Node {
         response.responses[0].partition_responses[0].error_code
     }
 
-    async fn end(&self, me: Me, version: i16, committed: bool) -> Result<Me, i16> {
+    async fn end(&self, me: ProducerIdentity, version: i16, committed: bool) -> Result<ProducerIdentity, i16> {
         let request = EndTxnRequest::default()
             .with_transactional_id(id())
             .with_producer_id(WireProducer(me.id))
@@ -105,7 +105,9 @@ impl Node {
         loop {
             let ended = self.ask(version, &request).await;
             match ended.error_code {
-                0 if version >= 5 => return Ok(Me { id: ended.producer_id.0, epoch: ended.producer_epoch }),
+                0 if version >= 5 => {
+                    return Ok(ProducerIdentity { id: ended.producer_id.0, epoch: ended.producer_epoch });
+                }
                 0 => return Ok(me),
                 code if code == E::ConcurrentTransactions.code() => {
                     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -115,11 +117,11 @@ impl Node {
         }
     }
 
-    async fn commit_offset(&self, me: Me, version: i16, offset: i64) -> i16 {
+    async fn commit_offset(&self, me: ProducerIdentity, version: i16, offset: i64) -> i16 {
         self.commit_offset_of(id(), me, version, offset).await
     }
 
-    async fn commit_offset_of(&self, id: TransactionalId, me: Me, version: i16, offset: i64) -> i16 {
+    async fn commit_offset_of(&self, id: TransactionalId, me: ProducerIdentity, version: i16, offset: i64) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
@@ -256,7 +258,8 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     assert_eq!(node.end(me, 4, true).await, Ok(me), "the epoch stays");
     node.settled().await;
     assert_eq!((node.committed(0).await, node.offset().await), (vec!["x".to_owned()], (7, 0)));
-    let (old, strange) = (Me { epoch: me.epoch - 1, ..me }, TransactionalId(StrBytes::from_static_str("another")));
+    let (old, strange) =
+        (ProducerIdentity { epoch: me.epoch - 1, ..me }, TransactionalId(StrBytes::from_static_str("another")));
     let code = node.commit_offset_of(strange.clone(), old, 3, 8).await;
     assert_eq!(code, E::InvalidProducerEpoch.code(), "an epoch that is over is told before whose id it is");
     assert_eq!(node.commit_offset_of(strange, me, 3, 8).await, E::InvalidProducerIdMapping.code());

@@ -40,13 +40,13 @@ use millstream_protocol::{ApiKey, ResponseError, SERVED, decode_response, suppor
 
 /// Tested APIs, and requests without a response.
 #[derive(Default)]
-struct Seen {
+struct Coverage {
     apis: Vec<ApiKey>,
     failures: Vec<String>,
 }
 
 /// Sends `body(version)` in every supported version.
-async fn every<R: Request>(node: &Node, seen: &mut Seen, body: impl Fn(i16) -> R) {
+async fn every<R: Request>(node: &Node, seen: &mut Coverage, body: impl Fn(i16) -> R) {
     let api = ApiKey::try_from(R::KEY).unwrap();
     for version in supported(api).unwrap() {
         match node.send(version, &body(version)).await {
@@ -66,7 +66,7 @@ async fn every_version_of_every_api_is_answered() {
     node.topic("t", 1, &[]).await;
     node.produce("t", batch(&["a"])).await;
     let id = node.topic_id("t");
-    let seen = &mut Seen::default();
+    let seen = &mut Coverage::default();
     log(&node, seen, id).await;
     group(&node, seen).await;
     offsets(&node, seen).await;
@@ -85,7 +85,7 @@ async fn every_version_of_every_api_is_answered() {
 }
 
 /// Sends the requests for fetching from share groups and for their stored state.
-async fn shared(node: &Node, seen: &mut Seen, id: uuid::Uuid) {
+async fn shared(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
     let group = || Some(GroupId("g".into()));
     every(node, seen, |_| {
         let partition = share_fetch_request::FetchPartition::default();
@@ -138,7 +138,7 @@ async fn shared(node: &Node, seen: &mut Seen, id: uuid::Uuid) {
     .await;
 }
 
-async fn log(node: &Node, seen: &mut Seen, id: uuid::Uuid) {
+async fn log(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
     let named = |version: i16| {
         ApiVersionsRequest::default().with_client_software_name(if version < 3 { "" } else { "x" }.into())
     };
@@ -176,7 +176,7 @@ async fn log(node: &Node, seen: &mut Seen, id: uuid::Uuid) {
     .await;
 }
 
-async fn group(node: &Node, seen: &mut Seen) {
+async fn group(node: &Node, seen: &mut Coverage) {
     let id = || GroupId("g".into());
     every(node, seen, |version| match version {
         ..4 => FindCoordinatorRequest::default().with_key("g".into()),
@@ -211,7 +211,7 @@ async fn group(node: &Node, seen: &mut Seen) {
 }
 
 /// Sends the requests of share group members and for the groups' offsets.
-async fn shares(node: &Node, seen: &mut Seen) {
+async fn shares(node: &Node, seen: &mut Coverage) {
     let id = || GroupId("s".into());
     every(node, seen, |_| ShareGroupHeartbeatRequest::default().with_group_id(id()).with_member_id("m".into())).await;
     every(node, seen, |_| ShareGroupDescribeRequest::default().with_group_ids(vec![id()])).await;
@@ -235,7 +235,7 @@ async fn shares(node: &Node, seen: &mut Seen) {
     .await;
 }
 
-async fn offsets(node: &Node, seen: &mut Seen) {
+async fn offsets(node: &Node, seen: &mut Coverage) {
     let id = || GroupId("h".into());
     every(node, seen, |_| {
         let partition = offset_commit_request::OffsetCommitRequestPartition::default();
@@ -269,7 +269,7 @@ async fn offsets(node: &Node, seen: &mut Seen) {
     .await;
 }
 
-async fn admin(node: &Node, seen: &mut Seen) {
+async fn admin(node: &Node, seen: &mut Coverage) {
     every(node, seen, |version| {
         let topic = create_topics_request::CreatableTopic::default()
             .with_name(topic_name(&format!("made-{version}")))
@@ -310,7 +310,7 @@ async fn admin(node: &Node, seen: &mut Seen) {
         .await;
 }
 
-async fn options(node: &Node, seen: &mut Seen) {
+async fn options(node: &Node, seen: &mut Coverage) {
     every(node, seen, |_| {
         let topic = describe_configs_request::DescribeConfigsResource::default()
             .with_resource_type(2)
@@ -336,7 +336,7 @@ async fn options(node: &Node, seen: &mut Seen) {
     .await;
 }
 
-async fn cluster(node: &Node, seen: &mut Seen) {
+async fn cluster(node: &Node, seen: &mut Coverage) {
     every(node, seen, |_| {
         let topic = alter_replica_log_dirs_request::AlterReplicaLogDirTopic::default()
             .with_name(topic_name("t"))
@@ -388,7 +388,7 @@ async fn cluster(node: &Node, seen: &mut Seen) {
     .await;
 }
 
-async fn clients(node: &Node, seen: &mut Seen) {
+async fn clients(node: &Node, seen: &mut Coverage) {
     every(node, seen, |_| {
         let entity = alter_client_quotas_request::EntityData::default().with_entity_type("client-id".into());
         let op = alter_client_quotas_request::OpData::default().with_key("producer_byte_rate".into()).with_value(1e9);
@@ -401,7 +401,7 @@ async fn clients(node: &Node, seen: &mut Seen) {
     every(node, seen, |_| PushTelemetryRequest::default()).await;
 }
 
-async fn transactions(node: &Node, seen: &mut Seen) {
+async fn transactions(node: &Node, seen: &mut Coverage) {
     let id = || TransactionalId("tx".into());
     every(node, seen, |version| {
         let topic = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default()
@@ -457,7 +457,7 @@ async fn transactions(node: &Node, seen: &mut Seen) {
     .await;
 }
 
-async fn users(node: &Node, seen: &mut Seen) {
+async fn users(node: &Node, seen: &mut Coverage) {
     every(node, seen, |_| SaslHandshakeRequest::default().with_mechanism("PLAIN".into())).await;
     every(node, seen, |_| SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0u\0p"))).await;
     every(node, seen, |_| {
@@ -472,7 +472,7 @@ async fn users(node: &Node, seen: &mut Seen) {
     .await;
 }
 
-async fn access(node: &Node, seen: &mut Seen) {
+async fn access(node: &Node, seen: &mut Coverage) {
     every(node, seen, |_| known::DescribeAclsRequest::default()).await;
     every(node, seen, |_| known::CreateAclsRequest::default().with_creations(vec![Default::default()])).await;
     every(node, seen, |_| known::DeleteAclsRequest::default().with_filters(vec![Default::default()])).await;

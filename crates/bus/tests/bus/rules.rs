@@ -1,7 +1,7 @@
 //! Tests that rules deliver exactly the matching events, with retries until the endpoint accepts them.
 
 use crate::endpoint::Endpoint;
-use crate::kit::{Kit, event, put, until};
+use crate::harness::{Harness, event, put, until};
 use millstream_bus::{DEAD_LETTER_TOPIC, RETRY_TOPIC, test};
 use millstream_task::{DeploymentKey, DeploymentKind, Error, ResetTo, Topics, secret};
 use millstream_types::ErrorKind;
@@ -10,21 +10,23 @@ use std::collections::BTreeMap;
 
 #[tokio::test]
 async fn matches_of_a_topic_go_to_a_topic_as_they_are() {
-    let kit = Kit::new().await;
-    kit.produce("flights", &[r#"{"dep_delay":  121}"#, r#"{"dep_delay": 120}"#, r#"{"dep_delay": null}"#, "{}"]).await;
-    kit.rule(json!({"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 120]}]}, "target": {"topic": "alerts"}})).await.unwrap();
-    until("the alert", || !kit.values("alerts").is_empty()).await;
-    kit.produce("flights", &[r#"{"dep_delay": 1e3}"#]).await;
-    until("the second alert", || kit.values("alerts").len() == 2).await;
-    let alerts = kit.topics.records("alerts", 0);
+    let harness = Harness::new().await;
+    harness
+        .produce("flights", &[r#"{"dep_delay":  121}"#, r#"{"dep_delay": 120}"#, r#"{"dep_delay": null}"#, "{}"])
+        .await;
+    harness.rule(json!({"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 120]}]}, "target": {"topic": "alerts"}})).await.unwrap();
+    until("the alert", || !harness.values("alerts").is_empty()).await;
+    harness.produce("flights", &[r#"{"dep_delay": 1e3}"#]).await;
+    until("the second alert", || harness.values("alerts").len() == 2).await;
+    let alerts = harness.topics.records("alerts", 0);
     assert_eq!((alerts.values.get(0), alerts.keys.get(0)), (Some(&br#"{"dep_delay":  121}"#[..]), Some(&b"k"[..])));
     assert_eq!(alerts.headers.get(0).collect::<Vec<_>>(), [("h", Some(&b"v"[..]))]);
 }
 
 #[tokio::test]
 async fn matches_of_a_bus_are_by_the_envelope_and_may_be_transformed() {
-    let kit = Kit::new().await;
-    kit.rule(json!({
+    let harness = Harness::new().await;
+    harness.rule(json!({
         "input": {"bus": "shop"},
         "pattern": {"type": [{"prefix": "order."}], "data": {"total": [{"numeric": [">=", 100]}]}},
         "target": {"topic": "large"},
@@ -32,18 +34,18 @@ async fn matches_of_a_bus_are_by_the_envelope_and_may_be_transformed() {
     }))
     .await
     .unwrap();
-    put(&kit.buses, &[event("1", json!({"total": 99})), event("2", json!({"total": 100.5}))]).await.unwrap();
-    until("the large order", || !kit.values("large").is_empty()).await;
-    assert_eq!(kit.values("large"), [json!({"text": "order-2: 100.5", "total": 100.5})]);
+    put(&harness.buses, &[event("1", json!({"total": 99})), event("2", json!({"total": 100.5}))]).await.unwrap();
+    until("the large order", || !harness.values("large").is_empty()).await;
+    assert_eq!(harness.values("large"), [json!({"text": "order-2: 100.5", "total": 100.5})]);
 }
 
 #[tokio::test]
 async fn an_endpoint_that_fails_is_tried_again_until_it_takes_the_event() {
-    let kit = Kit::new().await;
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[503, 0, 429]).await;
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[503, 0, 429]).await;
     let target = json!({"http": {"url": endpoint.url, "headers": {"authorization": "Bearer hush"}}});
-    kit.rule(json!({"input": {"bus": "shop"}, "pattern": {"id": ["1"]}, "target": target})).await.unwrap();
-    put(&kit.buses, &[event("1", json!({"a": 1})), event("2", json!({"a": 2}))]).await.unwrap();
+    harness.rule(json!({"input": {"bus": "shop"}, "pattern": {"id": ["1"]}, "target": target})).await.unwrap();
+    put(&harness.buses, &[event("1", json!({"a": 1})), event("2", json!({"a": 2}))]).await.unwrap();
     until("four requests", || endpoint.requests().len() == 4).await;
     assert_eq!(endpoint.script_left(), 0);
     let last = endpoint.requests().pop().unwrap();
@@ -57,7 +59,7 @@ async fn an_endpoint_that_fails_is_tried_again_until_it_takes_the_event() {
     // The progress is committed, and nothing failed.
     let committed = || {
         (0..2)
-            .filter_map(|partition| kit.topics.committed_offset("millstream-rule-r", "bus.shop", partition))
+            .filter_map(|partition| harness.topics.committed_offset("millstream-rule-r", "bus.shop", partition))
             .map(|offset| offset.0)
             .sum::<i64>()
     };
@@ -67,21 +69,22 @@ async fn an_endpoint_that_fails_is_tried_again_until_it_takes_the_event() {
 
 #[tokio::test]
 async fn what_can_not_be_delivered_or_read_goes_to_the_dead_letters() {
-    let kit = Kit::new().await;
+    let harness = Harness::new().await;
     // The first event is rejected permanently, the second one is tried twice.
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[400, 500, 500]).await;
-    kit.produce("orders", &[r#"{"n": 1}"#, r#"{"n": 2}"#, "not json", r#"{"n": 3}"#]).await;
-    kit.rule(json!({
-        "input": {"topic": "orders"},
-        "pattern": {"n": [{"exists": true}]},
-        "target": {"http": {"url": endpoint.url, "parallel": 1}},
-        "retry": {"attempts": 2},
-        "dead_letter_topic": "dead",
-    }))
-    .await
-    .unwrap();
-    until("the dead letters", || causes(&kit).len() == 3).await;
-    let causes = causes(&kit);
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[400, 500, 500]).await;
+    harness.produce("orders", &[r#"{"n": 1}"#, r#"{"n": 2}"#, "not json", r#"{"n": 3}"#]).await;
+    harness
+        .rule(json!({
+            "input": {"topic": "orders"},
+            "pattern": {"n": [{"exists": true}]},
+            "target": {"http": {"url": endpoint.url, "parallel": 1}},
+            "retry": {"attempts": 2},
+            "dead_letter_topic": "dead",
+        }))
+        .await
+        .unwrap();
+    until("the dead letters", || causes(&harness).len() == 3).await;
+    let causes = causes(&harness);
     let url = endpoint.shown();
     assert_eq!(causes[r#"{"n": 1}"#], format!("{url} responded with 400 Bad Request: what it is"));
     assert_eq!(
@@ -93,11 +96,11 @@ async fn what_can_not_be_delivered_or_read_goes_to_the_dead_letters() {
 }
 
 /// Values of the dead letters, with their causes.
-fn causes(kit: &Kit) -> BTreeMap<String, String> {
+fn causes(harness: &Harness) -> BTreeMap<String, String> {
     let text = |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap().to_vec()).unwrap();
     let mut causes = BTreeMap::new();
-    for partition in 0..kit.topics.topic("dead").map_or(0, |topic| topic.partitions) {
-        let dead = kit.topics.records("dead", partition);
+    for partition in 0..harness.topics.topic("dead").map_or(0, |topic| topic.partitions) {
+        let dead = harness.topics.records("dead", partition);
         for at in 0..dead.len() {
             let cause = dead.headers.get(at).find(|(name, _)| *name == "millstream.error").unwrap().1;
             causes.insert(text(dead.values.get(at)), text(cause));
@@ -119,177 +122,191 @@ fn taken(endpoint: &Endpoint, subject: &str) -> Vec<String> {
     events.filter(|event| event["subject"] == subject).map(|event| event["id"].as_str().unwrap().to_owned()).collect()
 }
 
-fn committed(kit: &Kit) -> i64 {
-    let offset = |partition| kit.topics.committed_offset("millstream-rule-r", "bus.shop", partition);
+fn committed(harness: &Harness) -> i64 {
+    let offset = |partition| harness.topics.committed_offset("millstream-rule-r", "bus.shop", partition);
     (0..2).filter_map(offset).map(|offset| offset.0).sum()
 }
 
 #[tokio::test]
 async fn an_event_that_fails_delays_its_own_subject_only() {
-    let kit = Kit::new().await;
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[]).await;
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-0"));
     let target = json!({"http": {"url": endpoint.url}});
-    let key =
-        kit.rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target})).await.unwrap();
+    let key = harness
+        .rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target}))
+        .await
+        .unwrap();
     let subjects = ["slow", "a", "b", "c"];
     let events: Vec<Value> = (0..40).map(|at| about(subjects[at % 4], at / 4)).collect();
-    put(&kit.buses, &events).await.unwrap();
+    put(&harness.buses, &events).await.unwrap();
     let ids = |subject: &str| (0..10).map(|id| format!("{subject}-{id}")).collect::<Vec<_>>();
     until("all other subjects", || subjects[1..].iter().all(|subject| taken(&endpoint, subject).len() == 10)).await;
     assert_eq!(subjects.map(|subject| taken(&endpoint, subject))[1..], [ids("a"), ids("b"), ids("c")]);
     assert_eq!(taken(&endpoint, "slow"), [] as [String; 0]);
     // The status shows the failed attempts before the event is given up.
-    let status = kit.host.status_one(&key).unwrap();
+    let status = harness.host.status_one(&key).unwrap();
     let error = status.last_error.unwrap().message;
     assert_eq!(error, format!("{} responded with 503 Service Unavailable: what it is", endpoint.shown()));
     // Undelivered events are not committed, so the rule continues with them after a stop.
-    kit.host.pause(&key).await.unwrap();
-    assert!(committed(&kit) < 40);
+    harness.host.pause(&key).await.unwrap();
+    assert!(committed(&harness) < 40);
     endpoint.is_busy_for(None);
-    kit.host.resume(&key).await.unwrap();
+    harness.host.resume(&key).await.unwrap();
     until("the slow subject", || taken(&endpoint, "slow").len() == 10).await;
     assert_eq!(taken(&endpoint, "slow"), ids("slow"));
-    until("the progress", || committed(&kit) == 40).await;
+    until("the progress", || committed(&harness) == 40).await;
 }
 
 #[tokio::test]
 async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
-    let kit = Kit::new().await;
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[]).await;
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
     let target = json!({"http": {"url": endpoint.url}});
     let spec = json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target});
-    let key = kit.rule(spec).await.unwrap();
-    put(&kit.buses, &(0..3).map(|id| about("slow", id)).collect::<Vec<_>>()).await.unwrap();
+    let key = harness.rule(spec).await.unwrap();
+    put(&harness.buses, &(0..3).map(|id| about("slow", id)).collect::<Vec<_>>()).await.unwrap();
     // An event that fails several times is stored, with all of its subject, and the rule commits its progress.
-    until("the progress", || committed(&kit) == 3).await;
-    assert_eq!(kit.topics.records(RETRY_TOPIC, 0).len(), 6, "three events with their attempts");
-    put(&kit.buses, &[about("slow", 3), about("other", 0)]).await.unwrap();
+    until("the progress", || committed(&harness) == 3).await;
+    assert_eq!(harness.topics.records(RETRY_TOPIC, 0).len(), 6, "three events with their attempts");
+    put(&harness.buses, &[about("slow", 3), about("other", 0)]).await.unwrap();
     until("the other subject", || taken(&endpoint, "other").len() == 1).await;
-    until("the progress", || committed(&kit) == 5).await;
+    until("the progress", || committed(&harness) == 5).await;
     assert_eq!(taken(&endpoint, "slow"), [] as [String; 0]);
     endpoint.is_busy_for(None);
-    kit.host.restart(&key).await.unwrap();
+    harness.host.restart(&key).await.unwrap();
     until("the slow subject", || taken(&endpoint, "slow").len() == 4).await;
     assert_eq!(taken(&endpoint, "slow"), ["slow-0", "slow-1", "slow-2", "slow-3"]);
     // Delivered events are not sent again.
-    until("the end of the retries", || live(&kit) == 0).await;
-    kit.host.restart(&key).await.unwrap();
-    put(&kit.buses, &[about("other", 1)]).await.unwrap();
+    until("the end of the retries", || live(&harness) == 0).await;
+    harness.host.restart(&key).await.unwrap();
+    put(&harness.buses, &[about("other", 1)]).await.unwrap();
     until("the next event", || taken(&endpoint, "other").len() == 2).await;
     assert_eq!(taken(&endpoint, "slow").len(), 4);
 }
 
 /// Number of records that compaction would keep in the retry topic.
-fn live(kit: &Kit) -> usize {
-    let records = kit.topics.records(RETRY_TOPIC, 0);
+fn live(harness: &Harness) -> usize {
+    let records = harness.topics.records(RETRY_TOPIC, 0);
     let last: BTreeMap<_, _> = records.keys.iter().zip(records.values.iter()).collect();
     last.values().filter(|value| value.is_some()).count()
 }
 
 #[tokio::test]
 async fn a_reset_rule_forgets_its_retries() {
-    let kit = Kit::new().await;
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[]).await;
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
     let target = json!({"http": {"url": endpoint.url}});
-    let key =
-        kit.rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target})).await.unwrap();
-    put(&kit.buses, &[about("slow", 0)]).await.unwrap();
-    until("the stored event", || live(&kit) == 2).await;
-    kit.host.reset(&key, ResetTo::Latest).await.unwrap();
-    assert_eq!(live(&kit), 0);
+    let key = harness
+        .rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target}))
+        .await
+        .unwrap();
+    put(&harness.buses, &[about("slow", 0)]).await.unwrap();
+    until("the stored event", || live(&harness) == 2).await;
+    harness.host.reset(&key, ResetTo::Latest).await.unwrap();
+    assert_eq!(live(&harness), 0);
 }
 
 #[tokio::test]
 async fn an_event_that_is_given_up_is_in_a_dead_letter_topic_by_default() {
-    let kit = Kit::new().await;
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[]).await;
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
     // The fifth delay is long enough for the event to be stored, and the sixth attempt is the last one.
-    kit.rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]},
+    harness
+        .rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]},
         "target": {"http": {"url": endpoint.url}}, "retry": {"attempts": 6}}))
         .await
         .unwrap();
-    put(&kit.buses, &[about("slow", 0), about("slow", 1)]).await.unwrap();
-    until("both dead letters", || kit.values(DEAD_LETTER_TOPIC).len() == 2).await;
-    assert_eq!(kit.values(DEAD_LETTER_TOPIC), [about("slow", 0), about("slow", 1)]);
+    put(&harness.buses, &[about("slow", 0), about("slow", 1)]).await.unwrap();
+    until("both dead letters", || harness.values(DEAD_LETTER_TOPIC).len() == 2).await;
+    assert_eq!(harness.values(DEAD_LETTER_TOPIC), [about("slow", 0), about("slow", 1)]);
     assert_eq!(endpoint.requests().len(), 12);
-    until("the end of the retries", || live(&kit) == 0).await;
+    until("the end of the retries", || live(&harness) == 0).await;
 }
 
 #[tokio::test]
 async fn no_answer_and_no_dead_letter_has_a_secret() {
-    let kit = Kit::new().await;
-    let endpoint = Endpoint::start(&kit.runtime.tasks, &[400, 400]).await;
+    let harness = Harness::new().await;
+    let endpoint = Endpoint::start(&harness.runtime.tasks, &[400, 400]).await;
     let target = |token: &str, word: &str| {
         let url = format!("{}/${{env:MILLSTREAM_SECRET_TOKEN}}?token={token}", endpoint.url);
         json!({"http": {"url": url, "headers": {"authorization": word}}})
     };
     let spec = |target: Value| json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target, "dead_letter_topic": "dead"});
-    let key = kit.rule(spec(target("hush-token", "Bearer hush-word"))).await.unwrap();
-    let shown = secret::hide(&kit.host.deployment(&key).unwrap().spec);
+    let key = harness.rule(spec(target("hush-token", "Bearer hush-word"))).await.unwrap();
+    let shown = secret::hide(&harness.host.deployment(&key).unwrap().spec);
     assert_eq!(shown, spec(target("***", "***")));
-    put(&kit.buses, &[event("1", json!(1))]).await.unwrap();
-    until("the dead letter", || causes(&kit).len() == 1).await;
+    put(&harness.buses, &[event("1", json!(1))]).await.unwrap();
+    until("the dead letter", || causes(&harness).len() == 1).await;
     // The displayed spec can be deployed again without losing the secrets.
-    kit.rule(shown).await.unwrap();
-    put(&kit.buses, &[event("2", json!(2))]).await.unwrap();
-    until("the second dead letter", || causes(&kit).len() == 2).await;
+    harness.rule(shown).await.unwrap();
+    put(&harness.buses, &[event("2", json!(2))]).await.unwrap();
+    until("the second dead letter", || causes(&harness).len() == 2).await;
     for request in endpoint.requests() {
         assert!(request.head.starts_with("post /hook/from-outside?token=hush-token "), "{}", request.head);
         assert!(request.head.contains("authorization: bearer hush-word"), "{}", request.head);
     }
-    for cause in causes(&kit).into_values() {
+    for cause in causes(&harness).into_values() {
         assert_eq!(cause, format!("{}?token=*** responded with 400 Bad Request: what it is", endpoint.shown()));
     }
 }
 
 #[tokio::test]
 async fn an_endpoint_that_is_not_there_costs_other_rules_nothing() {
-    let kit = Kit::new().await;
+    let harness = Harness::new().await;
     let nowhere = json!({"http": {"url": "http://127.0.0.1:1/"}});
-    kit.rule(json!({"input": {"bus": "shop"}, "pattern": {"type": ["order.made"]}, "target": nowhere})).await.unwrap();
+    harness
+        .rule(json!({"input": {"bus": "shop"}, "pattern": {"type": ["order.made"]}, "target": nowhere}))
+        .await
+        .unwrap();
     let other = DeploymentKey { kind: DeploymentKind::Rule, name: "other".into() };
-    kit.host
+    harness
+        .host
         .deploy(
             other,
             json!({"input": {"bus": "shop"}, "pattern": {"type": ["order.made"]}, "target": {"topic": "all"}}),
         )
         .await
         .unwrap();
-    put(&kit.buses, &[event("1", json!(1))]).await.unwrap();
-    until("the other rule's event", || kit.values("all").len() == 1).await;
+    put(&harness.buses, &[event("1", json!(1))]).await.unwrap();
+    until("the other rule's event", || harness.values("all").len() == 1).await;
 }
 
 #[tokio::test]
 async fn a_rule_that_begins_at_the_end_sees_only_what_comes() {
-    let kit = Kit::new().await;
-    kit.produce("t", &[r#"{"n": 1}"#]).await;
+    let harness = Harness::new().await;
+    harness.produce("t", &[r#"{"n": 1}"#]).await;
     let spec = json!({"input": {"topic": "t"}, "pattern": {"n": [{"exists": true}]}, "target": {"topic": "out"}, "from": "latest"});
-    let key = kit.rule(spec).await.unwrap();
+    let key = harness.rule(spec).await.unwrap();
     until("it runs", || {
-        kit.host
+        harness
+            .host
             .status_one(&key)
             .is_some_and(|status| status.state == millstream_task::State::Running && !status.tasks.is_empty())
     })
     .await;
-    until("its start is committed", || kit.topics.committed_offset("millstream-rule-r", "t", 0).is_some()).await;
-    kit.produce("t", &[r#"{"n": 2}"#]).await;
-    until("the new one", || kit.values("out") == [json!({"n": 2})]).await;
+    until("its start is committed", || harness.topics.committed_offset("millstream-rule-r", "t", 0).is_some()).await;
+    harness.produce("t", &[r#"{"n": 2}"#]).await;
+    until("the new one", || harness.values("out") == [json!({"n": 2})]).await;
 }
 
 #[tokio::test]
 async fn a_rule_on_a_bus_that_is_not_there_is_refused() {
-    let kit = Kit::new().await;
-    let error: Error =
-        kit.rule(json!({"input": {"bus": "none"}, "pattern": {"a": [1]}, "target": {"topic": "x"}})).await.unwrap_err();
+    let harness = Harness::new().await;
+    let error: Error = harness
+        .rule(json!({"input": {"bus": "none"}, "pattern": {"a": [1]}, "target": {"topic": "x"}}))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind, ErrorKind::NotFound);
-    let error =
-        kit.rule(json!({"input": {"topic": "a"}, "pattern": {"a": 1}, "target": {"topic": "x"}})).await.unwrap_err();
+    let error = harness
+        .rule(json!({"input": {"topic": "a"}, "pattern": {"a": 1}, "target": {"topic": "x"}}))
+        .await
+        .unwrap_err();
     assert_eq!(error.message, "rule \"r\": pattern field a: expected a list of tests, or an object, found 1");
-    assert!(kit.topics.topic("x").is_none());
+    assert!(harness.topics.topic("x").is_none());
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub struct Deployed<'a> {
 
 /// Progress of a deployment at one moment.
 #[derive(Debug, PartialEq, Eq)]
-enum Seen {
+enum ProgressSample {
     /// All records that existed at the start are processed.
     Done,
     /// The deployment makes progress; the text says how much is left.
@@ -83,11 +83,13 @@ impl Wait {
             let described = client.get(&format!("/v1/{}/{}", deployed.path, segment(deployed.name))).await?;
             let waited = began.elapsed();
             let why = match see(&described, deployed.generation) {
-                Seen::Done => return Ok(None),
-                Seen::Failed(error) => return Err(Error::Node(format!("{} has stopped: {error}", deployed.name))),
-                Seen::HeldUp(error) if well.elapsed() >= HELD_UP_MAX => return Ok(Some(error)),
-                Seen::HeldUp(error) => error,
-                Seen::Working(left) => {
+                ProgressSample::Done => return Ok(None),
+                ProgressSample::Failed(error) => {
+                    return Err(Error::Node(format!("{} has stopped: {error}", deployed.name)));
+                }
+                ProgressSample::HeldUp(error) if well.elapsed() >= HELD_UP_MAX => return Ok(Some(error)),
+                ProgressSample::HeldUp(error) => error,
+                ProgressSample::Working(left) => {
                     well = Instant::now();
                     left
                 }
@@ -104,20 +106,20 @@ impl Wait {
 }
 
 /// Derives the progress of generation `generation` from the status that the node reports.
-fn see(described: &Value, generation: &Value) -> Seen {
+fn see(described: &Value, generation: &Value) -> ProgressSample {
     let status = &described["status"];
     if status["generation"] != *generation {
-        return Seen::Working("it has not started yet".to_owned());
+        return ProgressSample::Working("it has not started yet".to_owned());
     }
     let error = || status["error"]["message"].as_str().unwrap_or("no reason was reported").to_owned();
     let has_outputs = status["outputs"].as_array().is_some_and(|outputs| !outputs.is_empty());
     match status["state"].as_str() {
-        Some("paused" | "finished") => Seen::Done,
-        Some("failed") => Seen::Failed(error()),
-        Some("retrying") => Seen::HeldUp(error()),
+        Some("paused" | "finished") => ProgressSample::Done,
+        Some("failed") => ProgressSample::Failed(error()),
+        Some("retrying") => ProgressSample::HeldUp(error()),
         // A deployment without output topics delivers to external systems, whose speed this command does not wait for.
-        Some("running") if status["caught_up"] == true || !has_outputs => Seen::Done,
-        _ => Seen::Working(match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
+        Some("running") if status["caught_up"] == true || !has_outputs => ProgressSample::Done,
+        _ => ProgressSample::Working(match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
             (Value::Number(amount), Some(unit)) => format!("{amount} {unit} left"),
             _ => "it is starting".to_owned(),
         }),
@@ -159,30 +161,30 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn seen(status: &Value) -> Seen {
+    fn seen(status: &Value) -> ProgressSample {
         see(&json!({"status": status}), &json!(2))
     }
 
     #[test]
     fn only_the_generation_that_was_deployed_counts() {
         let status = json!({"generation": 1, "state": "running", "caught_up": true, "outputs": ["o"]});
-        assert!(matches!(seen(&status), Seen::Working(_)));
+        assert!(matches!(seen(&status), ProgressSample::Working(_)));
     }
 
     #[test]
     fn a_deployment_is_done_when_it_has_caught_up() {
         let mut status = json!({"generation": 2, "state": "running", "caught_up": false, "outputs": ["o"], "lag": {"amount": 5, "unit": "records"}});
-        assert_eq!(seen(&status), Seen::Working("5 records left".into()));
+        assert_eq!(seen(&status), ProgressSample::Working("5 records left".into()));
         status["caught_up"] = json!(true);
-        assert_eq!(seen(&status), Seen::Done);
+        assert_eq!(seen(&status), ProgressSample::Done);
     }
 
     #[test]
     fn errors_are_reported_and_a_deployment_without_outputs_is_done() {
         let error = json!({"message": "the input is missing"});
         let status = |state: &str| json!({"generation": 2, "state": state, "outputs": [], "error": error});
-        assert_eq!(seen(&status("failed")), Seen::Failed("the input is missing".into()));
-        assert_eq!(seen(&status("retrying")), Seen::HeldUp("the input is missing".into()));
-        assert_eq!(seen(&status("running")), Seen::Done);
+        assert_eq!(seen(&status("failed")), ProgressSample::Failed("the input is missing".into()));
+        assert_eq!(seen(&status("retrying")), ProgressSample::HeldUp("the input is missing".into()));
+        assert_eq!(seen(&status("running")), ProgressSample::Done);
     }
 }

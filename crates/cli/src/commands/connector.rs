@@ -58,8 +58,8 @@ struct Settings {
     #[arg(long, short)]
     partitions: Option<i32>,
     /// The policy for records that cannot be processed.
-    #[arg(long, value_parser = ["fail", "skip", "dead-letter"])]
-    errors: Option<String>,
+    #[arg(long, alias = "errors", value_parser = ["fail", "skip", "dead-letter"])]
+    on_error: Option<String>,
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
@@ -103,11 +103,15 @@ pub async fn run(command: Connector) -> Result<(), Error> {
 
 fn body(from: &Settings) -> Result<Value, Error> {
     let mut spec = from.file.as_deref().map_or_else(|| Ok(Map::new()), read_object)?;
+    if from.on_error.is_some() {
+        // The flag also replaces the former name of the field.
+        spec.remove("errors");
+    }
     let given = [
         ("type", from.kind.as_ref().map(|kind| json!(kind))),
         ("topics", (!from.topics.is_empty()).then(|| json!(from.topics))),
         ("partitions", from.partitions.map(|count| json!(count))),
-        ("errors", from.errors.as_ref().map(|policy| json!(policy))),
+        ("on_error", from.on_error.as_ref().map(|policy| json!(policy))),
         ("dead_letter_topic", from.dead_letter_topic.as_ref().map(|topic| json!(topic))),
         ("name", Some(json!(from.name))),
     ];

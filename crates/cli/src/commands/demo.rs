@@ -63,7 +63,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         &format!("Kafka's protocol at {kafka}, HTTP at {}, data in {}", bound.http, folder.display()),
     );
     let client = Client::new(&bound.http.to_string());
-    let mut mission = steps::Mission { client, data: folder.join("data"), folder: folder.clone(), files, nodes: None };
+    let mut mission = steps::DemoRun { client, data: folder.join("data"), folder: folder.clone(), files, nodes: None };
     let outcome = mission.run(&mut show).await;
     if outcome.is_ok() {
         show.next(&kafka, &bound.http.to_string(), command.keep);
@@ -89,7 +89,7 @@ async fn on_several_nodes(count: usize, folder: &Path, files: Vec<data::File>, s
         &format!("each in its own process, with all data on all of them: {kafka}"),
     );
     let (client, data) = (nodes.client(), folder.join("node1"));
-    let mut mission = steps::Mission { client, data, folder: folder.to_owned(), files, nodes: Some(nodes) };
+    let mut mission = steps::DemoRun { client, data, folder: folder.to_owned(), files, nodes: Some(nodes) };
     mission.run(show).await?;
     show.next(&kafka, &http, false);
     Ok(())

@@ -67,12 +67,12 @@ pub async fn run(command: Log) -> Result<(), Error> {
     }
 }
 
-type Found = Vec<(PathBuf, Vec<Damage>)>;
+type LogDamage = Vec<(PathBuf, Vec<Damage>)>;
 
 /// Damage of a data folder.
 struct All {
     metadata: Option<metadata::Damaged>,
-    partitions: Found,
+    partitions: LogDamage,
 }
 
 impl All {
@@ -96,7 +96,7 @@ async fn check_all(runtime: &Runtime, folder: &Path, output: Format) -> Result<A
 }
 
 /// Prints and returns the damage of each damaged partition.
-async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<Found, Error> {
+async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<LogDamage, Error> {
     let partitions = partitions(runtime, folder).await?;
     let (mut found, mut rows) = (Vec::new(), Vec::new());
     for path in &partitions {
@@ -129,7 +129,7 @@ fn row(partition: &Path, damage: &Damage) -> Value {
     })
 }
 
-async fn repair(runtime: &Runtime, found: Found, output: Format) -> Result<(), Error> {
+async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(), Error> {
     for (path, damages) in found {
         let repaired = async { ClosedPartition::open(runtime, &path).await?.repair(&damages).await };
         let repaired = repaired.await.map_err(|error| Error::Local(error.to_string()))?;

@@ -1,9 +1,9 @@
 //! Shard of groups and their offsets, including offsets that are committed in transactions.
 
-use super::{Asked, Errands, Refusal, Shard, Stored, Unavailable};
+use super::{JobRunner, Refusal, Shard, ShardEffects, Stored, Unavailable};
 use crate::append::build;
-use crate::board::Board;
 use crate::error::Error;
+use crate::led_partitions::LedPartitions;
 use crate::owner::OFFSETS_TOPIC;
 use crate::port::{LogError, OffsetsLog};
 use crate::share_groups::work;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 /// Write for a transactional producer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Alone {
+pub(crate) enum TransactionalWrite {
     /// Offsets, with the guard from [`OffsetsLog::verify`].
     Offsets(Producer, Option<Guard>),
     /// Marker that ends the transaction.
@@ -53,16 +53,16 @@ impl Shard for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const HOLDS: &'static str = "groups";
 
-    type Config = Surroundings;
+    type Config = GroupContext;
     type Change = Change;
     type Effects = Effects;
     type Write = Write;
     type Reply = Reply;
     type WriteError = WriteError;
-    type Alone = Alone;
-    type Errand = Errand;
+    type TransactionalWrite = TransactionalWrite;
+    type Job = Job;
 
-    fn open(config: &Surroundings, _: LeaderEpoch) -> Self {
+    fn open(config: &GroupContext, _: LeaderEpoch) -> Self {
         Self::new(config.config.clone(), config.cluster.clone())
     }
 
@@ -106,24 +106,30 @@ impl Shard for Groups {
         Self::written(self, ticket, outcome, now)
     }
 
-    fn written_alone(&mut self, alone: Alone, ticket: Ticket, outcome: Result<(), WriteError>, now: Now) -> Effects {
+    fn written_alone(
+        &mut self,
+        alone: TransactionalWrite,
+        ticket: Ticket,
+        outcome: Result<(), WriteError>,
+        now: Now,
+    ) -> Effects {
         match alone {
-            Alone::Offsets(..) => Self::written(self, ticket, outcome, now),
-            Alone::Marker(marker, _) => {
+            TransactionalWrite::Offsets(..) => Self::written(self, ticket, outcome, now),
+            TransactionalWrite::Marker(marker, _) => {
                 let commits = marker.outcome == Outcome::Commit;
                 self.ended(ticket, (marker.producer, commits), outcome, now)
             }
         }
     }
 
-    fn asked(effects: Effects) -> Asked<Self> {
+    fn asked(effects: Effects) -> ShardEffects<Self> {
         let Effects { writes, replies, rebalances_completed, resolve, shares } = effects;
-        let mut errands: Vec<Errand> = resolve.into_iter().map(Errand::Resolve).collect();
-        errands.extend(shares.into_iter().map(Errand::Shares));
+        let mut jobs: Vec<Job> = resolve.into_iter().map(Job::Resolve).collect();
+        jobs.extend(shares.into_iter().map(Job::Shares));
         if rebalances_completed > 0 {
-            errands.push(Errand::Count(rebalances_completed));
+            jobs.push(Job::Count(rebalances_completed));
         }
-        Asked { writes, replies, errands }
+        ShardEffects { writes, replies, jobs }
     }
 
     fn unavailable(name: &str, why: Unavailable) -> Error {
@@ -135,10 +141,17 @@ impl Shard for Groups {
         }
     }
 
-    async fn append_alone(log: &dyn OffsetsLog, write: &Write, alone: Alone, now: TimestampMs) -> Result<(), LogError> {
+    async fn append_alone(
+        log: &dyn OffsetsLog,
+        write: &Write,
+        alone: TransactionalWrite,
+        now: TimestampMs,
+    ) -> Result<(), LogError> {
         match alone {
-            Alone::Marker(marker, version) => log.append_transactional(marker_batch(&marker, now), None, version).await,
-            Alone::Offsets(producer, guard) => {
+            TransactionalWrite::Marker(marker, version) => {
+                log.append_transactional(marker_batch(&marker, now), None, version).await
+            }
+            TransactionalWrite::Offsets(producer, guard) => {
                 let mut builder =
                     BatchBuilder::new(Codec::None).producer(producer.id, producer.epoch, NO_SEQUENCE).transactional();
                 for record in &write.records {
@@ -172,13 +185,13 @@ impl From<Refusal> for WriteError {
 
 /// Settings of groups, and the cluster metadata that they use.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct GroupContext {
     pub(crate) config: Config,
     pub(crate) cluster: Arc<dyn ClusterWatch>,
 }
 
 /// Work that groups request besides writes and replies.
-pub(crate) enum Errand {
+pub(crate) enum Job {
     /// Adds this number of completed rebalances to the metric.
     Count(u64),
     /// Matches subscribed patterns with topic names.
@@ -190,27 +203,27 @@ pub(crate) enum Errand {
 /// Number of topic names that are matched before the task yields.
 const NAMES_AT_ONCE: usize = 1_000;
 
-pub(crate) struct GroupErrands {
+pub(crate) struct GroupJobRunner {
     pub(crate) rebalances: Counter,
     pub(crate) cluster: Arc<dyn ClusterWatch>,
-    pub(crate) shares: Arc<Board<StateShard>>,
+    pub(crate) shares: Arc<LedPartitions<StateShard>>,
 }
 
-impl Errands<Groups> for GroupErrands {
+impl JobRunner<Groups> for GroupJobRunner {
     fn run(
         &self,
-        errand: Errand,
+        job: Job,
         slot: &Arc<Slot<Groups>>,
         _: &Arc<dyn OffsetsLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
-        match errand {
-            Errand::Count(count) => {
+        match job {
+            Job::Count(count) => {
                 self.rebalances.add(count);
                 futures::future::ready(()).boxed()
             }
-            Errand::Shares(asked) => work(asked, self.shares.clone(), slot.clone(), clock.clone()).boxed(),
-            Errand::Resolve(resolve) => match_patterns(resolve, self.cluster.latest(), slot.clone()).boxed(),
+            Job::Shares(asked) => work(asked, self.shares.clone(), slot.clone(), clock.clone()).boxed(),
+            Job::Resolve(resolve) => match_patterns(resolve, self.cluster.latest(), slot.clone()).boxed(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Shard with the state of share partitions. Its log is pruned: after new snapshots of all states, older records are
 //! deleted.
 
-use super::{Asked, Errands, Shard, Unavailable};
+use super::{JobRunner, Shard, ShardEffects, Unavailable};
 use crate::error::Error;
 use crate::owner::SHARE_STATE_TOPIC;
 use crate::port::{LogError, OffsetsLog};
@@ -31,8 +31,8 @@ impl Shard for StateShard {
     type Write = Write;
     type Reply = StateReply;
     type WriteError = WriteError;
-    type Alone = Infallible;
-    type Errand = Prune;
+    type TransactionalWrite = Infallible;
+    type Job = Prune;
 
     fn open(config: &StateConfig, _: LeaderEpoch) -> Self {
         Self::new(*config)
@@ -81,9 +81,9 @@ impl Shard for StateShard {
         match alone {}
     }
 
-    fn asked(effects: StateEffects) -> Asked<Self> {
+    fn asked(effects: StateEffects) -> ShardEffects<Self> {
         let StateEffects { writes, replies, prunes } = effects;
-        Asked { writes, replies, errands: prunes.then_some(Prune).into_iter().collect() }
+        ShardEffects { writes, replies, jobs: prunes.then_some(Prune).into_iter().collect() }
     }
 
     fn unavailable(name: &str, why: Unavailable) -> Error {
@@ -102,7 +102,7 @@ impl Shard for StateShard {
 
 pub(crate) struct Pruner;
 
-impl Errands<StateShard> for Pruner {
+impl JobRunner<StateShard> for Pruner {
     fn run(
         &self,
         _: Prune,

@@ -1,6 +1,6 @@
 //! Shard of transactions. None of its writes needs its own append.
 
-use super::{Asked, Refusal, Shard, Stored, Unavailable};
+use super::{Refusal, Shard, ShardEffects, Stored, Unavailable};
 use crate::error::Error;
 use crate::owner::TRANSACTIONS_TOPIC;
 use crate::port::{LogError, OffsetsLog};
@@ -45,8 +45,8 @@ impl Shard for Transactions {
     type Write = Write;
     type Reply = Reply;
     type WriteError = WriteError;
-    type Alone = Infallible;
-    type Errand = Ending;
+    type TransactionalWrite = Infallible;
+    type Job = Ending;
 
     fn open(config: &Config, epoch: LeaderEpoch) -> Self {
         Self::new(*config, epoch.0)
@@ -95,9 +95,9 @@ impl Shard for Transactions {
         match alone {}
     }
 
-    fn asked(effects: Effects) -> Asked<Self> {
+    fn asked(effects: Effects) -> ShardEffects<Self> {
         let Effects { writes, replies, endings } = effects;
-        Asked { writes, replies, errands: endings }
+        ShardEffects { writes, replies, jobs: endings }
     }
 
     fn unavailable(name: &str, why: Unavailable) -> Error {

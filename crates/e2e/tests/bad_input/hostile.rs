@@ -4,7 +4,7 @@
 //!
 //! `MILLSTREAM_HOSTILE_FRAMES` sets the number of frames, `MILLSTREAM_HOSTILE_SEED` the seed.
 
-use crate::kit::{Draw, PATIENCE, api, resident_bytes};
+use crate::harness::{Draw, PATIENCE, api, resident_bytes};
 use crate::shapes::Shapes;
 use millstream_e2e::{Bystander, Node, eventually};
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Results of the sent frames.
 #[derive(Debug, Default, Clone, Copy)]
-struct Met {
+struct FrameResults {
     sent: u64,
     whole: u64,
     answered: u64,
@@ -37,7 +37,7 @@ struct Met {
     silent: u64,
 }
 
-impl std::ops::AddAssign for Met {
+impl std::ops::AddAssign for FrameResults {
     fn add_assign(&mut self, other: Self) {
         self.sent += other.sent;
         self.whole += other.whole;
@@ -85,8 +85,8 @@ fn read_frame(stream: &mut TcpStream) -> std::io::Result<Option<Vec<u8>>> {
 }
 
 /// Sends several frames over a new connection and reads the responses.
-fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -> Met {
-    let mut met = Met::default();
+fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -> FrameResults {
+    let mut met = FrameResults::default();
     let (mut bytes, mut awaited) = (Vec::new(), BTreeMap::new());
     for correlation in 0..(1 + draw.next() % BURST_MAX) as i32 {
         let of = apis[(draw.next() % apis.len() as u64) as usize];
@@ -129,7 +129,7 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -
 }
 
 /// Sends at least `count` frames from several threads.
-fn send(address: &str, count: u64, seed: u64) -> Met {
+fn send(address: &str, count: u64, seed: u64) -> FrameResults {
     let (shapes, apis) = (Shapes::read(), served(address));
     let lacks = AMONG.iter().find(|api| !apis.iter().any(|(key, _)| key == *api));
     assert_eq!(lacks, None, "it is not told of, and so not sent");
@@ -140,7 +140,7 @@ fn send(address: &str, count: u64, seed: u64) -> Met {
             let (shapes, apis) = (&shapes, &apis);
             move || {
                 let mut draw = Draw(seed.wrapping_mul(THREADS).wrapping_add(thread) << 32);
-                let mut met = Met::default();
+                let mut met = FrameResults::default();
                 while met.sent < count / THREADS {
                     met += burst(address, shapes, apis, &mut draw);
                 }
@@ -150,7 +150,7 @@ fn send(address: &str, count: u64, seed: u64) -> Met {
         let threads: Vec<_> = (0..THREADS).map(|thread| scope.spawn(send(thread))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
     });
-    let mut met = Met::default();
+    let mut met = FrameResults::default();
     parts.into_iter().for_each(|part| met += part);
     met
 }

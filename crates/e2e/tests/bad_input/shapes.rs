@@ -1,7 +1,7 @@
 //! Generates requests of every API from Kafka's message shapes, with valid headers and extreme values. On demand, one
 //! place is malformed: a length, a count, a null, a tag or the end of the frame.
 
-use crate::kit::{Body, Draw};
+use crate::harness::{Body, Draw};
 use std::collections::BTreeMap;
 
 const TABLE: &str = include_str!("../../../protocol/src/shape/kafka.shapes");
@@ -53,7 +53,7 @@ struct Message {
 pub struct Shapes(BTreeMap<i16, Message>);
 
 /// A generated request.
-pub struct Made {
+pub struct GeneratedRequest {
     /// Header and body.
     pub frame: Vec<u8>,
     /// Set if the request is well-formed.
@@ -79,7 +79,13 @@ impl Shapes {
     }
 
     /// Generates a request of this API and version, malformed in one place if `wrong` is set.
-    pub fn make(&self, (api, version): (i16, i16), correlation: i32, wrong: bool, draw: &mut Draw) -> Option<Made> {
+    pub fn make(
+        &self,
+        (api, version): (i16, i16),
+        correlation: i32,
+        wrong: bool,
+        draw: &mut Draw,
+    ) -> Option<GeneratedRequest> {
         let message = self.0.get(&api)?;
         let is_flexible = message.flexible.has(version);
         let start = draw.0;
@@ -102,7 +108,7 @@ impl Shapes {
             let cut = (draw.next() as usize) % (frame.len() - 10);
             frame.truncate(10 + cut);
         }
-        Some(Made { frame, is_whole: !wrong, is_silent })
+        Some(GeneratedRequest { frame, is_whole: !wrong, is_silent })
     }
 }
 

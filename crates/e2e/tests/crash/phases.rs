@@ -41,7 +41,7 @@ pub struct Promises {
 }
 
 /// Operation in progress while the node is killed.
-pub enum Underway {
+pub enum InFlight {
     Nothing,
     Command(Phase, String, Child),
     Member(Interactive),
@@ -52,14 +52,14 @@ pub fn component() -> PathBuf {
 }
 
 /// Starts the operation of `phase`.
-pub fn begin(phase: Phase, round: u64, node: &Node, kafka: &str) -> Underway {
+pub fn begin(phase: Phase, round: u64, node: &Node, kafka: &str) -> InFlight {
     let command = |name: &str, args: &[&str]| {
         let mut command = Command::new(binary());
         command.args(args).env("MILLSTREAM_HTTP", &node.http).stdout(Stdio::null()).stderr(Stdio::null());
-        Underway::Command(phase, name.to_owned(), command.spawn().unwrap())
+        InFlight::Command(phase, name.to_owned(), command.spawn().unwrap())
     };
     match phase {
-        Phase::Load | Phase::Start => Underway::Nothing,
+        Phase::Load | Phase::Start => InFlight::Nothing,
         Phase::Topics => {
             let name = format!("made-{round}");
             command(&name, &["topic", "create", &name, "--partitions", "12"])
@@ -69,17 +69,17 @@ pub fn begin(phase: Phase, round: u64, node: &Node, kafka: &str) -> Underway {
             command("", &["function", "deploy", "filtered", &component, "--input", "input", "--to", "filtered"])
         }
         Phase::Offload => command("", &["tier", "offload", "input", "--drop-local"]),
-        Phase::Group => Underway::Member(Family::FranzGo.group(kafka, GROUPED, "members")),
+        Phase::Group => InFlight::Member(Family::FranzGo.group(kafka, GROUPED, "members")),
     }
 }
 
 impl Promises {
     /// Waits for the end of the interrupted operation after the restart, and records its result.
-    pub fn settle(&mut self, phase: Phase, underway: Underway) {
+    pub fn settle(&mut self, phase: Phase, underway: InFlight) {
         *self.kills.entry(phase).or_default() += 1;
         match underway {
-            Underway::Nothing => {}
-            Underway::Command(phase, name, mut child) => {
+            InFlight::Nothing => {}
+            InFlight::Command(phase, name, mut child) => {
                 let done = child.wait().unwrap().success();
                 match phase {
                     Phase::Topics if done => self.topics.push(name),
@@ -87,7 +87,7 @@ impl Promises {
                     _ => {}
                 }
             }
-            Underway::Member(member) => self.note(&member),
+            InFlight::Member(member) => self.note(&member),
         }
     }
 

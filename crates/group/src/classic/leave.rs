@@ -3,20 +3,20 @@
 use super::Classic;
 use crate::Error;
 use crate::effects::Reply;
-use crate::request::{LeaveRequest, Leaving, Left, UNKNOWN_MEMBER};
+use crate::request::{LeaveRequest, LeaveResult, Leaving, UNKNOWN_MEMBER};
 use crate::state::ClassicState;
 use crate::turn::Turn;
 
 impl Classic {
     /// Removes members and rebalances the group.
-    pub(crate) fn leave(&mut self, request: &LeaveRequest, turn: &mut Turn<'_>) -> Result<Vec<Left>, Error> {
+    pub(crate) fn leave(&mut self, request: &LeaveRequest, turn: &mut Turn<'_>) -> Result<Vec<LeaveResult>, Error> {
         if self.state == ClassicState::Dead {
             return Err(self.not_available());
         }
-        let answers: Vec<Left> = request
+        let answers: Vec<LeaveResult> = request
             .members
             .iter()
-            .map(|leaving| Left {
+            .map(|leaving| LeaveResult {
                 member: leaving.member.clone(),
                 instance: leaving.instance.clone(),
                 result: self.leave_one(leaving, turn),

@@ -6,7 +6,7 @@ use crate::effects::Reply;
 use crate::layout::Change;
 use crate::state::ClassicState;
 use crate::timers::Timer;
-use crate::turn::{Then, Turn};
+use crate::turn::{Continuation, Turn};
 use std::sync::Arc;
 
 impl Classic {
@@ -102,7 +102,7 @@ impl Classic {
             let stored = Some(self.to_stored(|member| member.assignment.clone()));
             // The write has no waiter: an empty generation has no meaning, and after a restart the previous one
             // expires.
-            let _ = turn.write(vec![Change::Group { group: self.id.to_string(), stored }], Then::Nothing);
+            let _ = turn.write(vec![Change::Group { group: self.id.to_string(), stored }], Continuation::Nothing);
         } else {
             self.answer_joins(turn);
         }

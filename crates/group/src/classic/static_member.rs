@@ -9,7 +9,7 @@ use crate::layout::Change;
 use crate::member::Member;
 use crate::request::{JoinRequest, UNKNOWN_MEMBER};
 use crate::state::ClassicState;
-use crate::turn::{Replaced, Then, Turn, not_written};
+use crate::turn::{Continuation, Replaced, Turn, not_written};
 use millstream_types::Waiter;
 use std::sync::Arc;
 
@@ -29,7 +29,9 @@ impl Classic {
                     Replaced { group, old: before, new_id: new, waiter, leader_before, supports_skipping_assignment };
                 let stored = Some(self.to_stored(|member| member.assignment.clone()));
                 let change = Change::Group { group: self.id.to_string(), stored };
-                if let Err(Then::Replaced(then)) = turn.write(vec![change], Then::Replaced(Box::new(then))) {
+                if let Err(Continuation::Replaced(then)) =
+                    turn.write(vec![change], Continuation::Replaced(Box::new(then)))
+                {
                     self.replacement_written(&then, Err(WriteError::TooLarge), turn);
                 }
             }

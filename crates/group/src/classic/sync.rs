@@ -7,7 +7,7 @@ use crate::layout::Change;
 use crate::request::{HeartbeatRequest, SyncRequest, Synced};
 use crate::state::ClassicState;
 use crate::timers::Timer;
-use crate::turn::{Then, Turn, not_written};
+use crate::turn::{Continuation, Turn, not_written};
 use bytes::Bytes;
 use millstream_types::Waiter;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl Classic {
         let assignments: BTreeMap<String, Bytes> = request.assignments.into_iter().collect();
         let stored = self.to_stored(|member| assignments.get(&*member.id).cloned().unwrap_or_default());
         let change = Change::Group { group: self.id.to_string(), stored: Some(stored) };
-        let then = Then::Assign { group: self.id.clone(), generation: self.generation, assignments };
+        let then = Continuation::Assign { group: self.id.clone(), generation: self.generation, assignments };
         if turn.write(vec![change], then).is_err() {
             self.assignment_failed(WriteError::TooLarge, turn);
         }

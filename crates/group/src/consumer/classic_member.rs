@@ -2,10 +2,12 @@
 //! computes their assignment too, and they join again whenever it changes.
 
 use super::Consumer;
-use super::beat::Said;
+use super::heartbeat::ReportedState;
 use super::member::{ClassicMember, MemberMetadata, MemberState, Partitions};
 use crate::Error;
-use crate::request::{HeartbeatRequest, JoinRefused, JoinRequest, Joined, LeaveRequest, Left, SyncRequest, Synced};
+use crate::request::{
+    HeartbeatRequest, JoinRefused, JoinRequest, Joined, LeaveRequest, LeaveResult, SyncRequest, Synced,
+};
 use crate::request::{Leaving, UNKNOWN_MEMBER};
 use crate::subscription::{CONSUMER, Named, Subscription, write_assignment};
 use crate::timers::Timer;
@@ -73,7 +75,7 @@ impl Consumer {
             assignor: worked.before.assignor.clone(),
             classic: Some(said(request)),
         };
-        self.go_on(&worked, Said { metadata, owned: Some(&owned) }, turn)?;
+        self.go_on(&worked, ReportedState { metadata, owned: Some(&owned) }, turn)?;
         turn.timers.cancel(&self.id, Timer::Rejoin(worked.id.clone()));
         self.time(Timer::MemberSync(worked.id.clone()), request.rebalance_timeout_ms, turn);
         let protocol = request.protocols.first().map(|protocol| protocol.name.clone());
@@ -199,7 +201,7 @@ impl Consumer {
     }
 
     /// Handles LeaveGroup for several members.
-    pub(crate) fn classic_leave(&mut self, request: &LeaveRequest, turn: &mut Turn<'_>) -> Vec<Left> {
+    pub(crate) fn classic_leave(&mut self, request: &LeaveRequest, turn: &mut Turn<'_>) -> Vec<LeaveResult> {
         let mut gone = BTreeSet::new();
         let answers = request
             .members
@@ -209,7 +211,7 @@ impl Consumer {
                 let result = found.map(|id| {
                     gone.insert(id);
                 });
-                Left { member: leaving.member.clone(), instance: leaving.instance.clone(), result }
+                LeaveResult { member: leaving.member.clone(), instance: leaving.instance.clone(), result }
             })
             .collect();
         self.expel(gone, turn);

@@ -4,14 +4,18 @@ use super::member::{Current, Owned, STATIC_LEAVE_EPOCH};
 use super::stored::{ConsumerChange, GroupEpoch};
 use super::{Consumer, member::MemberState};
 use crate::Error;
-use crate::request::{Beaten, ConsumerHeartbeatRequest};
+use crate::request::{ConsumerHeartbeatRequest, HeartbeatResponse};
 use crate::turn::Turn;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Consumer {
     /// Handles a heartbeat with which a member leaves.
-    pub(crate) fn leave(&mut self, request: &ConsumerHeartbeatRequest, turn: &mut Turn<'_>) -> Result<Beaten, Error> {
+    pub(crate) fn leave(
+        &mut self,
+        request: &ConsumerHeartbeatRequest,
+        turn: &mut Turn<'_>,
+    ) -> Result<HeartbeatResponse, Error> {
         let id = match request.instance.as_deref() {
             None => self.dynamic(&request.member, false)?.id,
             Some(instance) => self.static_member(&request.member, instance)?.id,
@@ -24,7 +28,7 @@ impl Consumer {
         } else {
             self.expel([id].into_iter().collect(), turn);
         }
-        Ok(Beaten { member: request.member.clone(), epoch: request.epoch, interval_ms: 0, assignment: None })
+        Ok(HeartbeatResponse { member: request.member.clone(), epoch: request.epoch, interval_ms: 0, assignment: None })
     }
 
     /// Removes members and increments the group epoch. If only members of the classic protocol remain, the group

@@ -5,7 +5,7 @@ use super::Consumer;
 use super::member::{Current, LEAVE_EPOCH, MemberState, Owned, Partitions, without_epochs};
 use super::stored::{ConsumerChange, GroupEpoch, TargetEpoch};
 use crate::Error;
-use crate::request::{Beaten, ShareHeartbeatRequest};
+use crate::request::{HeartbeatResponse, ShareHeartbeatRequest};
 use crate::share::{Sharing, assign};
 use crate::turn::Turn;
 use millstream_types::{TopicId, Waiter};
@@ -29,13 +29,17 @@ impl Consumer {
         &mut self,
         request: &ShareHeartbeatRequest,
         turn: &mut Turn<'_>,
-    ) -> Result<Beaten, Error> {
+    ) -> Result<HeartbeatResponse, Error> {
         self.decide(|group| {
             if request.leaves() { group.share_leaves(request, turn) } else { group.share_goes_on(request, turn) }
         })
     }
 
-    fn share_goes_on(&mut self, request: &ShareHeartbeatRequest, turn: &mut Turn<'_>) -> Result<Beaten, Error> {
+    fn share_goes_on(
+        &mut self,
+        request: &ShareHeartbeatRequest,
+        turn: &mut Turn<'_>,
+    ) -> Result<HeartbeatResponse, Error> {
         let joins = request.epoch == crate::JOIN_EPOCH;
         self.check_room(&request.member, turn.config.share.members_max)?;
         let worked = self.dynamic(&request.member, joins)?;
@@ -59,7 +63,7 @@ impl Consumer {
         // A member with the previous epoch has missed the last response and its assignment.
         let is_behind = request.epoch != worked.had.epoch;
         let is_told = joins || request.topics.is_some() || is_behind || had != has;
-        Ok(Beaten {
+        Ok(HeartbeatResponse {
             member: worked.id.to_string(),
             epoch: current.epoch,
             interval_ms: turn.config.share.heartbeat_ms(turn.cluster.times_of(&self.id)),
@@ -67,10 +71,14 @@ impl Consumer {
         })
     }
 
-    fn share_leaves(&mut self, request: &ShareHeartbeatRequest, turn: &mut Turn<'_>) -> Result<Beaten, Error> {
+    fn share_leaves(
+        &mut self,
+        request: &ShareHeartbeatRequest,
+        turn: &mut Turn<'_>,
+    ) -> Result<HeartbeatResponse, Error> {
         let id = self.dynamic(&request.member, false)?.id;
         self.expel_share(&id, turn);
-        Ok(Beaten { member: request.member.clone(), epoch: LEAVE_EPOCH, interval_ms: 0, assignment: None })
+        Ok(HeartbeatResponse { member: request.member.clone(), epoch: LEAVE_EPOCH, interval_ms: 0, assignment: None })
     }
 
     pub(crate) fn share_expired(&mut self, id: &Arc<str>, turn: &mut Turn<'_>) {

@@ -15,7 +15,8 @@ use crate::cluster::Topic;
 use crate::config::PARKED_MAX;
 use crate::effects::{Reply, WriteError};
 use crate::request::{
-    AlterShares, AlteredTopic, DeletedTopic, PartitionResult, ShareHeartbeatRequest, ShareStart, ShareWork, ShareWorked,
+    AlterShares, AlteredTopic, DeletedTopic, PartitionResult, ShareHeartbeatRequest, ShareStart, ShareWork,
+    ShareWorkResult,
 };
 use crate::share::UNKNOWN;
 use crate::turn::{Turn, not_written};
@@ -122,7 +123,7 @@ impl Consumer {
     }
 
     /// Handles a complete or partial result of the share coordinator.
-    pub(crate) fn shares_worked(&mut self, worked: &ShareWorked, turn: &mut Turn<'_>) {
+    pub(crate) fn shares_worked(&mut self, worked: &ShareWorkResult, turn: &mut Turn<'_>) {
         self.work.is_under_way = false;
         let mut next = (*self.stored.shares()).clone();
         let is_altered = self.work.waiting.iter().any(|waiting| matches!(waiting, Waiting::Altered(..)));
@@ -310,7 +311,7 @@ impl ShareTopics {
 
     /// Completes successful initializations and deletions. Like Kafka, partitions that were altered together become
     /// initialized only if all succeeded, or if they were initialized before.
-    fn settle(&mut self, worked: &ShareWorked, is_altered: bool) {
+    fn settle(&mut self, worked: &ShareWorkResult, is_altered: bool) {
         for (topic, partitions) in &worked.done {
             let name = self.initializing.get(topic).map(|shared| shared.name.clone());
             match name {
@@ -348,7 +349,7 @@ fn remove(topics: &mut BTreeMap<TopicId, SharedTopic>, topic: TopicId, partition
 
 impl AlteredTopic {
     /// Each partition gets the share coordinator's error.
-    fn fail(&mut self, worked: &ShareWorked) {
+    fn fail(&mut self, worked: &ShareWorkResult) {
         let Some(failed) = self.id.and_then(|id| worked.failed.get(&id)) else { return };
         for one in self.partitions.iter_mut().filter(|one| one.result.is_ok()) {
             one.result = failed.get(&one.partition).map_or(Ok(()), |error| Err(error.clone()));
@@ -358,7 +359,7 @@ impl AlteredTopic {
 
 impl DeletedTopic {
     /// The topic gets the error of its first failed partition.
-    fn fail(&mut self, worked: &ShareWorked) {
+    fn fail(&mut self, worked: &ShareWorkResult) {
         let failed = self.id.and_then(|id| worked.failed.get(&id)?.values().next());
         if let (Ok(()), Some(error)) = (&self.result, failed) {
             self.result = Err(error.clone());

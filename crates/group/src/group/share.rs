@@ -1,7 +1,7 @@
 //! Requests to a share group (KIP-932). An unused name becomes a share group with its first heartbeat or offsets. A
 //! consumer group never does.
 
-use super::{Ask, Group, Membership};
+use super::{Group, Membership, MembershipEvent};
 use crate::Error;
 use crate::classic::Classic;
 use crate::consumer::Consumer;
@@ -11,8 +11,8 @@ use crate::turn::Turn;
 
 impl Group {
     /// Handles a request to a share group.
-    pub(super) fn decide_share(&mut self, ask: Ask, turn: &mut Turn<'_>) {
-        let makes = matches!(&ask, Ask::Share(..) | Ask::AlterShares(..));
+    pub(super) fn decide_share(&mut self, ask: MembershipEvent, turn: &mut Turn<'_>) {
+        let makes = matches!(&ask, MembershipEvent::Share(..) | MembershipEvent::AlterShares(..));
         if makes && self.offsets.is_empty() && self.classic().is_some_and(Classic::is_unborn) {
             // If the request is refused or not written, the group stays blank and is removed.
             self.membership = Membership::Share(Box::new(Consumer::new(self.id.clone(), GroupType::Share)));
@@ -25,16 +25,23 @@ impl Group {
             return;
         };
         match ask {
-            Ask::Share(request, waiter) if share.stored.is_blank() && request.epoch != crate::JOIN_EPOCH => {
+            MembershipEvent::Share(request, waiter)
+                if share.stored.is_blank() && request.epoch != crate::JOIN_EPOCH =>
+            {
                 let error = Error::GroupIdNotFound { group: request.group };
                 share.answer(waiter, Reply::Beat(Err(error)));
             }
-            Ask::Share(request, waiter) => share.share_beat(request, waiter, turn),
-            Ask::AlterShares(request, waiter) => share.alter_shares(&request, waiter, turn),
-            Ask::DeleteShares(topics, waiter) => share.delete_shares(topics.as_deref(), waiter, turn),
-            Ask::SharesWorked(worked) => share.shares_worked(&worked, turn),
-            Ask::TopicsDeleted(topics) => share.share_topics_deleted(&topics, turn),
-            Ask::Beat(..) | Ask::Join(..) | Ask::Sync(..) | Ask::Leave(..) | Ask::Due(_) | Ask::Resolved(_) => {}
+            MembershipEvent::Share(request, waiter) => share.share_beat(request, waiter, turn),
+            MembershipEvent::AlterShares(request, waiter) => share.alter_shares(&request, waiter, turn),
+            MembershipEvent::DeleteShares(topics, waiter) => share.delete_shares(topics.as_deref(), waiter, turn),
+            MembershipEvent::SharesWorked(worked) => share.shares_worked(&worked, turn),
+            MembershipEvent::TopicsDeleted(topics) => share.share_topics_deleted(&topics, turn),
+            MembershipEvent::Beat(..)
+            | MembershipEvent::Join(..)
+            | MembershipEvent::Sync(..)
+            | MembershipEvent::Leave(..)
+            | MembershipEvent::Due(_)
+            | MembershipEvent::Resolved(_) => {}
         }
     }
 }

@@ -106,7 +106,7 @@ impl ConsumerHeartbeatRequest {
 
 /// Response to a successful heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Beaten {
+pub struct HeartbeatResponse {
     pub member: String,
     pub epoch: i32,
     /// Interval until the next heartbeat.

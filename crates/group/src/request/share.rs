@@ -114,7 +114,7 @@ pub enum ShareWork {
 
 /// Result of a request to the share coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ShareWorked {
+pub struct ShareWorkResult {
     /// Successful partitions.
     pub done: Partitions,
     /// Failed partitions with their errors.

@@ -2,12 +2,12 @@
 
 use super::Shard;
 use crate::effects::{Effects, Reply, WriteError};
-use crate::group::{Ask, Group, Membership};
+use crate::group::{Group, Membership, MembershipEvent};
 use crate::layout::Change;
 use crate::request::{DescribedMember, Description, GroupType, ListFilter, Listed};
 use crate::state::ClassicState;
 use crate::subscription::CONSUMER;
-use crate::turn::{Then, Turn, not_written};
+use crate::turn::{Continuation, Turn, not_written};
 use crate::{Error, GroupState};
 use millstream_types::{Now, Waiter};
 use std::collections::BTreeSet;
@@ -103,7 +103,7 @@ impl Shard {
             let mut answers = Vec::new();
             for group in known.values_mut() {
                 if group.share_mut().is_some() {
-                    group.ask(Ask::TopicsDeleted(topics.clone()), turn);
+                    group.ask(MembershipEvent::TopicsDeleted(topics.clone()), turn);
                 }
                 // One write per tombstone: the shell batches them, and a single write could exceed the maximum batch
                 // size.
@@ -144,7 +144,7 @@ impl Group {
             }
             Membership::Classic(classic) => {
                 changes.push(Change::Group { group: id.to_string(), stored: None });
-                turn.write(changes, Then::Nothing).map_err(|_| not_written(&id, WriteError::TooLarge))?;
+                turn.write(changes, Continuation::Nothing).map_err(|_| not_written(&id, WriteError::TooLarge))?;
                 classic.kill(turn.now);
             }
         }

@@ -11,7 +11,7 @@ use crate::request::{
     ByTopic, CommitRequest, FetchRequest, FetchedOffset, GroupType, OffsetCommit, OffsetDeleteRequest, PartitionResult,
 };
 use crate::state::ClassicState;
-use crate::turn::{Then, Turn, not_written};
+use crate::turn::{Continuation, Turn, not_written};
 use crate::{Error, GroupState};
 use millstream_types::{Now, TimestampMs, Waiter};
 use std::sync::Arc;
@@ -199,7 +199,7 @@ impl Group {
                 Change::Group { .. } | Change::Consumer { .. } | Change::Share { .. } | Change::Other(_) => None,
             })
             .collect();
-        let then = transaction.map_or(Then::Nothing, |producer| Then::Hold(producer.id));
+        let then = transaction.map_or(Continuation::Nothing, |producer| Continuation::Hold(producer.id));
         let written = turn.write_in(transaction, changes, then);
         written.map_err(|_| not_written(&self.id, WriteError::TooLarge))?;
         for (topic, partition) in names {

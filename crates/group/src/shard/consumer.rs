@@ -4,7 +4,7 @@ use super::Shard;
 use crate::Error;
 use crate::consumer::regex::Matched;
 use crate::effects::{Effects, Reply};
-use crate::group::{Ask, Membership};
+use crate::group::{Membership, MembershipEvent};
 use crate::request::{ConsumerDescription, ConsumerHeartbeatRequest, GroupType};
 use millstream_types::{Now, Waiter};
 use std::sync::Arc;
@@ -26,12 +26,12 @@ impl Shard {
             request.member = random.into_uuid().to_string();
         }
         let id = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.ask(Ask::Beat(request, waiter), turn))
+        self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Beat(request, waiter), turn))
     }
 
     /// Takes the topics that match a group's patterns, see [`Effects::resolve`].
     pub fn resolved(&mut self, group: &Arc<str>, matched: Matched, now: Now) -> Effects {
-        self.turn_of(group, now, |group, turn| group.ask(Ask::Resolved(matched), turn))
+        self.turn_of(group, now, |group, turn| group.ask(MembershipEvent::Resolved(matched), turn))
     }
 
     /// ConsumerGroupDescribe for one group.

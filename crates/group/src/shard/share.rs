@@ -3,8 +3,8 @@
 use super::Shard;
 use crate::Error;
 use crate::effects::{Effects, Reply};
-use crate::group::{Ask, Membership};
-use crate::request::{AlterShares, ConsumerDescription, GroupType, ShareHeartbeatRequest, ShareWorked};
+use crate::group::{Membership, MembershipEvent};
+use crate::request::{AlterShares, ConsumerDescription, GroupType, ShareHeartbeatRequest, ShareWorkResult};
 use crate::{GroupState, Partitions};
 use millstream_types::{Now, Waiter};
 use std::sync::Arc;
@@ -22,12 +22,12 @@ impl Shard {
             return Effects::answer(waiter, Reply::Beat(Err(error)));
         }
         let id = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.ask(Ask::Share(request, waiter), turn))
+        self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Share(request, waiter), turn))
     }
 
     /// Takes the share coordinator's result for a group, see [`Effects::shares`].
-    pub fn shares_worked(&mut self, group: &Arc<str>, worked: ShareWorked, now: Now) -> Effects {
-        self.turn_of(group, now, |group, turn| group.ask(Ask::SharesWorked(worked), turn))
+    pub fn shares_worked(&mut self, group: &Arc<str>, worked: ShareWorkResult, now: Now) -> Effects {
+        self.turn_of(group, now, |group, turn| group.ask(MembershipEvent::SharesWorked(worked), turn))
     }
 
     /// AlterShareGroupOffsets.
@@ -36,7 +36,7 @@ impl Shard {
             return Effects::answer(waiter, Reply::SharesAltered(Err(Error::InvalidGroupId)));
         }
         let id = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.ask(Ask::AlterShares(request, waiter), turn))
+        self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::AlterShares(request, waiter), turn))
     }
 
     /// Deletes the share states of `topics`, or all: DeleteShareGroupOffsets, and the first step of deleting a share
@@ -47,7 +47,8 @@ impl Shard {
             None => Error::GroupIdNotFound { group: group.to_owned() },
             Some((id, _)) => {
                 let id = id.clone();
-                return self.turn_of(&id, now, |group, turn| group.ask(Ask::DeleteShares(topics, waiter), turn));
+                return self
+                    .turn_of(&id, now, |group, turn| group.ask(MembershipEvent::DeleteShares(topics, waiter), turn));
             }
         };
         Effects::answer(waiter, Reply::SharesDeleted(Err(error)))

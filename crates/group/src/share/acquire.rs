@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// Records that a member requests.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub struct AcquireRequest {
     pub member: Arc<str>,
     /// Maximum number of records. Whole batches may exceed it unless `keeps_limit` is set.
     pub records_max: i64,
@@ -47,8 +47,8 @@ pub struct Acquired {
 }
 
 /// An acquisition in progress.
-struct Giving<'a> {
-    wish: &'a Wish,
+struct Acquisition<'a> {
+    wish: &'a AcquireRequest,
     read: &'a Read<'a>,
     lock: Lock,
     /// Number of records that can still be acquired.
@@ -56,7 +56,7 @@ struct Giving<'a> {
     given: Vec<Acquired>,
 }
 
-impl Giving<'_> {
+impl Acquisition<'_> {
     /// End of the acquisition in `range` of new records: batches are not split.
     fn stop(&self, range: &Range<i64>) -> i64 {
         if self.left >= range.end - range.start {
@@ -73,18 +73,18 @@ impl Giving<'_> {
 
 impl SharePartition {
     /// Acquires available records of `read` for a member.
-    pub fn acquire(&mut self, wish: &Wish, read: &Read<'_>, now_ms: u64) -> Vec<Acquired> {
+    pub fn acquire(&mut self, wish: &AcquireRequest, read: &Read<'_>, now_ms: u64) -> Vec<Acquired> {
         let (Some(first), Some(last)) = (read.batches.first(), read.batches.last()) else { return Vec::new() };
         self.archive_missing(read.from..first.start);
         let Some((left, limit)) = self.bounds(wish, read.from, last.end) else { return Vec::new() };
         let lock = Lock { member: wish.member.clone(), until: now_ms.saturating_add(self.limits.lock_ms) };
-        let mut giving = Giving { wish, read, lock, left, given: Vec::new() };
+        let mut giving = Acquisition { wish, read, lock, left, given: Vec::new() };
         let from = first.start.max(self.start);
         let goes_on = self.give_again(&(from..limit.min(self.end)), &mut giving);
         if goes_on && giving.left > 0 && limit > self.end {
             self.give_new(from.max(self.end)..limit, &mut giving);
         }
-        let Giving { lock, mut given, .. } = giving;
+        let Acquisition { lock, mut given, .. } = giving;
         if !given.is_empty() {
             self.lock_ends = self.lock_ends.min(lock.until);
         }
@@ -97,7 +97,7 @@ impl SharePartition {
 
     /// Limits of the acquisition: number of records and end offset. When too many records are in flight, only those can
     /// be acquired again.
-    fn bounds(&self, wish: &Wish, from: i64, read_end: i64) -> Option<(i64, i64)> {
+    fn bounds(&self, wish: &AcquireRequest, from: i64, read_end: i64) -> Option<(i64, i64)> {
         let room = self.limits.in_flight_max - (self.end - self.start);
         let (left, limit) = if room > 0 {
             (wish.records_max.min(room), read_end)
@@ -119,7 +119,7 @@ impl SharePartition {
     }
 
     /// Acquires records that are available again or were skipped before. Returns whether new records can follow.
-    fn give_again(&mut self, range: &Range<i64>, giving: &mut Giving<'_>) -> bool {
+    fn give_again(&mut self, range: &Range<i64>, giving: &mut Acquisition<'_>) -> bool {
         let mut at = range.start;
         for together in self.together.touching(range) {
             let goes_on = self.give_passed_over(at..together.start, giving);
@@ -132,7 +132,7 @@ impl SharePartition {
     }
 
     /// Acquires records between delivered ones that were skipped before.
-    fn give_passed_over(&mut self, range: Range<i64>, giving: &mut Giving<'_>) -> bool {
+    fn give_passed_over(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) -> bool {
         for (part, _) in self.available(&range) {
             if giving.left <= 0 {
                 return false;
@@ -144,7 +144,7 @@ impl SharePartition {
 
     /// Acquires returned records of a range that was delivered `together`. With a growing delivery count, fewer are
     /// delivered at once, and no others with them.
-    fn give_back(&mut self, together: &Range<i64>, range: &Range<i64>, giving: &mut Giving<'_>) -> bool {
+    fn give_back(&mut self, together: &Range<i64>, range: &Range<i64>, giving: &mut Acquisition<'_>) -> bool {
         let available = self.available(&(together.start.max(range.start)..together.end.min(range.end)));
         let is_cautious = available.iter().any(|(_, count)| *count >= self.limits.cautious_from());
         if is_cautious && !giving.given.is_empty() {
@@ -203,7 +203,7 @@ impl SharePartition {
     }
 
     /// Acquires new records. Offsets that the log does not contain are completed.
-    fn give_new(&mut self, range: Range<i64>, giving: &mut Giving<'_>) {
+    fn give_new(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) {
         if self.runs.is_empty() {
             self.start = range.start;
         } else {
@@ -217,7 +217,7 @@ impl SharePartition {
 
     /// Acquires new records up to the end of the last batch. With a strict limit, the records above it stay available
     /// for the next request.
-    fn give_first(&mut self, range: Range<i64>, giving: &mut Giving<'_>) {
+    fn give_first(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) {
         let range = range.start..giving.stop(&range);
         if giving.wish.keeps_limit {
             let given = range.start..range.end.min(range.start.saturating_add(giving.left));

@@ -22,7 +22,7 @@ pub struct Sharing<'a> {
 
 type Partition = (TopicId, i32);
 /// Partitions, by topic, that are assigned together.
-type Deck<'a> = Vec<(TopicId, &'a BTreeSet<i32>)>;
+type PartitionPool<'a> = Vec<(TopicId, &'a BTreeSet<i32>)>;
 
 /// Computes the partitions of each member.
 #[must_use]
@@ -30,7 +30,7 @@ pub fn assign(sharing: &Sharing<'_>) -> BTreeMap<Arc<str>, Partitions> {
     let mut wishes = sharing.members.values();
     let first = wishes.next();
     let topics = sharing.topics.iter().filter(|(_, partitions)| !partitions.is_empty());
-    let decks: Vec<(BTreeSet<&Arc<str>>, Deck<'_>)> = if wishes.all(|wish| Some(wish) == first) {
+    let decks: Vec<(BTreeSet<&Arc<str>>, PartitionPool<'_>)> = if wishes.all(|wish| Some(wish) == first) {
         let wanted = topics.filter(|(topic, _)| first.is_some_and(|wish| wish.contains(topic)));
         vec![(sharing.members.keys().collect(), wanted.map(|(topic, partitions)| (*topic, partitions)).collect())]
     } else {
@@ -56,7 +56,7 @@ pub fn assign(sharing: &Sharing<'_>) -> BTreeMap<Arc<str>, Partitions> {
 /// argument is empty.
 fn deal<'a>(
     members: &BTreeSet<&'a Arc<str>>,
-    deck: &Deck<'_>,
+    deck: &PartitionPool<'_>,
     before: &BTreeMap<Arc<str>, Arc<Partitions>>,
     totals: &BTreeMap<&'a Arc<str>, usize>,
 ) -> Vec<(&'a Arc<str>, Partition)> {
@@ -67,7 +67,8 @@ fn deal<'a>(
     let share = slots.div_ceil(members.len());
     // Number of members with a full share. The others have one partition less.
     let full = slots - (share - 1) * members.len();
-    let mut deal = Deal { readers, share, full, had: BTreeMap::new(), read_by: BTreeMap::new(), dealt: Vec::new() };
+    let mut deal =
+        AssignmentBuilder { readers, share, full, had: BTreeMap::new(), read_by: BTreeMap::new(), dealt: Vec::new() };
     for member in members {
         let had = before.get(*member);
         for (topic, of) in deck {
@@ -94,7 +95,7 @@ fn deal<'a>(
 }
 
 /// An assignment in progress.
-struct Deal<'a> {
+struct AssignmentBuilder<'a> {
     /// Maximum number of readers per partition.
     readers: usize,
     /// Maximum number of partitions per member, and the number of members that can reach it.
@@ -105,7 +106,7 @@ struct Deal<'a> {
     dealt: Vec<(&'a Arc<str>, Partition)>,
 }
 
-impl<'a> Deal<'a> {
+impl<'a> AssignmentBuilder<'a> {
     fn reads(&self, member: &Arc<str>, partition: Partition) -> bool {
         self.read_by.get(&partition).is_some_and(|readers| readers.contains(member))
     }

@@ -48,7 +48,7 @@ pub struct StateEffects {
 
 /// Request for a share partition.
 #[derive(Debug)]
-enum Ask {
+enum StateRequest {
     Initialize {
         state_epoch: i32,
         start: i64,
@@ -63,8 +63,8 @@ enum Ask {
 }
 
 #[derive(Debug)]
-struct Asked {
-    ask: Ask,
+struct PendingRequest {
+    ask: StateRequest,
     waiter: Waiter,
     at: TimestampMs,
 }
@@ -72,7 +72,7 @@ struct Asked {
 /// Changes that are being written. A snapshot round has those of several share partitions.
 struct Pending {
     changes: Vec<StateChange>,
-    asked: Asked,
+    asked: PendingRequest,
 }
 
 /// A snapshot round.
@@ -89,7 +89,7 @@ pub struct StateShard {
     states: ShareStates,
     pending: BTreeMap<Ticket, Pending>,
     /// Share partitions with a write in progress, and the requests that wait for it.
-    busy: BTreeMap<ShareKey, VecDeque<Asked>>,
+    busy: BTreeMap<ShareKey, VecDeque<PendingRequest>>,
     round: Option<Round>,
     tickets: u64,
     /// Number of records since the log was last pruned.
@@ -150,22 +150,22 @@ impl StateShard {
         waiter: Waiter,
         now: Now,
     ) -> StateEffects {
-        self.ask(key, Asked { ask: Ask::Initialize { state_epoch, start }, waiter, at: now.wall })
+        self.ask(key, PendingRequest { ask: StateRequest::Initialize { state_epoch, start }, waiter, at: now.wall })
     }
 
     /// WriteShareGroupState: stores completed records of a partition leader.
     pub fn write(&mut self, key: &ShareKey, write: WriteState, waiter: Waiter, now: Now) -> StateEffects {
-        self.ask(key, Asked { ask: Ask::Write(write), waiter, at: now.wall })
+        self.ask(key, PendingRequest { ask: StateRequest::Write(write), waiter, at: now.wall })
     }
 
     /// DeleteShareGroupState.
     pub fn delete(&mut self, key: &ShareKey, waiter: Waiter, now: Now) -> StateEffects {
-        self.ask(key, Asked { ask: Ask::Delete, waiter, at: now.wall })
+        self.ask(key, PendingRequest { ask: StateRequest::Delete, waiter, at: now.wall })
     }
 
     /// ReadShareGroupState. It fences leaders with an epoch below `leader_epoch`.
     pub fn read(&mut self, key: &ShareKey, leader_epoch: i32, waiter: Waiter, now: Now) -> StateEffects {
-        self.ask(key, Asked { ask: Ask::Read { leader_epoch }, waiter, at: now.wall })
+        self.ask(key, PendingRequest { ask: StateRequest::Read { leader_epoch }, waiter, at: now.wall })
     }
 
     /// ReadShareGroupStateSummary.
@@ -187,7 +187,7 @@ impl StateShard {
         let (busy, free): (Vec<&ShareKey>, Vec<&ShareKey>) =
             self.states.keys().partition(|key| self.busy.contains_key(key));
         let changes: Vec<StateChange> = free.iter().filter_map(|key| self.states.snapshot(key, now.wall)).collect();
-        let asked = || Asked { ask: Ask::Snapshot, waiter, at: now.wall };
+        let asked = || PendingRequest { ask: StateRequest::Snapshot, waiter, at: now.wall };
         let left = busy.len() + usize::from(!changes.is_empty());
         for key in busy {
             if let Some(waiting) = self.busy.get_mut(key) {
@@ -242,7 +242,7 @@ impl StateShard {
         effects
     }
 
-    fn ask(&mut self, key: &ShareKey, asked: Asked) -> StateEffects {
+    fn ask(&mut self, key: &ShareKey, asked: PendingRequest) -> StateEffects {
         let mut effects = StateEffects::default();
         match self.busy.get_mut(key) {
             Some(waiting) if waiting.len() >= PARKED_MAX => {
@@ -267,15 +267,15 @@ impl StateShard {
         }
     }
 
-    fn decide(&mut self, key: &ShareKey, asked: Asked, effects: &mut StateEffects) {
+    fn decide(&mut self, key: &ShareKey, asked: PendingRequest, effects: &mut StateEffects) {
         let decided = match &asked.ask {
-            Ask::Initialize { state_epoch, start } => {
+            StateRequest::Initialize { state_epoch, start } => {
                 self.states.initialize(key, *state_epoch, *start, asked.at).map(Some)
             }
-            Ask::Write(write) => self.states.write(key, write, asked.at).map(Some),
-            Ask::Delete => Ok(self.states.delete(key)),
-            Ask::Read { leader_epoch } => self.states.read(key, *leader_epoch),
-            Ask::Snapshot => Ok(self.states.snapshot(key, asked.at)),
+            StateRequest::Write(write) => self.states.write(key, write, asked.at).map(Some),
+            StateRequest::Delete => Ok(self.states.delete(key)),
+            StateRequest::Read { leader_epoch } => self.states.read(key, *leader_epoch),
+            StateRequest::Snapshot => Ok(self.states.snapshot(key, asked.at)),
         };
         match decided {
             Ok(Some(change)) => self.push(vec![change], asked, effects),
@@ -285,7 +285,7 @@ impl StateShard {
     }
 
     /// Requests a write of `changes`.
-    fn push(&mut self, changes: Vec<StateChange>, asked: Asked, effects: &mut StateEffects) {
+    fn push(&mut self, changes: Vec<StateChange>, asked: PendingRequest, effects: &mut StateEffects) {
         let keys: Vec<ShareKey> = changes.iter().filter_map(StateChange::key).cloned().collect();
         let Some(records) = changes.iter().map(StateChange::encode).collect::<Option<Vec<_>>>() else {
             // The group name is too long for the layout.
@@ -303,11 +303,21 @@ impl StateShard {
     }
 
     /// Answers the request for `key`.
-    fn answer(&mut self, key: &ShareKey, outcome: Result<(), Error>, asked: Asked, effects: &mut StateEffects) {
+    fn answer(
+        &mut self,
+        key: &ShareKey,
+        outcome: Result<(), Error>,
+        asked: PendingRequest,
+        effects: &mut StateEffects,
+    ) {
         let reply = match asked.ask {
-            Ask::Snapshot => return self.count_round(outcome, effects),
-            Ask::Read { .. } => StateReply::Read(outcome.and_then(|()| self.states.found(key).cloned().map(Box::new))),
-            Ask::Initialize { .. } | Ask::Write(_) | Ask::Delete => StateReply::Stored(outcome),
+            StateRequest::Snapshot => return self.count_round(outcome, effects),
+            StateRequest::Read { .. } => {
+                StateReply::Read(outcome.and_then(|()| self.states.found(key).cloned().map(Box::new)))
+            }
+            StateRequest::Initialize { .. } | StateRequest::Write(_) | StateRequest::Delete => {
+                StateReply::Stored(outcome)
+            }
         };
         effects.replies.push((asked.waiter, reply));
     }

@@ -6,8 +6,8 @@
 //! ```
 
 use super::batch::{Delivery, StateBatch};
+use super::delivery_ranges::DeliveryRanges;
 use super::run::{Phase, Runs};
-use super::together::Together;
 use crate::Error;
 use millstream_types::{Ticket, TimestampMs};
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl Limits {
 pub struct SharePartition {
     pub(super) limits: Limits,
     pub(super) runs: Runs,
-    pub(super) together: Together,
+    pub(super) together: DeliveryRanges,
     pub(super) start: i64,
     pub(super) end: i64,
     /// Offset ranges of the writes in progress.
@@ -63,7 +63,7 @@ impl SharePartition {
         Self {
             limits,
             runs: Runs::default(),
-            together: Together::default(),
+            together: DeliveryRanges::default(),
             start,
             end: start,
             pending: BTreeMap::new(),

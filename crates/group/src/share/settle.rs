@@ -23,7 +23,7 @@ pub enum Cause {
 
 /// Records to copy to the dead-letter topic before they are archived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Buried {
+pub struct DeadLetterRange {
     /// First offset.
     pub first: i64,
     /// Last offset, inclusive.
@@ -45,7 +45,7 @@ pub struct StateWrite {
     /// Changed records, in order.
     pub batches: Vec<StateBatch>,
     /// Dead letters; empty without a dead-letter topic.
-    pub buried: Vec<Buried>,
+    pub buried: Vec<DeadLetterRange>,
 }
 
 /// Result of a delivery.
@@ -77,7 +77,7 @@ impl Verdict {
 struct Settling {
     ticket: Ticket,
     ranges: Vec<Range<i64>>,
-    buried: Vec<Buried>,
+    buried: Vec<DeadLetterRange>,
     renewed: Vec<Range<i64>>,
 }
 
@@ -223,7 +223,7 @@ impl SharePartition {
             let Phase::Acquired(lock) = &run.phase else { continue };
             let (to, count, cause) = verdict.of(run.count, &limits);
             if let Some(cause) = cause.filter(|_| limits.buries) {
-                settling.buried.push(Buried { first, last: run.end - 1, count: run.count, cause });
+                settling.buried.push(DeadLetterRange { first, last: run.end - 1, count: run.count, cause });
             }
             run.phase = Phase::Settling { ticket: settling.ticket, to, count, lock: lock.clone() };
         }

@@ -136,7 +136,7 @@ pub struct Summary {
 }
 
 #[derive(Debug, Clone)]
-struct Kept {
+struct StoredShareState {
     state: ShareState,
     /// Newest epochs in all records of the share partition, also from before the last initialization. They fence older
     /// requests.
@@ -149,7 +149,7 @@ struct Kept {
 /// records are replayed.
 #[derive(Debug, Clone)]
 pub struct ShareStates {
-    kept: BTreeMap<ShareKey, Kept>,
+    kept: BTreeMap<ShareKey, StoredShareState>,
     updates_per_snapshot: u32,
 }
 
@@ -222,7 +222,7 @@ impl ShareStates {
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`.
     pub fn read(&self, key: &ShareKey, leader_epoch: i32) -> Result<Option<StateChange>, Error> {
-        let Kept { state, newest_leader, .. } = self.kept.get(key).ok_or_else(|| not_there(key))?;
+        let StoredShareState { state, newest_leader, .. } = self.kept.get(key).ok_or_else(|| not_there(key))?;
         let current = *newest_leader;
         if leader_epoch < current {
             return Err(Error::FencedShareLeader { sent: leader_epoch, current });
@@ -245,7 +245,8 @@ impl ShareStates {
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`, `FencedStateEpoch`.
     pub fn write(&self, key: &ShareKey, write: &WriteState, now: TimestampMs) -> Result<StateChange, Error> {
-        let Kept { state, newest_leader, newest_state, updates } = self.kept.get(key).ok_or_else(|| not_there(key))?;
+        let StoredShareState { state, newest_leader, newest_state, updates } =
+            self.kept.get(key).ok_or_else(|| not_there(key))?;
         check_leader_epoch(write.leader_epoch, *newest_leader)?;
         check_state_epoch(write.state_epoch, *newest_state)?;
         let update = StateUpdate {
@@ -296,10 +297,10 @@ impl ShareStates {
     pub fn replay(&mut self, change: StateChange) {
         match change {
             StateChange::Snapshot(key, Some(state)) => {
-                let before = |newest: fn(&Kept) -> i32| self.kept.get(&key).map_or(i32::MIN, newest);
+                let before = |newest: fn(&StoredShareState) -> i32| self.kept.get(&key).map_or(i32::MIN, newest);
                 let newest_leader = before(|kept| kept.newest_leader).max(state.leader_epoch);
                 let newest_state = before(|kept| kept.newest_state).max(state.state_epoch);
-                self.kept.insert(key, Kept { state, newest_leader, newest_state, updates: 0 });
+                self.kept.insert(key, StoredShareState { state, newest_leader, newest_state, updates: 0 });
             }
             StateChange::Snapshot(key, None) => {
                 self.kept.remove(&key);

@@ -6,25 +6,25 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
-#[path = "../support/desk.rs"]
-mod desk;
-#[path = "../support/dice.rs"]
-mod dice;
-mod keeper;
+mod coordinator;
+#[path = "../support/harness.rs"]
+mod harness;
 mod partition;
+#[path = "../support/rng.rs"]
+mod rng;
+mod simulation;
 mod state;
-mod world;
 
-use world::{Seen, World};
+use simulation::{Coverage, Simulation};
 
-fn run(seed: u64) -> (Seen, String) {
-    let mut world = World::new(seed);
+fn run(seed: u64) -> (Coverage, String) {
+    let mut world = Simulation::new(seed);
     for _ in 0..500 {
         world.step();
     }
     world.calm_down();
     world.check_converged();
-    let stored = format!("{:?} {:?}", world.desk.log, world.keeper.log);
+    let stored = format!("{:?} {:?}", world.harness.log, world.keeper.log);
     (world.seen, stored)
 }
 
@@ -32,7 +32,7 @@ fn run(seed: u64) -> (Seen, String) {
 #[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
 fn promises_hold_for_many_seeds() {
     let seeds: u64 = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(100);
-    let mut total = Seen::default();
+    let mut total = Coverage::default();
     for seed in 0..seeds {
         total.add(&run(seed).0);
     }

@@ -1,8 +1,8 @@
 //! Model of one share partition with a state for each offset: log, leader, holders of records, and stored state.
 
 use millstream_group::share::{
-    Acknowledgement, Acquired, Delivery, Limits, Read, ShareKey, SharePartition, ShareState, StateBatch, StateChange,
-    StateWrite, UNKNOWN, Wish, WriteState,
+    Acknowledgement, AcquireRequest, Acquired, Delivery, Limits, Read, ShareKey, SharePartition, ShareState,
+    StateBatch, StateChange, StateWrite, UNKNOWN, WriteState,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -161,7 +161,7 @@ impl Shared {
 
     /// Delivers records to a member. Checks that no other member has them, that they are not finished, and that the
     /// delivery limit is not exceeded.
-    pub fn acquire(&mut self, wish: &Wish, now_ms: u64) -> Vec<Acquired> {
+    pub fn acquire(&mut self, wish: &AcquireRequest, now_ms: u64) -> Vec<Acquired> {
         let Some(open) = &mut self.open else { return Vec::new() };
         open.partition.log_starts_at(self.records.start);
         open.holders.retain(|offset, _| *offset >= self.records.start);

@@ -1,18 +1,18 @@
 //! Interaction of the group, the share coordinator and the partition leaders: requested work, reads and writes of
 //! state, and crashes in between.
 
-use crate::desk::GROUP;
+use crate::harness::GROUP;
 use crate::partition::Shared;
-use crate::world::{Place, World};
+use crate::simulation::{PartitionKey, Simulation};
 use millstream_group::share::{ShareKey, StateReply, StateWrite};
-use millstream_group::{ClusterWatch, Error, ShareWork, ShareWorked, Ticket, Waiter};
+use millstream_group::{ClusterWatch, Error, ShareWork, ShareWorkResult, Ticket, Waiter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Work of the share coordinator for the group.
-pub struct Errand {
-    waiting: BTreeMap<Waiter, Place>,
-    worked: ShareWorked,
+pub struct Job {
+    waiting: BTreeMap<Waiter, PartitionKey>,
+    worked: ShareWorkResult,
 }
 
 /// A leader that is reading the stored state.
@@ -24,10 +24,10 @@ pub struct Writing {
     writes: Vec<StateWrite>,
 }
 
-impl World {
+impl Simulation {
     pub fn make_partitions(&mut self) {
-        for name in self.desk.town.latest().names() {
-            let topic = self.desk.town.latest().topic(&name).unwrap();
+        for name in self.harness.test_cluster.latest().names() {
+            let topic = self.harness.test_cluster.latest().topic(&name).unwrap();
             for partition in 0..topic.partitions {
                 let key = ShareKey { group: Arc::from(GROUP), topic: topic.id, partition };
                 self.shared.entry((topic.id, partition)).or_insert_with(|| Shared::new(key));
@@ -39,7 +39,7 @@ impl World {
     pub fn collect(&mut self) {
         loop {
             self.collect_heartbeats();
-            let before = (self.errands.len(), self.openings.len(), self.writings.len(), self.desk.shares.len());
+            let before = (self.errands.len(), self.openings.len(), self.writings.len(), self.harness.shares.len());
             self.begin_errands();
             self.end_errands();
             self.end_openings();
@@ -52,20 +52,20 @@ impl World {
                 }
                 answer => answer.is_none(),
             });
-            let after = (self.errands.len(), self.openings.len(), self.writings.len(), self.desk.shares.len());
-            if before == after && self.desk.shares.is_empty() {
+            let after = (self.errands.len(), self.openings.len(), self.writings.len(), self.harness.shares.len());
+            if before == after && self.harness.shares.is_empty() {
                 break;
             }
         }
     }
 
     fn begin_errands(&mut self) {
-        let now = self.desk.now();
-        for work in std::mem::take(&mut self.desk.shares) {
+        let now = self.harness.now();
+        for work in std::mem::take(&mut self.harness.shares) {
             let ShareWork::Initialize { group, state_epoch, starts } = work else {
                 panic!("{work:?}: nothing is deleted here");
             };
-            let mut errand = Errand { waiting: BTreeMap::new(), worked: ShareWorked::default() };
+            let mut errand = Job { waiting: BTreeMap::new(), worked: ShareWorkResult::default() };
             for one in starts {
                 let place = (one.topic, one.partition);
                 let key = ShareKey { group: group.clone(), topic: one.topic, partition: one.partition };
@@ -79,7 +79,7 @@ impl World {
 
     fn end_errands(&mut self) {
         for mut errand in std::mem::take(&mut self.errands) {
-            let waiting: Vec<(Waiter, Place)> =
+            let waiting: Vec<(Waiter, PartitionKey)> =
                 errand.waiting.iter().map(|(waiter, place)| (*waiter, *place)).collect();
             for (waiter, place) in waiting {
                 if let Some(answer) = self.keeper.answer(waiter) {
@@ -89,8 +89,8 @@ impl World {
                 }
             }
             if errand.waiting.is_empty() {
-                let effects = self.desk.shard.shares_worked(&Arc::from(GROUP), errand.worked, self.desk.now());
-                self.desk.absorb(effects);
+                let effects = self.harness.shard.shares_worked(&Arc::from(GROUP), errand.worked, self.harness.now());
+                self.harness.absorb(effects);
             } else {
                 self.errands.push(errand);
             }
@@ -98,19 +98,20 @@ impl World {
     }
 
     /// Lets the leader open the partition, unless it is open or being opened.
-    pub fn open(&mut self, place: Place) {
+    pub fn open(&mut self, place: PartitionKey) {
         let shared = &self.shared[&place];
         if shared.open.is_some() || self.openings.contains_key(&place) {
             return;
         }
         let (key, epoch) = (shared.key.clone(), shared.leader_epoch);
-        let waiter = self.keeper.ask(self.desk.now(), |shard, waiter, now| shard.read(&key, epoch, waiter, now));
+        let waiter = self.keeper.ask(self.harness.now(), |shard, waiter, now| shard.read(&key, epoch, waiter, now));
         self.openings.insert(place, Opening(waiter));
         self.end_openings();
     }
 
     fn end_openings(&mut self) {
-        let waiting: Vec<(Place, Waiter)> = self.openings.iter().map(|(place, opening)| (*place, opening.0)).collect();
+        let waiting: Vec<(PartitionKey, Waiter)> =
+            self.openings.iter().map(|(place, opening)| (*place, opening.0)).collect();
         for (place, waiter) in waiting {
             let Some(answer) = self.keeper.answer(waiter) else { continue };
             self.openings.remove(&place);
@@ -121,14 +122,14 @@ impl World {
     }
 
     fn begin_writings(&mut self) {
-        let places: Vec<Place> = self.shared.keys().copied().collect();
+        let places: Vec<PartitionKey> = self.shared.keys().copied().collect();
         for place in places.into_iter().filter(|place| !self.writings.contains_key(place)).collect::<Vec<_>>() {
             let shared = self.shared.get_mut(&place).unwrap();
             let Some(open) = &mut shared.open else { continue };
             let mut writes: Vec<StateWrite> = open.queue.drain(..).collect();
-            for write in writes.extract_if(.., |write| !write.buried.is_empty() && self.dice.below(10) == 0) {
+            for write in writes.extract_if(.., |write| !write.buried.is_empty() && self.rng.below(10) == 0) {
                 // The write to the dead-letter queue has failed.
-                shared.written(&[write], false, self.desk.now_ms);
+                shared.written(&[write], false, self.harness.now_ms);
             }
             for write in &writes {
                 shared.bury(write);
@@ -136,13 +137,15 @@ impl World {
             }
             let Some(asked) = shared.open.as_ref().and_then(|open| open.together(&writes)) else { continue };
             let key = shared.key.clone();
-            let waiter = self.keeper.ask(self.desk.now(), |shard, waiter, now| shard.write(&key, asked, waiter, now));
+            let waiter =
+                self.keeper.ask(self.harness.now(), |shard, waiter, now| shard.write(&key, asked, waiter, now));
             self.writings.insert(place, Writing { waiter, writes });
         }
     }
 
     fn end_writings(&mut self) {
-        let waiting: Vec<(Place, Waiter)> = self.writings.iter().map(|(place, one)| (*place, one.waiter)).collect();
+        let waiting: Vec<(PartitionKey, Waiter)> =
+            self.writings.iter().map(|(place, one)| (*place, one.waiter)).collect();
         for (place, waiter) in waiting {
             let Some(answer) = self.keeper.answer(waiter) else { continue };
             let is_stored = match answer {
@@ -151,23 +154,23 @@ impl World {
                 other => panic!("{place:?}: who leads is answered {other:?}"),
             };
             let writing = self.writings.remove(&place).unwrap();
-            self.shared.get_mut(&place).unwrap().written(&writing.writes, is_stored, self.desk.now_ms);
+            self.shared.get_mut(&place).unwrap().written(&writing.writes, is_stored, self.harness.now_ms);
         }
     }
 
     pub fn crash_somewhere(&mut self) {
-        match self.dice.below(8) {
+        match self.rng.below(8) {
             0 | 1 => self.crash_group(),
             2 | 3 => self.crash_states(),
             4 => {
                 self.crash_group();
                 self.crash_states();
-                let places: Vec<Place> = self.shared.keys().copied().collect();
+                let places: Vec<PartitionKey> = self.shared.keys().copied().collect();
                 places.into_iter().for_each(|place| self.change_leader(place));
             }
             _ => {
-                let places: Vec<Place> = self.shared.keys().copied().collect();
-                let at = usize::try_from(self.dice.below(places.len() as u64)).unwrap();
+                let places: Vec<PartitionKey> = self.shared.keys().copied().collect();
+                let at = usize::try_from(self.rng.below(places.len() as u64)).unwrap();
                 self.change_leader(places[at]);
             }
         }
@@ -175,11 +178,11 @@ impl World {
 
     fn crash_group(&mut self) {
         self.seen.group_crashes += 1;
-        let is_settled = self.desk.held.is_empty() && self.errands.is_empty();
-        let before = self.desk.shard.describe_share(GROUP).ok();
-        self.desk.reload();
+        let is_settled = self.harness.held.is_empty() && self.errands.is_empty();
+        let before = self.harness.shard.describe_share(GROUP).ok();
+        self.harness.reload();
         if is_settled {
-            assert_eq!(self.desk.shard.describe_share(GROUP).ok(), before, "what is read back is what was");
+            assert_eq!(self.harness.shard.describe_share(GROUP).ok(), before, "what is read back is what was");
         }
         self.errands.clear();
         self.disconnect();
@@ -188,11 +191,11 @@ impl World {
     /// Crashes the share coordinator. Pending writes are lost, and their callers get no reply.
     fn crash_states(&mut self) {
         self.seen.state_crashes += 1;
-        self.keeper.reload(self.desk.now());
+        self.keeper.reload(self.harness.now());
         self.openings.clear();
         self.stale_asked.clear();
         for (place, writing) in std::mem::take(&mut self.writings) {
-            self.shared.get_mut(&place).unwrap().written(&writing.writes, false, self.desk.now_ms);
+            self.shared.get_mut(&place).unwrap().written(&writing.writes, false, self.harness.now_ms);
         }
         for errand in &mut self.errands {
             let lost = std::mem::take(&mut errand.waiting);
@@ -202,7 +205,7 @@ impl World {
 
     /// Changes the leader of the partition. Writes that the old leader has requested may still succeed before the new
     /// leader reads the state.
-    fn change_leader(&mut self, place: Place) {
+    fn change_leader(&mut self, place: PartitionKey) {
         self.seen.leader_changes += 1;
         self.openings.remove(&place);
         self.writings.remove(&place);
@@ -221,13 +224,13 @@ impl World {
     pub fn send_stale(&mut self) {
         let Some((place, asked)) = self.stale.pop() else { return };
         let key = self.shared[&place].key.clone();
-        let waiter = self.keeper.ask(self.desk.now(), |shard, waiter, now| shard.write(&key, asked, waiter, now));
+        let waiter = self.keeper.ask(self.harness.now(), |shard, waiter, now| shard.write(&key, asked, waiter, now));
         self.stale_asked.push(waiter);
     }
 }
 
-impl Errand {
-    fn note(&mut self, (topic, partition): Place, stored: Result<(), Error>) {
+impl Job {
+    fn note(&mut self, (topic, partition): PartitionKey, stored: Result<(), Error>) {
         match stored {
             Ok(()) => {
                 self.worked.done.entry(topic).or_default().insert(partition);

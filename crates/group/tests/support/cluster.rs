@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use uuid::Uuid;
 
 #[derive(Clone, Default)]
-struct Known {
+struct ClusterState {
     version: u64,
     made: u128,
     topics: BTreeMap<String, Topic>,
@@ -18,9 +18,9 @@ struct Known {
 
 /// A cluster for tests. Clones share their state.
 #[derive(Clone, Default)]
-pub struct Town(Arc<Mutex<Known>>);
+pub struct TestCluster(Arc<Mutex<ClusterState>>);
 
-impl Town {
+impl TestCluster {
     /// Creates or replaces a topic.
     pub fn make(&self, name: &str, partitions: i32) -> TopicId {
         let mut known = self.0.lock().unwrap();
@@ -48,13 +48,13 @@ impl Town {
     }
 }
 
-impl ClusterWatch for Town {
+impl ClusterWatch for TestCluster {
     fn latest(&self) -> Arc<dyn Cluster> {
         Arc::new(self.0.lock().unwrap().clone())
     }
 }
 
-impl Cluster for Known {
+impl Cluster for ClusterState {
     fn version(&self) -> u64 {
         self.version
     }

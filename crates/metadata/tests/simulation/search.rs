@@ -1,6 +1,6 @@
 //! Random histories, and the search through all histories.
 
-use crate::world::{Event, Faults, World};
+use crate::simulation::{Event, Faults, Simulation};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
 
@@ -11,7 +11,7 @@ const STEPS: usize = 80;
 pub fn run(seed: u64, min_isr: (i32, i32)) -> u64 {
     // With one replica in sync, a power failure can lose records for certain.
     let power_failures = if min_isr == (2, 2) { 3 } else { 0 };
-    let mut world = World::new(min_isr, Faults { records: 12, crashes: 6, power_failures, lags: 12, delays: 12 });
+    let mut world = Simulation::new(min_isr, Faults { records: 12, crashes: 6, power_failures, lags: 12, delays: 12 });
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut history = History { seed, min_isr, events: Vec::new() };
     for _ in 0..STEPS {
@@ -28,7 +28,7 @@ pub fn run(seed: u64, min_isr: (i32, i32)) -> u64 {
 }
 
 /// Visits up to `limit` of the states that can be reached. Returns their number.
-pub fn explore(start: World, limit: usize) -> usize {
+pub fn explore(start: Simulation, limit: usize) -> usize {
     let mut seen = BTreeSet::from([canonical(&start.key())]);
     let mut open = vec![(start, Vec::new())];
     let mut history = History { seed: 0, min_isr: (0, 0), events: Vec::new() };

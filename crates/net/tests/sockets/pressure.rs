@@ -3,7 +3,7 @@
 use crate::echo;
 use crate::harness::{Node, frame, read_frame, until};
 use bytes::Bytes;
-use millstream_net::{AddressRates, Answer, Budget, ConnectionLimits, Part, Places};
+use millstream_net::{AddressRates, Answer, Budget, ConnectionLimits, ConnectionQuota, Part};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const CREATED: &str = "connectioncreation_total{listener=\"TEST\"}";
 const WAITED: &str = "budget_waits_total{listener=\"TEST\"}";
 
 async fn limited(limits: ConnectionLimits) -> Node {
-    let places = Places::new(limits).of_listener(usize::MAX, u32::MAX);
+    let places = ConnectionQuota::new(limits).of_listener(usize::MAX, u32::MAX);
     Node::start_with(move |config| config.places = places, |_, content| Box::pin(async { echo(content) })).await
 }
 
@@ -25,7 +25,7 @@ async fn is_served(client: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to_close() {
-    let places = Places::new(ConnectionLimits::default()).of_listener(2, u32::MAX);
+    let places = ConnectionQuota::new(ConnectionLimits::default()).of_listener(2, u32::MAX);
     let of_listener = Node::start_with(|config| config.places = places, |_, content| Box::pin(async { echo(content) }));
     let of_node = limited(ConnectionLimits { max: 2, ..ConnectionLimits::default() });
     for node in [of_listener.await, of_node.await] {
@@ -43,7 +43,7 @@ async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to
 
 #[tokio::test]
 async fn a_listener_that_may_have_more_connections_takes_those_that_wait() {
-    let places = Places::new(ConnectionLimits::default()).of_listener(1, u32::MAX);
+    let places = ConnectionQuota::new(ConnectionLimits::default()).of_listener(1, u32::MAX);
     let of_listener = places.clone();
     let node =
         Node::start_with(|config| config.places = of_listener, |_, content| Box::pin(async { echo(content) })).await;

@@ -2,7 +2,7 @@
 //! replica's old folder with the target's directory id in its name.
 
 use super::ask;
-use super::traces::{Copy, Fate, Left, fate};
+use super::traces::{Copy, CopyDecision, OldFolder, fate};
 use crate::folder::Folder;
 use crate::roles::is_ours;
 use crate::service::Shared;
@@ -37,7 +37,7 @@ pub(crate) async fn note(
             }
             if let Some(replica) = of(shared, image, (topic, index), (folder, name)).await? {
                 let path = folder.path.join(name);
-                shared.moves.traces.lock().add_left(Left { replica, from: own, to, path });
+                shared.moves.traces.lock().add_left(OldFolder { replica, from: own, to, path });
                 spared.push(name.clone());
             }
         }
@@ -88,7 +88,7 @@ async fn of(
 pub(crate) async fn resolve(shared: &Arc<Shared>, is_start: bool) -> Vec<TopicPartition> {
     let traces = std::mem::take(&mut *shared.moves.traces.lock());
     let folders = &shared.folders;
-    for Left { replica, .. } in &traces.left {
+    for OldFolder { replica, .. } in &traces.left {
         if let Some(known) = folders.directory_of(*replica).filter(|_| folders.seen(*replica).is_none()) {
             folders.expect(*replica, traces.follow(*replica, known));
         }
@@ -102,22 +102,22 @@ pub(crate) async fn resolve(shared: &Arc<Shared>, is_start: bool) -> Vec<TopicPa
     for copy in traces.copies.iter().filter(|copy| !is_in_use(copy)) {
         let (seen, place) = (folders.seen(copy.replica), folders.place(copy.replica));
         match fate(copy, seen, place, |number| folders.all()[number].is_online()) {
-            Fate::Counts => {
+            CopyDecision::Counts => {
                 shared.moves.arrived.lock().insert(copy.replica);
                 arrived.push(copy.replica);
             }
-            Fate::Waits => shared.moves.traces.lock().add_copy(copy.clone()),
-            fate @ (Fate::BegunAnew | Fate::Goes) => {
+            CopyDecision::Waits => shared.moves.traces.lock().add_copy(copy.clone()),
+            fate @ (CopyDecision::BegunAnew | CopyDecision::Goes) => {
                 discard(shared, &copy.path).await;
-                if is_start && fate == Fate::BegunAnew {
+                if is_start && fate == CopyDecision::BegunAnew {
                     shared.moves.anew.lock().push((copy.replica, folders.all()[copy.folder].clone()));
                 }
             }
         }
     }
     // While the target folder is offline, the old folder is the only available copy.
-    let is_there = |left: &Left| folders.seen(left.replica).is_some() || arrived.contains(&left.replica);
-    let (needless, kept): (Vec<Left>, Vec<Left>) = traces.left.into_iter().partition(is_there);
+    let is_there = |left: &OldFolder| folders.seen(left.replica).is_some() || arrived.contains(&left.replica);
+    let (needless, kept): (Vec<OldFolder>, Vec<OldFolder>) = traces.left.into_iter().partition(is_there);
     kept.into_iter().for_each(|left| shared.moves.traces.lock().add_left(left));
     if !needless.is_empty() {
         forget(shared, &needless.into_iter().map(|left| left.path).collect::<Vec<_>>()).await;

@@ -1,6 +1,6 @@
 //! Remains of interrupted moves and decisions about them. No I/O.
 
-use crate::folders::Place;
+use crate::folders::ReplicaLocation;
 use millstream_types::{DirectoryId, TopicPartition};
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ pub(super) struct Copy {
 
 /// Old folder of a replica that moved away.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Left {
+pub(super) struct OldFolder {
     pub(super) replica: TopicPartition,
     pub(super) from: DirectoryId,
     pub(super) to: DirectoryId,
@@ -27,7 +27,7 @@ pub(super) struct Left {
 #[derive(Debug, Default)]
 pub(super) struct Traces {
     pub(super) copies: Vec<Copy>,
-    pub(super) left: Vec<Left>,
+    pub(super) left: Vec<OldFolder>,
 }
 
 impl Traces {
@@ -38,7 +38,7 @@ impl Traces {
     }
 
     /// Adds an old folder. It replaces an entry with the same path.
-    pub(super) fn add_left(&mut self, left: Left) {
+    pub(super) fn add_left(&mut self, left: OldFolder) {
         self.left.retain(|known| known.path != left.path);
         self.left.push(left);
     }
@@ -57,7 +57,7 @@ impl Traces {
 
 /// Decision about a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum CopyDecision {
     /// The copy is the replica.
     Counts,
     /// The decision has to wait until the folder of the replica is available.
@@ -70,14 +70,19 @@ pub(super) enum Fate {
 
 /// Decides about a copy. `seen` is the folder in which the replica was found. `place` is its recorded location;
 /// replicas without a record are in the first folder.
-pub(super) fn fate(copy: &Copy, seen: Option<usize>, place: Option<Place>, is_online: impl Fn(usize) -> bool) -> Fate {
-    match (seen, place.unwrap_or(Place::In(0))) {
-        (Some(folder), _) if folder == copy.folder => Fate::Goes,
-        (Some(_), _) => Fate::BegunAnew,
-        (None, Place::In(folder)) if folder == copy.folder && copy.is_whole => Fate::Counts,
-        (None, Place::In(folder)) if folder != copy.folder && !is_online(folder) => Fate::Waits,
-        (None, Place::Gone(_)) => Fate::Waits,
-        (None, Place::In(_) | Place::Twice(..)) => Fate::Goes,
+pub(super) fn fate(
+    copy: &Copy,
+    seen: Option<usize>,
+    place: Option<ReplicaLocation>,
+    is_online: impl Fn(usize) -> bool,
+) -> CopyDecision {
+    match (seen, place.unwrap_or(ReplicaLocation::In(0))) {
+        (Some(folder), _) if folder == copy.folder => CopyDecision::Goes,
+        (Some(_), _) => CopyDecision::BegunAnew,
+        (None, ReplicaLocation::In(folder)) if folder == copy.folder && copy.is_whole => CopyDecision::Counts,
+        (None, ReplicaLocation::In(folder)) if folder != copy.folder && !is_online(folder) => CopyDecision::Waits,
+        (None, ReplicaLocation::Gone(_)) => CopyDecision::Waits,
+        (None, ReplicaLocation::In(_) | ReplicaLocation::Twice(..)) => CopyDecision::Goes,
     }
 }
 
@@ -95,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_replica_is_followed_from_folder_to_folder_and_not_in_circles() {
-        let left = |from, to| Left { replica: REPLICA, from: id(from), to: id(to), path: PathBuf::new() };
+        let left = |from, to| OldFolder { replica: REPLICA, from: id(from), to: id(to), path: PathBuf::new() };
         let mut traces = Traces { copies: Vec::new(), left: vec![left(2, 3), left(1, 2), left(7, 8)] };
         assert_eq!(traces.follow(REPLICA, id(1)), id(3));
         assert_eq!(traces.follow(REPLICA, id(3)), id(3));
@@ -107,15 +112,19 @@ mod tests {
     fn a_copy_counts_only_where_the_replica_went_there() {
         let copy = |is_whole| Copy { replica: REPLICA, folder: 1, path: PathBuf::new(), is_whole };
         let whole = |seen, place| fate(&copy(true), seen, place, |folder| folder != 2);
-        assert_eq!(whole(None, Some(Place::In(1))), Fate::Counts);
-        assert_eq!(fate(&copy(false), None, Some(Place::In(1)), |_| true), Fate::Goes);
-        assert_eq!(whole(Some(0), Some(Place::In(0))), Fate::BegunAnew);
-        assert_eq!(whole(Some(1), Some(Place::In(1))), Fate::Goes, "it has got its place");
-        assert_eq!(whole(None, Some(Place::In(2))), Fate::Waits, "the replica may be there, or have left");
-        assert_eq!(whole(None, Some(Place::Gone(id(9)))), Fate::Waits);
-        assert_eq!(whole(None, Some(Place::In(0))), Fate::Goes);
-        assert_eq!(whole(None, None), Fate::Goes);
+        assert_eq!(whole(None, Some(ReplicaLocation::In(1))), CopyDecision::Counts);
+        assert_eq!(fate(&copy(false), None, Some(ReplicaLocation::In(1)), |_| true), CopyDecision::Goes);
+        assert_eq!(whole(Some(0), Some(ReplicaLocation::In(0))), CopyDecision::BegunAnew);
+        assert_eq!(whole(Some(1), Some(ReplicaLocation::In(1))), CopyDecision::Goes, "it has got its place");
+        assert_eq!(
+            whole(None, Some(ReplicaLocation::In(2))),
+            CopyDecision::Waits,
+            "the replica may be there, or have left"
+        );
+        assert_eq!(whole(None, Some(ReplicaLocation::Gone(id(9)))), CopyDecision::Waits);
+        assert_eq!(whole(None, Some(ReplicaLocation::In(0))), CopyDecision::Goes);
+        assert_eq!(whole(None, None), CopyDecision::Goes);
         let in_first = Copy { folder: 0, ..copy(true) };
-        assert_eq!(fate(&in_first, None, None, |_| true), Fate::Counts);
+        assert_eq!(fate(&in_first, None, None, |_| true), CopyDecision::Counts);
     }
 }

@@ -25,7 +25,7 @@ struct Counts {
     missing: u64,
 }
 
-struct World {
+struct Simulation {
     random: SeededRandom,
     disk: Arc<SimDisk>,
     image: Image,
@@ -41,7 +41,7 @@ fn runtime(random: &SeededRandom, disk: &Arc<SimDisk>) -> Runtime {
     Runtime::simulated(random.next_u64(), disk.clone())
 }
 
-impl World {
+impl Simulation {
     async fn new(seed: u64) -> Self {
         let random = SeededRandom::new(seed);
         let disk = Arc::new(SimDisk::slow());
@@ -190,7 +190,7 @@ async fn a_move_that_is_cut_off_anywhere_leaves_one_replica_with_everything() {
     let seeds = std::env::var("SIMULATION_SEEDS").map_or(60, |seeds| seeds.parse().unwrap());
     let mut sums = Counts::default();
     for seed in 0..seeds {
-        let mut world = World::new(seed).await;
+        let mut world = Simulation::new(seed).await;
         for _ in 0..STEPS {
             world.step().await;
         }
@@ -213,7 +213,7 @@ async fn every_step_of_a_move_can_be_its_last() {
     let (mut copies, mut swapped) = (0, 0);
     // Moving a small log takes about twenty steps.
     for (seed, step) in (0..20).flat_map(|seed| (0..30).map(move |step| (seed, step))) {
-        let mut world = World::new(seed).await;
+        let mut world = Simulation::new(seed).await;
         for _ in 0..6 {
             world.append().await;
         }

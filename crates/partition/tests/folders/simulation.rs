@@ -20,7 +20,7 @@ struct Counts {
     topics: u64,
 }
 
-struct World {
+struct Simulation {
     random: SeededRandom,
     disk: Arc<SimDisk>,
     boots: u64,
@@ -32,7 +32,7 @@ struct World {
     counts: Counts,
 }
 
-impl World {
+impl Simulation {
     async fn new(seed: u64) -> Self {
         let mut world = Self {
             random: SeededRandom::new(seed),
@@ -188,7 +188,7 @@ async fn folders_fail_and_come_back_and_nothing_acknowledged_is_lost() {
     let seeds = std::env::var("SIMULATION_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
     let mut sums = Counts::default();
     for seed in 0..seeds {
-        let mut world = World::new(seed).await;
+        let mut world = Simulation::new(seed).await;
         for _ in 0..STEPS {
             world.step().await;
         }

@@ -37,12 +37,12 @@ pub const U: TopicPartition = TopicPartition::new(TopicId(Uuid::from_u128(0x7002
 const LIMIT: Duration = Duration::from_secs(120);
 
 pub struct Cluster {
-    world: Arc<World>,
+    world: Arc<SharedState>,
     disks: BTreeMap<BrokerId, Arc<SimDisk>>,
 }
 
 /// State that all brokers share.
-pub struct World {
+pub struct SharedState {
     image: watch::Sender<Arc<Image>>,
     running: Mutex<BTreeMap<BrokerId, Running>>,
     /// Pairs of follower and leader that cannot reach each other.
@@ -65,7 +65,7 @@ impl Cluster {
         let topics = [(T, "t"), (U, "u")].into_iter().flat_map(|(id, name)| topic(id, name, options, brokers));
         let records: Vec<Record> = registrations.chain(topics).collect();
         image.replay_all(&records).unwrap();
-        let world = Arc::new(World {
+        let world = Arc::new(SharedState {
             image: watch::Sender::new(Arc::new(image)),
             running: Mutex::default(),
             cut: Mutex::default(),
@@ -79,7 +79,7 @@ impl Cluster {
         cluster
     }
 
-    pub fn world(&self) -> &World {
+    pub fn world(&self) -> &SharedState {
         &self.world
     }
 
@@ -323,7 +323,7 @@ fn registration(broker: BrokerId) -> Record {
     })
 }
 
-impl World {
+impl SharedState {
     fn decide(&self, records: &[Record]) {
         self.image.send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
     }
@@ -332,7 +332,7 @@ impl World {
 /// Ports of one broker to the others.
 struct Link {
     broker: BrokerId,
-    world: Arc<World>,
+    world: Arc<SharedState>,
 }
 
 #[async_trait]
@@ -369,7 +369,7 @@ impl Leaders for Link {
 struct Session {
     follower: BrokerId,
     leader: BrokerId,
-    world: Arc<World>,
+    world: Arc<SharedState>,
     /// High watermark and log start offset that the follower has from the last answer.
     sent: BTreeMap<TopicPartition, (Offset, Offset)>,
 }

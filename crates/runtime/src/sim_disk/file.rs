@@ -19,7 +19,7 @@ pub(super) type Read = (PathBuf, Range<u64>);
 
 /// Properties of a simulated disk, shared by its files.
 #[derive(Default)]
-pub(super) struct Nature {
+pub(super) struct DiskProperties {
     pub(super) fault: Mutex<Option<Fault>>,
     /// Faults of directories that act as separate disks.
     pub(super) faults_in: Mutex<BTreeMap<PathBuf, Fault>>,
@@ -29,7 +29,7 @@ pub(super) struct Nature {
     pub(super) reads: Mutex<Option<Vec<Read>>>,
 }
 
-impl Nature {
+impl DiskProperties {
     /// Returns the fault that applies to a path.
     pub(super) fn fault_at(&self, path: &Path) -> Option<Fault> {
         let everywhere = *self.fault.lock();
@@ -58,18 +58,18 @@ impl Nature {
 
 pub(super) struct SimFile {
     content: Mutex<Content>,
-    nature: Arc<Nature>,
+    nature: Arc<DiskProperties>,
     /// Original path, which determines the disk that the file belongs to.
     made_at: PathBuf,
 }
 
 impl SimFile {
-    pub(super) fn new(nature: Arc<Nature>, path: &Path) -> Self {
+    pub(super) fn new(nature: Arc<DiskProperties>, path: &Path) -> Self {
         Self { content: Mutex::default(), nature, made_at: path.to_owned() }
     }
 
     /// Returns the file after a power failure.
-    pub(super) fn after_crash(&self, nature: &Arc<Nature>, draw: &mut impl FnMut(u64) -> u64) -> Self {
+    pub(super) fn after_crash(&self, nature: &Arc<DiskProperties>, draw: &mut impl FnMut(u64) -> u64) -> Self {
         let content = Mutex::new(self.content.lock().after_crash(draw));
         Self { content, nature: nature.clone(), made_at: self.made_at.clone() }
     }

@@ -1,6 +1,6 @@
 //! Directories of a simulated disk: current names, synced names, and the unsynced changes between them.
 
-use super::file::{Nature, SimFile};
+use super::file::{DiskProperties, SimFile};
 use crate::disk::EntryKind;
 use std::collections::BTreeMap;
 use std::io;
@@ -238,7 +238,7 @@ impl Tree {
 
     /// Returns the tree after a power failure, on a disk with the properties `nature`. Of each directory's unsynced
     /// changes only the first `draw(changes)` survive.
-    pub(super) fn after_crash(&self, nature: &Arc<Nature>, mut draw: impl FnMut(u64) -> u64) -> Self {
+    pub(super) fn after_crash(&self, nature: &Arc<DiskProperties>, mut draw: impl FnMut(u64) -> u64) -> Self {
         let mut left = Self::default();
         self.copy((ROOT, ROOT), &mut left, nature, &mut draw);
         left
@@ -249,7 +249,7 @@ impl Tree {
         &self,
         (id, to): (FolderId, FolderId),
         left: &mut Self,
-        nature: &Arc<Nature>,
+        nature: &Arc<DiskProperties>,
         draw: &mut impl FnMut(u64) -> u64,
     ) {
         let folder = &self.folders[id];

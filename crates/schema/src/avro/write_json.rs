@@ -36,12 +36,12 @@ pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: u
             write(nodes, branches[branch], datum, depth + 1, out)?;
         }
         Node::Array(item) => {
-            let mut between = Between::begin(out, '[');
+            let mut between = Separator::begin(out, '[');
             datum.blocks(|datum| write(nodes, *item, datum, depth + 1, between.next(out)))?;
             out.push(']');
         }
         Node::Map(value) => {
-            let mut between = Between::begin(out, '{');
+            let mut between = Separator::begin(out, '{');
             datum.blocks(|datum| {
                 text(between.next(out), datum.string()?);
                 out.push(':');
@@ -50,7 +50,7 @@ pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: u
             out.push('}');
         }
         Node::Record(record) => {
-            let mut between = Between::begin(out, '{');
+            let mut between = Separator::begin(out, '{');
             for field in &record.fields {
                 text(between.next(out), &field.name);
                 out.push(':');
@@ -63,9 +63,9 @@ pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: u
 }
 
 /// State for the commas between the members of an array or object.
-struct Between(bool);
+struct Separator(bool);
 
-impl Between {
+impl Separator {
     fn begin(out: &mut String, open: char) -> Self {
         out.push(open);
         Self(false)

@@ -24,7 +24,7 @@ struct Entry {
 
 /// Current row and nesting depth.
 #[derive(Clone, Copy)]
-struct Place {
+struct RowPosition {
     row: usize,
     depth: usize,
 }
@@ -84,7 +84,7 @@ impl Plan {
                 match self.find(&name, hint)? {
                     None => drop(cursor.skip(depth + 1)?),
                     Some(index) => {
-                        found += usize::from(self.member(index, cursor, columns, Place { row, depth })?);
+                        found += usize::from(self.member(index, cursor, columns, RowPosition { row, depth })?);
                         hint = index + 1;
                     }
                 }
@@ -98,8 +98,8 @@ impl Plan {
     }
 
     /// Reads the value of a field. Returns false if the object already had a field with this name.
-    fn member(&self, index: usize, cursor: &mut Cursor<'_>, columns: &mut [Column], place: Place) -> Fit<bool> {
-        let Place { row, depth } = place;
+    fn member(&self, index: usize, cursor: &mut Cursor<'_>, columns: &mut [Column], place: RowPosition) -> Fit<bool> {
+        let RowPosition { row, depth } = place;
         let (entry, column) = (&self.fields[index], &mut columns[index]);
         let first = column.len() == row;
         // The last of several fields with the same name wins, as in other JSON parsers.

@@ -154,7 +154,7 @@ pub async fn follow(quorum: Quorum, partitions: Partitions, coordinator: Coordin
 
 /// A led partition, and the epoch in which this node leads it. A node that lost and regained a partition has another
 /// epoch, and records of the leader in between.
-type Led = (PartitionHandle, LeaderEpoch);
+type LedPartition = (PartitionHandle, LeaderEpoch);
 
 /// Callbacks for gained and lost leadership.
 struct Elections<'a> {
@@ -163,12 +163,14 @@ struct Elections<'a> {
 }
 
 impl Elections<'_> {
-    fn bring_up_to_date(&self, now: Vec<Led>, led: &mut BTreeMap<PartitionIndex, Led>) {
-        let now: BTreeMap<PartitionIndex, Led> = now.into_iter().map(|led| (led.0.id().partition, led)).collect();
+    fn bring_up_to_date(&self, now: Vec<LedPartition>, led: &mut BTreeMap<PartitionIndex, LedPartition>) {
+        let now: BTreeMap<PartitionIndex, LedPartition> =
+            now.into_iter().map(|led| (led.0.id().partition, led)).collect();
         // A partition that was closed and opened again counts as a different one.
-        let is_among = |of: &BTreeMap<PartitionIndex, Led>, index: &PartitionIndex, (one, epoch): &Led| {
-            of.get(index).is_some_and(|(other, before)| other.is_same(one) && before == epoch)
-        };
+        let is_among =
+            |of: &BTreeMap<PartitionIndex, LedPartition>, index: &PartitionIndex, (one, epoch): &LedPartition| {
+                of.get(index).is_some_and(|(other, before)| other.is_same(one) && before == epoch)
+            };
         led.iter()
             .filter(|(index, before)| !is_among(&now, index, before))
             .for_each(|(index, _)| (self.resigned)(*index));
@@ -179,7 +181,7 @@ impl Elections<'_> {
     }
 }
 
-fn led_of(partitions: &Partitions, topic: &str) -> Vec<Led> {
+fn led_of(partitions: &Partitions, topic: &str) -> Vec<LedPartition> {
     let led = |handle: PartitionHandle| {
         let bounds = handle.bounds();
         bounds.is_leader.then_some((handle, bounds.leader_epoch))

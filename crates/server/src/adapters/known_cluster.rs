@@ -9,9 +9,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Cached view of the latest metadata image.
-pub struct KnownCluster(Mutex<Known>);
+pub struct KnownCluster(Mutex<CachedCluster>);
 
-struct Known {
+struct CachedCluster {
     metadata: watch::Receiver<Arc<Image>>,
     latest: Arc<View>,
 }
@@ -28,7 +28,7 @@ impl KnownCluster {
     pub fn new(quorum: &Quorum) -> Self {
         let mut metadata = quorum.watch();
         let image = metadata.borrow_and_update().clone();
-        Self(Mutex::new(Known { metadata, latest: Arc::new(View { image, version: 0 }) }))
+        Self(Mutex::new(CachedCluster { metadata, latest: Arc::new(View { image, version: 0 }) }))
     }
 }
 

@@ -33,7 +33,7 @@ pub fn start(
     let components = Arc::new(TopicComponents::new(topics.clone()));
     let functions =
         Arc::new(Functions::new(Ports { engine, components, topics, schemas, logs: logs.clone(), metrics }));
-    host.register(Arc::new(Face(functions.clone())));
+    host.register(Arc::new(SharedFunctions(functions.clone())));
     let kept = logs.clone();
     runtime.tasks.spawn_until_stopped("logs of deleted functions are dropped", async move {
         while deployments.changed().await.is_ok() {
@@ -47,10 +47,10 @@ pub fn start(
 }
 
 /// Shares one instance between the task host and the API for uploads.
-struct Face(Arc<Functions>);
+struct SharedFunctions(Arc<Functions>);
 
 #[async_trait]
-impl Kind for Face {
+impl Kind for SharedFunctions {
     fn kind(&self) -> DeploymentKind {
         self.0.kind()
     }

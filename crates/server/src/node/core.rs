@@ -6,7 +6,7 @@ use crate::adapters::topics::LogTopics;
 use crate::cluster::{Links, cluster_ports};
 use crate::kinds::tier::Cold;
 use crate::node::advertised;
-use crate::node::following::Door;
+use crate::node::following::DynamicListener;
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
@@ -123,7 +123,7 @@ impl Core {
         runtime: &Runtime,
         metrics: &Metrics,
         settings: &Settings,
-        doors: &[Door],
+        doors: &[DynamicListener],
     ) -> Result<Arc<dyn Handler>, Error> {
         let rules = settings.listeners.iter().filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
         let sasl = millstream_broker::Sasl { listeners: rules.collect(), users: settings.users.0.clone() };

@@ -5,7 +5,7 @@ use crate::settings::{ListenerLimits, SettingsError};
 use crate::{KafkaListener, Settings};
 use millstream_metadata::Image;
 use millstream_metadata::quotas::{CONNECTION_CREATION_RATE, EntityKind};
-use millstream_net::{AddressRates, ConnectionLimits, ListenerPlaces, Places, Tls, TlsFiles};
+use millstream_net::{AddressRates, ConnectionLimits, ConnectionQuota, ListenerQuota, Tls, TlsFiles};
 use millstream_partition::Partitions;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -22,16 +22,16 @@ pub(super) struct Following {
     pub(super) settings: Settings,
     pub(super) quorum: Quorum,
     pub(super) partitions: Partitions,
-    pub(super) places: Arc<Places>,
+    pub(super) places: Arc<ConnectionQuota>,
     /// In the order of the settings' listeners.
-    pub(super) doors: Vec<Door>,
+    pub(super) doors: Vec<DynamicListener>,
     /// Limit of open files of the process.
     pub(super) files: Option<u64>,
 }
 
 /// The parts of a listener that can change while it serves.
-pub(super) struct Door {
-    pub(super) places: ListenerPlaces,
+pub(super) struct DynamicListener {
+    pub(super) places: ListenerQuota,
     pub(super) tls: Option<Arc<Tls>>,
 }
 
@@ -61,7 +61,7 @@ impl OfListener {
 
 /// Dynamic options as of one metadata image.
 #[derive(Debug, Clone, PartialEq)]
-struct Said {
+struct DynamicOptions {
     options: Vec<Option<String>>,
     listeners: Vec<OfListener>,
     address_rates: AddressRates,
@@ -69,7 +69,7 @@ struct Said {
     move_rate: f64,
 }
 
-impl Said {
+impl DynamicOptions {
     fn of(image: &Image, settings: &Settings) -> Self {
         let listeners = settings.listeners.iter().map(|listener| OfListener::of(image, settings.node_id, listener));
         let options = Settings::dynamic().map(|name| image.broker_option(settings.node_id, name).map(str::to_owned));
@@ -104,12 +104,12 @@ impl Following {
     /// Applies the current options, then every change until the node stops.
     pub(super) async fn begin(self) {
         let mut images = self.quorum.watch();
-        let mut said = Said::of(&images.borrow_and_update().clone(), &self.settings);
+        let mut said = DynamicOptions::of(&images.borrow_and_update().clone(), &self.settings);
         self.apply(&said).await;
         let tasks = self.runtime.tasks.clone();
         tasks.spawn_until_stopped("options that are set while the node runs", async move {
             while images.changed().await.is_ok() {
-                let now = Said::of(&images.borrow_and_update().clone(), &self.settings);
+                let now = DynamicOptions::of(&images.borrow_and_update().clone(), &self.settings);
                 if now != said {
                     self.apply(&now).await;
                     said = now;
@@ -118,7 +118,7 @@ impl Following {
         });
     }
 
-    async fn apply(&self, said: &Said) {
+    async fn apply(&self, said: &DynamicOptions) {
         self.partitions.set_move_rate(said.move_rate);
         for (door, OfListener { connections, tls }) in self.doors.iter().zip(&said.listeners) {
             door.places.limit(connections.max, connections.rate);

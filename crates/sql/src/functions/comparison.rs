@@ -1,7 +1,7 @@
 //! Comparisons for which DataFusion's type coercion has another result than PostgreSQL, or none.
 
 use super::difference::length;
-use super::meanings::text;
+use super::postgres_semantics::text;
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::expr::InList;

@@ -1,6 +1,6 @@
 //! Differences of two timestamps. In PostgreSQL they are intervals of days and a time, in DataFusion durations.
 
-use super::meanings::text;
+use super::postgres_semantics::text;
 use crate::Error;
 use arrow::array::{AsArray, DurationMicrosecondArray};
 use arrow::datatypes::{DataType, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};

@@ -62,7 +62,7 @@ pub(crate) async fn spec(state: &SessionState, sql: &str, context: &Arc<Context>
         output,
         partitions: header.partitions,
         on_error: header.on_error,
-        from_earliest: header.from_earliest,
+        start_at: header.start_at,
         guarantee: header.guarantee,
         shares_topic: false,
         commit_interval_ms: header.commit_interval_ms,

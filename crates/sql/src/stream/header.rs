@@ -8,7 +8,7 @@ use crate::Error;
 use crate::guard::{Placed, check_depth, split_statements, tokens};
 use crate::statement::identifier;
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_task::{ErrorPolicy, Guarantee};
+use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 
 /// Name, options and query.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) struct Header {
     pub(crate) topic: Option<String>,
     pub(crate) partitions: Option<i32>,
     pub(crate) on_error: ErrorPolicy,
-    pub(crate) from_earliest: bool,
+    pub(crate) start_at: StartAt,
     pub(crate) guarantee: Guarantee,
     pub(crate) commit_interval_ms: Option<u64>,
     pub(crate) query: String,
@@ -69,7 +69,7 @@ impl Header {
             topic: None,
             partitions: None,
             on_error: ErrorPolicy::Fail,
-            from_earliest: true,
+            start_at: StartAt::Earliest,
             guarantee: Guarantee::ExactlyOnce,
             commit_interval_ms: None,
             query: String::new(),
@@ -119,9 +119,9 @@ impl Header {
                 self.topic = Some(value.to_owned());
             }
             "start" => {
-                self.from_earliest = match value {
-                    "earliest" => true,
-                    "latest" => false,
+                self.start_at = match value {
+                    "earliest" => StartAt::Earliest,
+                    "latest" => StartAt::Latest,
                     _ => return Err(wrong("'earliest' or 'latest'")),
                 };
             }
@@ -233,7 +233,7 @@ mod tests {
                 topic: Some("late.flights".into()),
                 partitions: Some(3),
                 on_error: ErrorPolicy::DeadLetter,
-                from_earliest: false,
+                start_at: StartAt::Latest,
                 guarantee: Guarantee::AtLeastOnce,
                 commit_interval_ms: Some(20),
                 query: "select 'as', \"A\" from f".into()

@@ -49,7 +49,7 @@ impl Kind for StreamKind {
             dead_letter_topic: spec.dead_letter_topic(),
             guarantee: spec.guarantee,
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
-            from_earliest: spec.from_earliest,
+            start_at: spec.start_at,
             batch_bytes_max: BATCH_BYTES_MAX,
             operator: Box::new(move |partition| {
                 Ok(Box::new(StreamOperator {

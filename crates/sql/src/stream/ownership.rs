@@ -12,16 +12,16 @@ use millstream_schema::{
 
 /// Existing stream and topic with the names that a `CREATE STREAM` statement uses.
 #[derive(Debug, Clone, Default)]
-pub struct Found {
+pub struct ExistingNames {
     /// The stream of that name.
     pub stream: Option<StreamSpec>,
     /// Output topic of the stream.
-    pub topic: Option<FoundTopic>,
+    pub topic: Option<ExistingTopic>,
 }
 
 /// An existing topic.
 #[derive(Debug, Clone, Default)]
-pub struct FoundTopic {
+pub struct ExistingTopic {
     /// True if any record was ever written to the topic.
     pub has_records: bool,
     /// Other deployments that write to the topic, such as `function "enrich"`.
@@ -45,7 +45,12 @@ pub enum Creation {
 ///
 /// # Errors
 /// The stream exists, the topic belongs to others, or the columns do not match the schema of the topic.
-pub fn decide(sql: &str, spec: StreamSpec, found: &Found, schemas: &dyn SchemaLookup) -> Result<Creation, Error> {
+pub fn decide(
+    sql: &str,
+    spec: StreamSpec,
+    found: &ExistingNames,
+    schemas: &dyn SchemaLookup,
+) -> Result<Creation, Error> {
     let header = Header::parse(sql)?;
     let replaced = match (&found.stream, header.existing) {
         (Some(_), Existing::Keep) => return Ok(Creation::Exists),
@@ -81,7 +86,7 @@ fn exists(name: &str) -> Error {
 }
 
 /// Returns the reason why a topic belongs to others, or `None` for a topic that was created but never used.
-fn in_use(topic: &FoundTopic, has_schema: bool) -> Option<String> {
+fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> {
     match (topic.writers.first(), topic.has_records, has_schema) {
         (Some(writer), ..) => Some(format!("is written by the {writer}")),
         (None, true, _) => Some("holds records".to_owned()),
@@ -216,7 +221,7 @@ mod tests {
             schema: format!(r#"{{"type":"object","properties":{{{properties}}}}}"#),
             partitions: None,
             on_error: ErrorPolicy::Fail,
-            from_earliest: true,
+            start_at: millstream_task::StartAt::Earliest,
             guarantee: Guarantee::ExactlyOnce,
             shares_topic: false,
             commit_interval_ms: None,
@@ -226,8 +231,8 @@ mod tests {
     const PRICE: &str = r#""price":{"type":["number","null"]}"#;
     const TEXT: &str = r#""price":{"type":["string","null"]}"#;
 
-    fn used() -> Option<FoundTopic> {
-        Some(FoundTopic { has_records: true, writers: Vec::new() })
+    fn used() -> Option<ExistingTopic> {
+        Some(ExistingTopic { has_records: true, writers: Vec::new() })
     }
 
     fn schemas(topic: &str) -> MemorySchemas {
@@ -238,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_stream_does_not_replace_another_unless_it_says_so() {
-        let found = Found { stream: Some(spec("st", "st", PRICE)), topic: used() };
+        let found = ExistingNames { stream: Some(spec("st", "st", PRICE)), topic: used() };
         let decide = |sql: &str| decide(sql, spec("st", "st", PRICE), &found, &schemas("st"));
         let error = decide("CREATE STREAM st AS SELECT 1").expect_err("a conflict");
         assert_eq!(error.kind(), millstream_types::ErrorKind::Conflict);
@@ -258,12 +263,12 @@ mod tests {
     fn a_topic_that_others_use_is_only_written_by_name_and_keeps_its_schema() {
         let writers = vec!["function \"enrich\"".to_owned()];
         let uses = [
-            (FoundTopic { has_records: true, ..FoundTopic::default() }, MemorySchemas::new(), "holds records"),
-            (FoundTopic::default(), schemas("prices"), "has a schema"),
-            (FoundTopic { writers, ..FoundTopic::default() }, MemorySchemas::new(), "written by the function"),
+            (ExistingTopic { has_records: true, ..ExistingTopic::default() }, MemorySchemas::new(), "holds records"),
+            (ExistingTopic::default(), schemas("prices"), "has a schema"),
+            (ExistingTopic { writers, ..ExistingTopic::default() }, MemorySchemas::new(), "written by the function"),
         ];
         for (topic, schemas, words) in uses {
-            let found = Found { stream: None, topic: Some(topic) };
+            let found = ExistingNames { stream: None, topic: Some(topic) };
             let decide = |sql: &str| decide(sql, spec("prices", "prices", PRICE), &found, &schemas);
             for sql in ["CREATE STREAM prices AS SELECT 1", "CREATE OR REPLACE STREAM prices AS SELECT 1"] {
                 let text = decide(sql).expect_err(sql).to_string();
@@ -277,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_topic_that_was_only_created_becomes_the_streams_own() {
-        let found = Found { stream: None, topic: Some(FoundTopic::default()) };
+        let found = ExistingNames { stream: None, topic: Some(ExistingTopic::default()) };
         let made =
             decide("CREATE STREAM p AS SELECT 1", spec("p", "p", PRICE), &found, &MemorySchemas::new()).expect("made");
         assert!(matches!(made, Creation::Deploy { registers: true, spec } if !spec.shares_topic));
@@ -286,7 +291,7 @@ mod tests {
     #[test]
     fn columns_that_do_not_fit_a_shared_topic_are_named() {
         let sql = "CREATE STREAM s WITH (topic = 'prices') AS SELECT 1";
-        let found = Found { stream: None, topic: used() };
+        let found = ExistingNames { stream: None, topic: used() };
         for (properties, words) in [
             (TEXT, "\"price\" is a number there and would be a string"),
             (r#""other":{"type":"string"}"#, "has no column \"other\""),
@@ -298,9 +303,9 @@ mod tests {
 
     #[test]
     fn a_next_generation_keeps_earlier_records_readable() {
-        let found = Found { stream: Some(spec("prices", "prices", PRICE)), topic: used() };
+        let found = ExistingNames { stream: Some(spec("prices", "prices", PRICE)), topic: used() };
         let sql = "CREATE OR REPLACE STREAM prices AS SELECT 1";
-        let replaced = |properties: &str, found: &Found| {
+        let replaced = |properties: &str, found: &ExistingNames| {
             decide(sql, spec("prices", "prices", properties), found, &schemas("prices"))
         };
         let Ok(Creation::Deploy { spec: kept, .. }) = replaced(r#""volume":{"type":"integer"}"#, &found) else {
@@ -310,7 +315,7 @@ mod tests {
         assert!(kept.schema.contains("\"price\""), "{}", kept.schema);
         let text = replaced(TEXT, &found).expect_err("another type").to_string();
         assert!(text.contains("\"price\" is a number there and would be a string"), "{text}");
-        let unused = Found { topic: Some(FoundTopic::default()), ..found };
+        let unused = ExistingNames { topic: Some(ExistingTopic::default()), ..found };
         assert!(replaced(TEXT, &unused).is_ok(), "nothing was written yet");
     }
 }

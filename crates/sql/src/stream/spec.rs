@@ -1,7 +1,7 @@
 //! Spec of a deployed continuous query.
 
 use crate::Error;
-use millstream_task::{ErrorPolicy, Guarantee};
+use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 
 /// Content of a `CREATE STREAM` statement. Stored as the spec of its deployment: fields are only ever added.
@@ -25,9 +25,9 @@ pub struct StreamSpec {
     /// Handling of records that do not match the input's schema or on which an expression fails.
     #[serde(default)]
     pub on_error: ErrorPolicy,
-    /// Start position: true for the first available record, false for the end of the input.
-    #[serde(default = "yes")]
-    pub from_earliest: bool,
+    /// Initial position in the input.
+    #[serde(default, rename = "from_earliest", with = "from_earliest")]
+    pub start_at: StartAt,
     /// Delivery guarantee.
     #[serde(default)]
     pub guarantee: Guarantee,
@@ -39,8 +39,18 @@ pub struct StreamSpec {
     pub commit_interval_ms: Option<u64>,
 }
 
-const fn yes() -> bool {
-    true
+/// Stored form of the initial position: true for the start of the log.
+mod from_earliest {
+    use millstream_task::StartAt;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(start_at: &StartAt, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bool(*start_at == StartAt::Earliest)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<StartAt, D::Error> {
+        Ok(if bool::deserialize(deserializer)? { StartAt::Earliest } else { StartAt::Latest })
+    }
 }
 
 impl StreamSpec {

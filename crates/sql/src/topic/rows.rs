@@ -24,7 +24,7 @@ pub(crate) struct Maker {
 }
 
 /// Result of a conversion.
-pub(crate) struct Made {
+pub(crate) struct ConvertedRows {
     pub(crate) batch: RecordBatch,
     /// Index of the record for each row; `None` if every record is a row.
     pub(crate) records: Option<Vec<u32>>,
@@ -64,7 +64,7 @@ impl Maker {
     }
 
     /// Converts those `records` of `partition` that are in `scope`.
-    pub(crate) fn make(&mut self, records: &Columns, partition: i32, scope: &Scope) -> Result<Made, Error> {
+    pub(crate) fn make(&mut self, records: &Columns, partition: i32, scope: &Scope) -> Result<ConvertedRows, Error> {
         let within = |index: usize| scope.has(records.offsets[index], records.timestamps[index]);
         let (values, chosen, bad) = match &mut self.decoder {
             Some(decoder) => {
@@ -81,11 +81,11 @@ impl Maker {
         if self.rows == Rows::Bad {
             let chosen: Vec<u32> = bad.iter().map(|row| row.index).collect();
             let batch = self.batch(records, partition, &Chosen { rows: Some(&chosen), values: None, bad: &bad })?;
-            return Ok(Made { batch, records: Some(chosen), bad });
+            return Ok(ConvertedRows { batch, records: Some(chosen), bad });
         }
         let batch =
             self.batch(records, partition, &Chosen { rows: chosen.as_deref(), values: values.as_ref(), bad: &bad })?;
-        Ok(Made { batch, records: chosen, bad })
+        Ok(ConvertedRows { batch, records: chosen, bad })
     }
 
     fn batch(&self, records: &Columns, partition: i32, chosen: &Chosen<'_>) -> Result<RecordBatch, Error> {

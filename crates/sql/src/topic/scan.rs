@@ -114,7 +114,7 @@ struct Reading {
 }
 
 /// Result of a read.
-enum Found {
+enum ReadResult {
     Records(Columns),
     /// Number of records.
     Count(usize),
@@ -142,9 +142,9 @@ impl Reading {
                 continue;
             }
             let rows = match self.fetch().await? {
-                Found::Count(count) => self.count(count)?,
-                Found::Records(records) if records.is_empty() => continue,
-                Found::Records(records) => self.make(&records)?,
+                ReadResult::Count(count) => self.count(count)?,
+                ReadResult::Records(records) if records.is_empty() => continue,
+                ReadResult::Records(records) => self.make(&records)?,
             };
             self.rows += rows.num_rows();
             self.made = (rows.num_rows() > 0).then_some(rows);
@@ -233,7 +233,7 @@ impl Reading {
     }
 
     /// Returns the next records, possibly an empty list.
-    async fn fetch(&mut self) -> Result<Found, DataFusionError> {
+    async fn fetch(&mut self) -> Result<ReadResult, DataFusionError> {
         let (batches, start) = (self.fetch_batches().await?, self.piece.next);
         let bytes: usize = batches.iter().map(Batch::size).sum();
         let (mut records, mut counted, is_empty) = (Columns::default(), 0, batches.is_empty());
@@ -264,9 +264,9 @@ impl Reading {
         self.reservation.try_resize(bytes.max(records.payload_bytes()))?;
         if self.counts {
             let end = self.piece.end.0;
-            return Ok(Found::Count(counted + records.offsets.iter().filter(|offset| **offset < end).count()));
+            return Ok(ReadResult::Count(counted + records.offsets.iter().filter(|offset| **offset < end).count()));
         }
-        Ok(Found::Records(records))
+        Ok(ReadResult::Records(records))
     }
 
     /// Reads batches starting at the next offset.

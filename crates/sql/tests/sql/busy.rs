@@ -1,6 +1,6 @@
 //! Tests that other work continues while queries use all their time.
 
-use crate::fixture::flights;
+use crate::harness::flights;
 use futures::StreamExt;
 use std::time::Duration;
 
@@ -8,20 +8,20 @@ const LONG: &str = "SELECT sum(a.value * b.value) FROM generate_series(1, 100000
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_queries_hold_up_neither_short_ones_nor_streams() {
-    let fixture = flights().await;
+    let harness = flights().await;
     let mut long = Vec::new();
     for _ in 0..6 {
-        let mut query = fixture.engine.query(LONG).await.expect("a query");
+        let mut query = harness.engine.query(LONG).await.expect("a query");
         assert!(tokio::time::timeout(Duration::from_millis(50), query.next()).await.is_err());
         long.push(query);
     }
     let short = async {
         for _ in 0..3 {
-            assert_eq!(fixture.rows("SELECT count(*) AS n FROM flights").await.len(), 1);
+            assert_eq!(harness.rows("SELECT count(*) AS n FROM flights").await.len(), 1);
         }
         // Streams are compiled and run on the shared compute threads.
         let stream = "CREATE STREAM late AS SELECT flight FROM flights WHERE flight > 1";
-        fixture.engine.create_stream_spec(stream).await.expect("a stream");
+        harness.engine.create_stream_spec(stream).await.expect("a stream");
     };
     assert!(tokio::time::timeout(Duration::from_secs(30), short).await.is_ok(), "short queries wait for long ones");
     drop(long);

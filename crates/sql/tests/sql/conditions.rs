@@ -1,6 +1,6 @@
 //! Conditions over the records of a topic, for readers that are no queries.
 
-use crate::fixture::Fixture;
+use crate::harness::Harness;
 use millstream_record::Columns;
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ fn records(values: &[&str]) -> Arc<Columns> {
 
 #[tokio::test]
 async fn a_condition_sees_what_a_query_sees() {
-    let fixture = Fixture::new();
-    fixture.topic("orders", 1, Some(ORDERS)).await;
-    fixture.topic("raw", 1, None).await;
+    let harness = Harness::new();
+    harness.topic("orders", 1, Some(ORDERS)).await;
+    harness.topic("raw", 1, None).await;
     let values = [
         r#"{"user":"ada","amount":120.5}"#,
         r#"{"user":"bob","amount":9}"#,
@@ -38,21 +38,21 @@ async fn a_condition_sees_what_a_query_sees() {
         ("raw", "_value LIKE 'b%'", &[2], 0),
         ("raw", "_value->>'user' = 'eve'", &[3], 0),
     ] {
-        let compiled = fixture.engine.condition(topic, condition).await;
+        let compiled = harness.engine.condition(topic, condition).await;
         let compiled = compiled.unwrap_or_else(|error| panic!("{condition}: {error}"));
         let matches =
             compiled.matches(0, records(&values)).await.unwrap_or_else(|error| panic!("{condition}: {error}"));
         assert_eq!((matches.rows.as_slice(), matches.unfit), (expected, unfit), "{condition}");
     }
-    let numbers = fixture.engine.condition("raw", "(_value->>'amount')::double > 100").await.expect("a condition");
+    let numbers = harness.engine.condition("raw", "(_value->>'amount')::double > 100").await.expect("a condition");
     let matches = numbers.matches(0, records(&[values[0], values[1], values[3]])).await.expect("numbers");
     assert_eq!(matches.rows, [0, 2]);
 }
 
 #[tokio::test]
 async fn what_is_no_condition_is_refused_in_words() {
-    let fixture = Fixture::new();
-    fixture.topic("orders", 1, Some(ORDERS)).await;
+    let harness = Harness::new();
+    harness.topic("orders", 1, Some(ORDERS)).await;
     for (condition, words) in [
         ("amuont > 100", "amuont"),
         ("amount", "not a condition"),
@@ -61,10 +61,10 @@ async fn what_is_no_condition_is_refused_in_words() {
         ("amount > (SELECT max(amount) FROM orders)", "millstream sql"),
         ("count(*) > 1", "count"),
     ] {
-        let error = fixture.engine.condition("orders", condition).await.err().expect(condition).to_string();
+        let error = harness.engine.condition("orders", condition).await.err().expect(condition).to_string();
         assert!(error.contains(words), "{condition}: {error}");
     }
-    fixture.topic("raw", 1, None).await;
-    let error = fixture.engine.condition("raw", "amount > 100").await.err().expect("no such column").to_string();
+    harness.topic("raw", 1, None).await;
+    let error = harness.engine.condition("raw", "amount > 100").await.err().expect("no such column").to_string();
     assert!(error.contains("(_value->>'amount')::double"), "{error}");
 }

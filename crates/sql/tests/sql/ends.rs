@@ -1,6 +1,6 @@
 //! Queries that need only records at the ends of a topic return the same result as a full scan but read little.
 
-use crate::fixture::Fixture;
+use crate::harness::Harness;
 use millstream_record::Columns;
 use millstream_runtime::{Random, SeededRandom};
 use millstream_sql::Limits;
@@ -12,21 +12,21 @@ use std::time::Duration;
 const NUMBERS: &str = r#"{"type":"object","required":["n"],"properties":{"n":{"type":"integer"}}}"#;
 
 /// A topic with 2 partitions of 2,000 batches each, which are read one by one.
-async fn long_topic() -> Fixture {
-    let fixture = Fixture::limited(Limits { read_bytes_max: 1, ..Limits::default() });
-    fixture.topic("t", 2, Some(NUMBERS)).await;
+async fn long_topic() -> Harness {
+    let harness = Harness::limited(Limits { read_bytes_max: 1, ..Limits::default() });
+    harness.topic("t", 2, Some(NUMBERS)).await;
     for n in 0..2000 {
         let value = format!(r#"{{"n":{n}}}"#);
         for partition in 0..2 {
-            fixture.append("t", partition, &[(n * 1000, None, Some(value.as_bytes()))]).await;
+            harness.append("t", partition, &[(n * 1000, None, Some(value.as_bytes()))]).await;
         }
     }
-    fixture
+    harness
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_lies_at_an_end_is_found_without_a_full_scan() {
-    let fixture = long_topic().await;
+    let harness = long_topic().await;
     for (sql, expected) in [
         ("SELECT max(_offset) AS a FROM t", json!([{"a": 1999}])),
         ("SELECT min(_offset) AS a, max(_offset) AS b FROM t", json!([{"a": 0, "b": 1999}])),
@@ -38,32 +38,32 @@ async fn what_lies_at_an_end_is_found_without_a_full_scan() {
         ("SELECT n AS m FROM t WHERE n < 1990 ORDER BY _timestamp DESC LIMIT 1", json!([{"m": 1989}])),
         ("SELECT n FROM t ORDER BY _offset LIMIT 2", json!([{"n": 0}, {"n": 0}])),
     ] {
-        fixture.topics.reads.lock().clear();
-        assert_eq!(json!(fixture.rows(sql).await), expected, "{sql}");
-        let reads = fixture.topics.reads.lock().len();
+        harness.topics.reads.lock().clear();
+        assert_eq!(json!(harness.rows(sql).await), expected, "{sql}");
+        let reads = harness.topics.reads.lock().len();
         assert!(reads <= 800, "{sql}: {reads} of 4000 batches were read");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_counted_by_the_headers_of_their_batches() {
-    let fixture = Fixture::new();
-    fixture.topic("t", 1, None).await;
+    let harness = Harness::new();
+    harness.topic("t", 1, None).await;
     for n in 0..50 {
-        fixture.append("t", 0, &[(n, None, Some(b"x")), (n, None, None)]).await;
+        harness.append("t", 0, &[(n, None, Some(b"x")), (n, None, None)]).await;
     }
-    fixture.topics.inner.delete_before("t", 0, Offset(3));
-    assert_eq!(fixture.rows("SELECT count(*) AS n FROM t").await, [json!({"n": 97})]);
-    assert_eq!(fixture.rows("SELECT count(*) AS n FROM t WHERE _offset > 50").await, [json!({"n": 49})]);
+    harness.topics.inner.delete_before("t", 0, Offset(3));
+    assert_eq!(harness.rows("SELECT count(*) AS n FROM t").await, [json!({"n": 97})]);
+    assert_eq!(harness.rows("SELECT count(*) AS n FROM t WHERE _offset > 50").await, [json!({"n": 49})]);
 }
 
 /// A topic as after years of use: committed and aborted transactions, gaps, unordered timestamps, records that do not
 /// match the schema.
-async fn random_topic(random: &SeededRandom) -> Fixture {
-    let fixture = Fixture::limited(Limits { read_bytes_max: 1 << random.below(10), ..Limits::default() });
+async fn random_topic(random: &SeededRandom) -> Harness {
+    let harness = Harness::limited(Limits { read_bytes_max: 1 << random.below(10), ..Limits::default() });
     let partitions = i32::try_from(1 + random.below(3)).expect("small");
-    fixture.topic("t", partitions, Some(NUMBERS)).await;
-    let view = fixture.topics.topic("t").expect("the topic");
+    harness.topic("t", partitions, Some(NUMBERS)).await;
+    let view = harness.topics.topic("t").expect("the topic");
     for partition in view.topic_partitions() {
         let mut time = 1000;
         for number in 0..random.below(60) {
@@ -79,34 +79,34 @@ async fn random_topic(random: &SeededRandom) -> Fixture {
             let base = match random.below(4) {
                 0 => {
                     let id = format!("{partition}-{number}");
-                    let producer = fixture.topics.producer(&id, Duration::from_secs(60)).await.expect("a producer");
+                    let producer = harness.topics.producer(&id, Duration::from_secs(60)).await.expect("a producer");
                     let base = producer.append(partition, &records).await.expect("appended");
                     match random.below(2) {
                         0 => producer.commit("g", &[]).await.expect("committed"),
-                        _ => fixture.topics.abort(&id).await.expect("aborted"),
+                        _ => harness.topics.abort(&id).await.expect("aborted"),
                     }
                     base
                 }
-                _ => fixture.topics.append(partition, &records).await.expect("appended"),
+                _ => harness.topics.append(partition, &records).await.expect("appended"),
             };
             if random.below(5) == 0 {
-                fixture.topics.compacted.lock().insert((partition.partition.0, base.0));
+                harness.topics.compacted.lock().insert((partition.partition.0, base.0));
             }
         }
         if random.below(3) == 0 {
             let start = i64::try_from(random.below(40)).expect("small");
-            fixture.topics.inner.delete_before("t", partition.partition.0, Offset(start));
+            harness.topics.inner.delete_before("t", partition.partition.0, Offset(start));
         }
     }
-    fixture
+    harness
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ends_are_those_of_a_full_scan() {
     for seed in 0..8 {
         let random = SeededRandom::new(seed);
-        let fixture = random_topic(&random).await;
-        let all = fixture.rows("SELECT _partition AS p, _offset AS o, _timestamp::bigint AS t, n FROM t").await;
+        let harness = random_topic(&random).await;
+        let all = harness.rows("SELECT _partition AS p, _offset AS o, _timestamp::bigint AS t, n FROM t").await;
         let conditions = ["true", "n % 7 = 3", "n = 1000", "_partition = 0 AND n > 50", "_offset > 20 AND n < 90"];
         for condition in [0, 1].map(|_| conditions[usize::try_from(random.below(5)).expect("small")]) {
             let is_in = |row: &&Value| {
@@ -125,9 +125,9 @@ async fn ends_are_those_of_a_full_scan() {
                 "SELECT min(_offset) AS a, max(_offset) AS b, min(_timestamp)::bigint AS c, max(_timestamp)::bigint AS d FROM t WHERE {condition}"
             );
             let expected = json!({"a": of("o").min(), "b": of("o").max(), "c": of("t").min(), "d": of("t").max()});
-            assert_eq!(fixture.rows(&sql).await, [expected], "seed {seed}: {sql}");
+            assert_eq!(harness.rows(&sql).await, [expected], "seed {seed}: {sql}");
             let sql = format!("SELECT max(_offset) AS b FROM t WHERE {condition}");
-            assert_eq!(fixture.rows(&sql).await, [json!({"b": of("o").max()})], "seed {seed}: {sql}");
+            assert_eq!(harness.rows(&sql).await, [json!({"b": of("o").max()})], "seed {seed}: {sql}");
             for (order, keys) in [
                 ("_offset DESC, _partition", [("o", -1), ("p", 1), ("t", 1)]),
                 ("_offset, _partition", [("o", 1), ("p", 1), ("t", 1)]),
@@ -141,7 +141,7 @@ async fn ends_are_those_of_a_full_scan() {
                 let sql = format!(
                     "SELECT _partition AS p, _offset AS o, _timestamp::bigint AS t, n FROM t WHERE {condition} ORDER BY {order} LIMIT {limit}"
                 );
-                let found = fixture.rows(&sql).await;
+                let found = harness.rows(&sql).await;
                 assert_eq!(found.iter().collect::<Vec<_>>(), sorted, "seed {seed}: {sql}");
             }
         }

@@ -1,7 +1,7 @@
 //! Calls every registered function with arguments of many types. Each call must return a result or a clear error, never
 //! an internal one.
 
-use crate::fixture::Fixture;
+use crate::harness::Harness;
 use futures::{StreamExt, TryStreamExt};
 use millstream_sql::{Format, Limits, encode};
 use millstream_types::ErrorKind;
@@ -22,11 +22,11 @@ const ARGUMENTS: [&str; 11] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_function_answers_or_refuses_in_words() {
-    let fixture = Fixture::limited(Limits { queries_max: 64, ..Limits::default() });
-    fixture.topic("t", 1, Some(r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#)).await;
-    fixture.append("t", 0, &[(1, None, Some(br#"{"id":1}"#))]).await;
+    let harness = Harness::limited(Limits { queries_max: 64, ..Limits::default() });
+    harness.topic("t", 1, Some(r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#)).await;
+    harness.append("t", 0, &[(1, None, Some(br#"{"id":1}"#))]).await;
     let routines = "SELECT DISTINCT routine_name AS name, function_type AS kind FROM information_schema.routines";
-    let routines = fixture.rows(routines).await;
+    let routines = harness.rows(routines).await;
     assert!(routines.len() > 200, "{}", routines.len());
     let mut calls = Vec::new();
     for routine in &routines {
@@ -34,9 +34,9 @@ async fn every_function_answers_or_refuses_in_words() {
         let over = if routine["kind"] == "WINDOW" { " OVER (ORDER BY id)" } else { "" };
         calls.extend(ARGUMENTS.map(|arguments| format!("SELECT \"{name}\"({arguments}){over} AS v FROM t")));
     }
-    let fixture = &fixture;
+    let harness = &harness;
     let run = |sql: String| async move {
-        let done = match fixture.engine.query(&sql).await {
+        let done = match harness.engine.query(&sql).await {
             Ok(query) => encode(query, Format::Json).try_for_each(|_| async { Ok(()) }).await,
             Err(error) => Err(error),
         };

@@ -9,8 +9,8 @@
 mod busy;
 mod conditions;
 mod ends;
-mod fixture;
 mod functions;
+mod harness;
 mod limits;
 mod memory;
 mod outputs;

@@ -1,6 +1,6 @@
 //! Tests the memory limit of queries.
 
-use crate::fixture::Fixture;
+use crate::harness::Harness;
 use millstream_sql::Limits;
 use millstream_types::ErrorKind;
 
@@ -13,10 +13,10 @@ fn peak() -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_expression_makes_more_than_a_query_may_have() {
-    let fixture = Fixture::limited(Limits { memory_bytes_max: 16 << 20, ..Limits::default() });
-    fixture.topic("t", 1, None).await;
+    let harness = Harness::limited(Limits { memory_bytes_max: 16 << 20, ..Limits::default() });
+    harness.topic("t", 1, None).await;
     let records: Vec<_> = (0..100).map(|n| (n, None, Some(&b"some text"[..]))).collect();
-    fixture.append("t", 0, &records).await;
+    harness.append("t", 0, &records).await;
     for sql in [
         "SELECT length(repeat('x', 2000000000))",
         "SELECT length(lpad('x', 2000000000))",
@@ -47,22 +47,22 @@ async fn no_expression_makes_more_than_a_query_may_have() {
         // A row that is too large to send.
         "SELECT string_agg(repeat('x', 1000), '') FROM generate_series(1, 20000)",
     ] {
-        let error = fixture.fails(sql).await;
+        let error = harness.fails(sql).await;
         assert_eq!(error.kind(), ErrorKind::Exhausted, "{sql}: {error}");
         assert!(error.to_string().contains("16777216 bytes of memory"), "{sql}: {error}");
         assert!(error.to_string().contains("sql.memory.bytes"), "{sql}: {error}");
         assert!(peak() < 1 << 30, "{sql}: {}", peak());
     }
     // The arguments of table functions are evaluated before planning.
-    fixture.fails("SELECT count(*) FROM generate_series(1, length(repeat('x', 2000000000)))").await;
+    harness.fails("SELECT count(*) FROM generate_series(1, length(repeat('x', 2000000000)))").await;
     assert!(peak() < 1 << 30, "{}", peak());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_rows_are_answered_within_the_memory() {
-    let fixture = Fixture::limited(Limits { memory_bytes_max: 64 << 20, ..Limits::default() });
-    fixture.topic("t", 1, None).await;
-    fixture.append("t", 0, &[(1, None, Some(&[b'x'; 5_000]))]).await;
+    let harness = Harness::limited(Limits { memory_bytes_max: 64 << 20, ..Limits::default() });
+    harness.topic("t", 1, None).await;
+    harness.append("t", 0, &[(1, None, Some(&[b'x'; 5_000]))]).await;
     for (sql, expected) in [
         // Constants and joined rows are copied for each row of a batch, which would need gigabytes with thousands of
         // rows per batch.
@@ -79,7 +79,7 @@ async fn large_rows_are_answered_within_the_memory() {
         ("SELECT sum(length(_value || _value)) AS n FROM t", 10_000),
         ("SELECT sum(array_length(range(0, value))) AS n FROM generate_series(1, 1000)", 500_500),
     ] {
-        assert_eq!(fixture.rows(sql).await[0]["n"], expected, "{sql}");
+        assert_eq!(harness.rows(sql).await[0]["n"], expected, "{sql}");
         assert!(peak() < 1 << 30, "{sql}: {}", peak());
     }
 }

@@ -1,27 +1,27 @@
 //! Common expressions return the same result as in PostgreSQL, or a clear error.
 
-use crate::fixture::{Fixture, flights};
+use crate::harness::{Harness, flights};
 use serde_json::{Value, json};
 
 const SCHEMA: &str = r#"{"type":"object","properties":{"id":{"type":"integer"},"amount":{"type":["number","null"]},
     "at":{"type":["string","null"],"format":"date-time"},"big":{"type":["integer","null"]}}}"#;
 
-async fn orders() -> Fixture {
-    let fixture = Fixture::new();
-    fixture.topic("t", 1, Some(SCHEMA)).await;
+async fn orders() -> Harness {
+    let harness = Harness::new();
+    harness.topic("t", 1, Some(SCHEMA)).await;
     let one = |text: &'static str| (1000, None, Some(text.as_bytes()));
     let rows = [
         one(r#"{"id":1,"amount":1.1,"at":"2024-01-15T10:00:09.5Z","big":9000000000000000000}"#),
         one(r#"{"id":2,"amount":2.5,"at":"2024-02-20T23:30:00Z","big":9000000000000000000}"#),
         one(r#"{"id":3,"amount":-2.7,"at":null,"big":1}"#),
     ];
-    fixture.append("t", 0, &rows).await;
-    fixture
+    harness.append("t", 0, &rows).await;
+    harness
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expressions_answer_as_in_postgresql() {
-    let fixture = orders().await;
+    let harness = orders().await;
     let table = [
         ("sum(big) FROM t", json!(18_000_000_000_000_000_001_u64)),
         ("sum(id)::bigint FROM t", json!(6)),
@@ -70,12 +70,12 @@ async fn expressions_answer_as_in_postgresql() {
         ("gen_random_uuid() IS NOT NULL", json!(true)),
         ("CASE WHEN 2 BETWEEN 1 AND 3 THEN 'in' ELSE 'out' END", json!("in")),
     ];
-    answers(&fixture, &table).await;
+    answers(&harness, &table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn decimals_and_intervals_compare_as_in_postgresql() {
-    let fixture = orders().await;
+    let harness = orders().await;
     let table = [
         ("'385379.58'::numeric(12, 2) = 385379.58", json!(true)),
         ("'385379.58'::numeric(12, 2) IN (1, 385379.58)", json!(true)),
@@ -95,12 +95,12 @@ async fn decimals_and_intervals_compare_as_in_postgresql() {
         ("interval '1 month' = interval '30 days'", json!(true)),
         ("count(*) FROM t WHERE (id > 1) = 'true'", json!(2)),
     ];
-    answers(&fixture, &table).await;
+    answers(&harness, &table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn functions_answer_as_in_postgresql() {
-    let fixture = orders().await;
+    let harness = orders().await;
     let table = [
         ("(SELECT sum(id::int) / 4 FROM t)", json!(1)),
         ("sum(id::smallint) FROM t GROUP BY big > 1 ORDER BY 1 LIMIT 1", json!(3)),
@@ -123,15 +123,15 @@ async fn functions_answer_as_in_postgresql() {
         ("amount / 'NaN'::float8 IS NOT NULL FROM t WHERE id = 1", json!(true)),
         ("CASE WHEN id = 0 THEN 1.0::float8 / id ELSE 0.5 END FROM t WHERE id = 1", json!(0.5)),
     ];
-    answers(&fixture, &table).await;
-    let rows = fixture.rows(r#"SELECT id, json_array_elements_text('["a",null,{"b":1}]') FROM t WHERE id = 1"#).await;
+    answers(&harness, &table).await;
+    let rows = harness.rows(r#"SELECT id, json_array_elements_text('["a",null,{"b":1}]') FROM t WHERE id = 1"#).await;
     let texts = [json!("a"), json!(null), json!(r#"{"b":1}"#)];
     assert_eq!(rows, texts.map(|text| json!({"id": 1, "json_array_elements_text": text})));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_postgresql_refuses_is_an_error() {
-    let fixture = orders().await;
+    let harness = orders().await;
     for (expression, words) in [
         ("amount / 0 FROM t", "division by zero"),
         ("amount / (id - 1) FROM t", "division by zero"),
@@ -143,14 +143,14 @@ async fn what_postgresql_refuses_is_an_error() {
         ("percentile_disc(2) WITHIN GROUP (ORDER BY id) FROM t", "a constant from 0 to 1"),
         ("age(1)", "age takes one or two times"),
     ] {
-        let error = fixture.fails(&format!("SELECT {expression}")).await;
+        let error = harness.fails(&format!("SELECT {expression}")).await;
         assert!(error.to_string().contains(words), "{expression}: {error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn moving_frames_keep_their_precision() {
-    let fixture = Fixture::new();
+    let harness = Harness::new();
     let values = "(VALUES (1, 1e20::float8), (2, 1), (3, 2), (4, NULL), (5, 4)) t(i, x)";
     for (aggregate, expected) in [
         ("sum(x)", json!([1e20, 1e20, 3.0, 2.0, 4.0])),
@@ -158,7 +158,7 @@ async fn moving_frames_keep_their_precision() {
         ("var_pop(x)", json!([0.0, 2.5e39, 0.25, 0.0, 0.0])),
     ] {
         let sql = format!("SELECT {aggregate} OVER (ORDER BY i ROWS 1 PRECEDING) AS v FROM {values} ORDER BY i");
-        let found: Vec<Value> = fixture.rows(&sql).await.into_iter().map(|row| row["v"].clone()).collect();
+        let found: Vec<Value> = harness.rows(&sql).await.into_iter().map(|row| row["v"].clone()).collect();
         assert_eq!(Value::from(found), expected, "{aggregate}");
     }
     // A long frame gives the same results as sums of their own.
@@ -170,17 +170,17 @@ async fn moving_frames_keep_their_precision() {
     );
     let differs =
         format!("SELECT count(*) AS n FROM ({moving}) m JOIN ({single}) s ON m.i = s.i WHERE abs(m.v - s.v) < 1e-9");
-    assert_eq!(fixture.rows(&differs).await, [json!({"n": 500})]);
+    assert_eq!(harness.rows(&differs).await, [json!({"n": 500})]);
 }
 
 /// Checks the value of each expression. Text from ` FROM t` on is the rest of the query.
-async fn answers(fixture: &Fixture, table: &[(&str, Value)]) {
+async fn answers(harness: &Harness, table: &[(&str, Value)]) {
     for (expression, expected) in table {
         let sql = match expression.split_once(" FROM t") {
             Some((expression, rest)) if !rest.contains(')') => format!("SELECT ({expression}) AS v FROM t{rest}"),
             _ => format!("SELECT {expression}"),
         };
-        let rows = fixture.rows(&sql).await;
+        let rows = harness.rows(&sql).await;
         let values: Vec<&Value> = rows.iter().flat_map(|row| row.as_object().expect("an object").values()).collect();
         assert_eq!(values, [expected], "{sql}");
     }
@@ -188,7 +188,7 @@ async fn answers(fixture: &Fixture, table: &[(&str, Value)]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_columns_are_numbered() {
-    let fixture = orders().await;
+    let harness = orders().await;
     for (sql, expected) in [
         ("SELECT id, id::text FROM t WHERE id = 1", json!({"id": 1, "id_2": "1"})),
         ("SELECT id, s.id FROM t s WHERE id = 1", json!({"id": 1, "id_2": 1})),
@@ -197,13 +197,13 @@ async fn repeated_columns_are_numbered() {
         ("WITH w AS (SELECT id, id FROM t) SELECT sum(id_2) AS v FROM w", json!({"v": 6})),
         ("SELECT id, id AS x, id::text FROM t ORDER BY id DESC LIMIT 1", json!({"id": 3, "x": 3, "id_2": "3"})),
     ] {
-        assert_eq!(fixture.rows(sql).await, [expected], "{sql}");
+        assert_eq!(harness.rows(sql).await, [expected], "{sql}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overflow_is_an_error_and_no_other_number() {
-    let fixture = orders().await;
+    let harness = orders().await;
     for (expression, words) in [
         ("big + big", "9000000000000000000 + 9000000000000000000 is out of range"),
         ("big * 2", "is out of range"),
@@ -211,7 +211,7 @@ async fn an_overflow_is_an_error_and_no_other_number() {
         ("9223372036854775807 + 1", "is out of range"),
         ("2147483647::int + 1::int", "is out of range"),
     ] {
-        let error = fixture.fails(&format!("SELECT {expression} AS v FROM t WHERE id = 1")).await;
+        let error = harness.fails(&format!("SELECT {expression} AS v FROM t WHERE id = 1")).await;
         assert_eq!(error.kind(), millstream_types::ErrorKind::Invalid, "{error}");
         assert!(error.to_string().contains(words), "{expression}: {error}");
     }
@@ -219,7 +219,7 @@ async fn an_overflow_is_an_error_and_no_other_number() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_refused_says_what_to_write() {
-    let fixture = orders().await;
+    let harness = orders().await;
     for (sql, words) in [
         ("SELECT to_char(amount, '999') FROM t", "to_char writes dates and times; write a number by"),
         ("SELECT to_char('2024', 'YYYY')", "cast the first argument"),
@@ -229,27 +229,27 @@ async fn what_is_refused_says_what_to_write() {
         ("SELECT to_date('3', 'Q')", "can't read the field Q"),
         (r#"SELECT '{}' #> 'a.b'"#, "write it as '{items,0,name}'"),
     ] {
-        let text = fixture.fails(sql).await.to_string();
+        let text = harness.fails(sql).await.to_string();
         assert!(text.contains(words) && !text.contains("rror: "), "{sql}: {text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_current_time_is_known_and_prunes() {
-    let fixture = flights().await;
+    let harness = flights().await;
     for sql in [
         "SELECT now() > '2024-01-01' AS v",
         "SELECT current_timestamp = now() AS v",
         "SELECT current_date = now()::date AS v",
         "SELECT current_time IS NOT NULL AS v",
     ] {
-        assert_eq!(fixture.rows(sql).await, [json!({"v": true})], "{sql}");
+        assert_eq!(harness.rows(sql).await, [json!({"v": true})], "{sql}");
     }
     // The timestamps of the flights are in 1970.
     let hour = "SELECT flight FROM flights WHERE _timestamp > now() - interval '1 hour'";
-    fixture.topics.reads.lock().clear();
-    assert!(fixture.rows(hour).await.is_empty());
-    assert!(fixture.topics.reads.lock().is_empty(), "nothing that old is read");
-    let all = fixture.rows("SELECT flight FROM flights WHERE _timestamp < now() - interval '1 hour'").await;
+    harness.topics.reads.lock().clear();
+    assert!(harness.rows(hour).await.is_empty());
+    assert!(harness.topics.reads.lock().is_empty(), "nothing that old is read");
+    let all = harness.rows("SELECT flight FROM flights WHERE _timestamp < now() - interval '1 hour'").await;
     assert_eq!(all.len(), 5);
 }

@@ -1,6 +1,6 @@
 //! Tests the results of queries and the amount of data they read.
 
-use crate::fixture::{Fixture, flights};
+use crate::harness::{Harness, flights};
 use async_trait::async_trait;
 use millstream_sql::{Limits, SystemTable, SystemTables};
 use serde_json::{Map, Value, json};
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_a_table_with_its_fields_and_where_each_record_lies() {
-    let fixture = flights().await;
-    let rows = fixture.rows("SELECT * FROM flights WHERE flight = 1").await;
+    let harness = flights().await;
+    let rows = harness.rows("SELECT * FROM flights WHERE flight = 1").await;
     assert_eq!(
         rows,
         [
@@ -21,11 +21,11 @@ async fn a_topic_is_a_table_with_its_fields_and_where_each_record_lies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_are_joined_grouped_and_ordered() {
-    let fixture = flights().await;
+    let harness = flights().await;
     let sql = r#"SELECT a.name, count(*) AS flights, sum(f."depDelay") AS delay FROM flights f JOIN airlines a ON f.carrier = a.carrier
         GROUP BY a.name ORDER BY a.name"#;
     assert_eq!(
-        fixture.rows(sql).await,
+        harness.rows(sql).await,
         [
             json!({"name": "American", "flights": 1, "delay": 90.0}),
             json!({"name": "United", "flights": 2, "delay": 2.5})
@@ -33,32 +33,32 @@ async fn topics_are_joined_grouped_and_ordered() {
     );
     let sql = r#"WITH late AS (SELECT * FROM flights WHERE "depDelay" > 0) SELECT carrier, max("depDelay") AS worst FROM late GROUP BY 1 ORDER BY 2 DESC LIMIT 2"#;
     assert_eq!(
-        fixture.rows(sql).await,
+        harness.rows(sql).await,
         [json!({"carrier": "AA", "worst": 90.0}), json!({"carrier": "B6", "worst": 40.25})]
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_row_is_counted_and_readable_and_ends_nothing() {
-    let fixture = flights().await;
-    let (rows, stats) = fixture.run("SELECT count(*) AS n FROM flights").await.expect("rows");
+    let harness = flights().await;
+    let (rows, stats) = harness.run("SELECT count(*) AS n FROM flights").await.expect("rows");
     assert_eq!(rows, [json!({"n": 5})]);
     assert_eq!((stats.bad_rows, stats.rows_read, stats.rows_returned), (1, 5, 1));
     // The selected columns do not affect which rows exist.
-    assert_eq!(fixture.rows("SELECT carrier FROM flights").await.len(), 5);
-    let bad = fixture.rows(r#"SELECT _partition, _offset, _key, _value, _reason FROM "flights$quarantine""#).await;
+    assert_eq!(harness.rows("SELECT carrier FROM flights").await.len(), 5);
+    let bad = harness.rows(r#"SELECT _partition, _offset, _key, _value, _reason FROM "flights$quarantine""#).await;
     assert_eq!(
         bad,
         [json!({"_partition": 0, "_offset": 2, "_key": null, "_value": r#"{"carrier":"AA","flight":"three"}"#,
             "_reason": r#"field "flight": expected an integer, found "three""#})]
     );
-    assert!(fixture.rows(r#"SELECT * FROM "airlines$quarantine""#).await.is_empty());
+    assert!(harness.rows(r#"SELECT * FROM "airlines$quarantine""#).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_left_out_are_counted_once_for_each_topic() {
-    let fixture = flights().await;
-    fixture.append("airlines", 0, &[(1, None, Some(b"[]")), (2, None, Some(b"1"))]).await;
+    let harness = flights().await;
+    harness.append("airlines", 0, &[(1, None, Some(b"[]")), (2, None, Some(b"1"))]).await;
     for (sql, expected) in [
         ("SELECT count(*) FROM flights", &[("flights", 1)][..]),
         ("SELECT count(*) FROM flights a JOIN flights b ON a.flight = b.flight", &[("flights", 1)]),
@@ -66,7 +66,7 @@ async fn records_left_out_are_counted_once_for_each_topic() {
         (r#"SELECT count(*) FROM "flights$quarantine""#, &[]),
         ("SELECT count(*) FROM flights WHERE _partition = 1", &[]),
     ] {
-        let mut query = fixture.engine.query(sql).await.expect(sql);
+        let mut query = harness.engine.query(sql).await.expect(sql);
         let left_out = query.watch_left_out();
         query.collect_all().await.expect(sql);
         let counts: Vec<(String, u64)> = left_out().into_iter().map(|one| (one.topic, one.records)).collect();
@@ -77,7 +77,7 @@ async fn records_left_out_are_counted_once_for_each_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn conditions_on_where_records_lie_prune_what_is_read() {
-    let fixture = flights().await;
+    let harness = flights().await;
     let table: [(&str, usize, &[(i32, i64)]); 9] = [
         ("_partition = 1", 2, &[(1, 0)]),
         ("_partition IN (1, 7)", 2, &[(1, 0)]),
@@ -90,9 +90,9 @@ async fn conditions_on_where_records_lie_prune_what_is_read() {
         ("_partition = 0 AND _partition = 1", 0, &[]),
     ];
     for (condition, rows, expected) in table {
-        fixture.topics.reads.lock().clear();
-        let found = fixture.rows(&format!("SELECT flight FROM flights WHERE {condition}")).await;
-        let mut reads = std::mem::take(&mut *fixture.topics.reads.lock());
+        harness.topics.reads.lock().clear();
+        let found = harness.rows(&format!("SELECT flight FROM flights WHERE {condition}")).await;
+        let mut reads = std::mem::take(&mut *harness.topics.reads.lock());
         reads.sort_unstable();
         assert_eq!(found.len(), rows, "{condition}: {found:?}");
         assert_eq!(reads, expected, "{condition}");
@@ -101,21 +101,21 @@ async fn conditions_on_where_records_lie_prune_what_is_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_stops_reading() {
-    let fixture = Fixture::limited(Limits { read_bytes_max: 1, ..Limits::default() });
-    fixture.topic("t", 1, None).await;
+    let harness = Harness::limited(Limits { read_bytes_max: 1, ..Limits::default() });
+    harness.topic("t", 1, None).await;
     for n in 0..50 {
-        fixture.append("t", 0, &[(n, None, Some(b"x"))]).await;
+        harness.append("t", 0, &[(n, None, Some(b"x"))]).await;
     }
-    assert_eq!(fixture.rows("SELECT _value FROM t LIMIT 3").await.len(), 3);
-    assert!(fixture.topics.reads.lock().len() <= 4, "{:?}", fixture.topics.reads.lock());
-    assert_eq!(fixture.rows("SELECT _value FROM t").await.len(), 50);
+    assert_eq!(harness.rows("SELECT _value FROM t LIMIT 3").await.len(), 3);
+    assert!(harness.topics.reads.lock().len() <= 4, "{:?}", harness.topics.reads.lock());
+    assert_eq!(harness.rows("SELECT _value FROM t").await.len(), 50);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_without_a_schema_has_text_and_json_functions() {
-    let fixture = Fixture::new();
-    fixture.topic("raw.topic", 1, None).await;
-    fixture
+    let harness = Harness::new();
+    harness.topic("raw.topic", 1, None).await;
+    harness
         .append(
             "raw.topic",
             0,
@@ -126,48 +126,48 @@ async fn a_topic_without_a_schema_has_text_and_json_functions() {
             ],
         )
         .await;
-    let rows = fixture.rows(r#"SELECT _key, _value, _value->>'c' AS c, (_value->'a'->>'b')::int AS b FROM "raw.topic" ORDER BY _offset"#).await;
+    let rows = harness.rows(r#"SELECT _key, _value, _value->>'c' AS c, (_value->'a'->>'b')::int AS b FROM "raw.topic" ORDER BY _offset"#).await;
     assert_eq!(rows[0], json!({"_key": "k", "_value": r#"{"a":{"b":7},"c":"x"}"#, "c": "x", "b": 7}));
     assert_eq!(rows[1]["_value"], r"\xff00");
     assert_eq!(rows[2], json!({"_key": "gone", "_value": null, "c": null, "b": null}));
     assert_eq!(
-        fixture.rows(r#"SELECT _offset FROM "raw.topic" WHERE _value->>'c' = 'x'"#).await,
+        harness.rows(r#"SELECT _offset FROM "raw.topic" WHERE _value->>'c' = 'x'"#).await,
         [json!({"_offset": 0})]
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_sees_what_was_there_when_it_began() {
-    let fixture = Fixture::limited(Limits { read_bytes_max: 1, ..Limits::default() });
-    fixture.topic("t", 1, None).await;
+    let harness = Harness::limited(Limits { read_bytes_max: 1, ..Limits::default() });
+    harness.topic("t", 1, None).await;
     for n in 0..20 {
-        fixture.append("t", 0, &[(n, None, Some(b"x"))]).await;
+        harness.append("t", 0, &[(n, None, Some(b"x"))]).await;
     }
-    let mut query = fixture.engine.query("SELECT _offset FROM t").await.expect("a query");
-    fixture.append("t", 0, &[(99, None, Some(b"late"))]).await;
+    let mut query = harness.engine.query("SELECT _offset FROM t").await.expect("a query");
+    harness.append("t", 0, &[(99, None, Some(b"late"))]).await;
     let rows: usize = query.collect_all().await.expect("rows").iter().map(arrow::array::RecordBatch::num_rows).sum();
     assert_eq!(rows, 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_reads_the_same_records_wherever_it_names_a_topic() {
-    let fixture = Fixture::new();
-    fixture.topic("t", 1, None).await;
-    fixture.append("t", 0, &[(1, None, Some(b"x")), (2, None, Some(b"y"))]).await;
-    fixture.topics.grows.store(true, std::sync::atomic::Ordering::Relaxed);
-    let rows = fixture.rows("SELECT count(*) AS n FROM t UNION ALL SELECT count(*) FROM t").await;
+    let harness = Harness::new();
+    harness.topic("t", 1, None).await;
+    harness.append("t", 0, &[(1, None, Some(b"x")), (2, None, Some(b"y"))]).await;
+    harness.topics.grows.store(true, std::sync::atomic::Ordering::Relaxed);
+    let rows = harness.rows("SELECT count(*) AS n FROM t UNION ALL SELECT count(*) FROM t").await;
     assert_eq!(rows, [json!({"n": 2}), json!({"n": 2})]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_retention_takes_under_a_query_does_not_end_it() {
-    let fixture = Fixture::limited(Limits { read_bytes_max: 1, ..Limits::default() });
-    fixture.topic("t", 1, None).await;
+    let harness = Harness::limited(Limits { read_bytes_max: 1, ..Limits::default() });
+    harness.topic("t", 1, None).await;
     for n in 0..20 {
-        fixture.append("t", 0, &[(n, None, Some(b"x"))]).await;
+        harness.append("t", 0, &[(n, None, Some(b"x"))]).await;
     }
-    let mut query = fixture.engine.query("SELECT _offset FROM t").await.expect("a query");
-    fixture.topics.inner.delete_before("t", 0, millstream_types::Offset(10));
+    let mut query = harness.engine.query("SELECT _offset FROM t").await.expect("a query");
+    harness.topics.inner.delete_before("t", 0, millstream_types::Offset(10));
     let batches = query.collect_all().await.expect("rows");
     let rows: usize = batches.iter().map(arrow::array::RecordBatch::num_rows).sum();
     assert!((10..=20).contains(&rows), "{rows}");
@@ -175,35 +175,35 @@ async fn what_retention_takes_under_a_query_does_not_end_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_records_fail_a_query_that_needs_them_and_no_other() {
-    let fixture = Fixture::new();
-    fixture.topic("t", 1, None).await;
+    let harness = Harness::new();
+    harness.topic("t", 1, None).await;
     for n in 0..3 {
-        fixture.append("t", 0, &[(n, None, Some(b"x"))]).await;
+        harness.append("t", 0, &[(n, None, Some(b"x"))]).await;
     }
-    fixture.topics.inner.damage("t", 0, 1..2);
-    let error = fixture.fails("SELECT count(*) FROM t").await.to_string();
+    harness.topics.inner.damage("t", 0, 1..2);
+    let error = harness.fails("SELECT count(*) FROM t").await.to_string();
     assert!(error.contains("offsets 1 to 2 are damaged"), "{error}");
-    assert_eq!(fixture.rows("SELECT _offset FROM t WHERE _offset > 1").await, [json!({"_offset": 2})]);
+    assert_eq!(harness.rows("SELECT _offset FROM t WHERE _offset > 1").await, [json!({"_offset": 2})]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstones_are_rows_of_nulls() {
-    let fixture = flights().await;
-    fixture.append("flights", 1, &[(9500, Some("gone"), None)]).await;
-    let rows = fixture.rows("SELECT carrier, flight, _key FROM flights WHERE _key = 'gone'").await;
+    let harness = flights().await;
+    harness.append("flights", 1, &[(9500, Some("gone"), None)]).await;
+    let rows = harness.rows("SELECT carrier, flight, _key FROM flights WHERE _key = 'gone'").await;
     assert_eq!(rows, [json!({"carrier": null, "flight": null, "_key": "gone"})]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_are_listed_described_and_explained() {
-    let fixture = flights().await;
-    let tables = fixture.rows("SHOW TABLES").await;
+    let harness = flights().await;
+    let tables = harness.rows("SHOW TABLES").await;
     assert!(tables.iter().any(|row| row["table_name"] == "flights" && row["table_schema"] == "public"), "{tables:?}");
     assert!(tables.iter().any(|row| row["table_name"] == "segments" && row["table_schema"] == "system"), "{tables:?}");
-    let columns = fixture.rows("DESCRIBE flights").await;
+    let columns = harness.rows("DESCRIBE flights").await;
     assert_eq!(columns[0]["column_name"], "carrier");
     assert_eq!(columns.len(), 9);
-    let plan = fixture.rows("EXPLAIN SELECT flight FROM flights WHERE _partition = 1").await;
+    let plan = harness.rows("EXPLAIN SELECT flight FROM flights WHERE _partition = 1").await;
     assert!(
         plan.iter().any(|row| row["plan"].as_str().is_some_and(
             |plan| plan.contains("TopicExec: partitions=[flights-1 from 0 to 2], projection=[flight, _partition]")
@@ -230,17 +230,17 @@ impl SystemTables for Topics {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn system_tables_describe_the_node() {
-    let fixture = Fixture::with(Limits::default(), Arc::new(Topics));
-    let rows = fixture
+    let harness = Harness::with(Limits::default(), Arc::new(Topics));
+    let rows = harness
         .rows("SELECT topic, sum(bytes) AS bytes, max(max_timestamp) AS newest FROM system.segments GROUP BY topic")
         .await;
     assert_eq!(rows, [json!({"topic": "t", "bytes": 10, "newest": "1970-01-01T00:00:01Z"})]);
     assert_eq!(
-        fixture.rows("SELECT replicas, isr FROM system.partitions").await,
+        harness.rows("SELECT replicas, isr FROM system.partitions").await,
         [json!({"replicas": [1, 2], "isr": null})]
     );
     for table in SystemTable::ALL {
-        let rows = fixture.rows(&format!("SELECT * FROM system.{}", table.name())).await;
+        let rows = harness.rows(&format!("SELECT * FROM system.{}", table.name())).await;
         assert!(rows.len() <= 1);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the validation of continuous queries and the output of their tasks.
 
-use crate::fixture::{FLIGHTS, Fixture, flights};
+use crate::harness::{FLIGHTS, Harness, flights};
 use millstream_record::Columns;
 use millstream_sql::{Error, StreamKind, StreamSpec};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, ErrorPolicy, Kind, Outcome, Topics};
@@ -19,22 +19,22 @@ fn deployment(spec: &StreamSpec) -> Deployment {
 }
 
 /// Runs a stream on the first partition of its input.
-async fn run(fixture: &Fixture, sql: &str) -> Outcome {
-    let spec = fixture.engine.create_stream_spec(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
-    process(fixture, &spec, &fixture.topics.inner.records(&spec.input, 0)).await.expect("an outcome")
+async fn run(harness: &Harness, sql: &str) -> Outcome {
+    let spec = harness.engine.create_stream_spec(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    process(harness, &spec, &harness.topics.inner.records(&spec.input, 0)).await.expect("an outcome")
 }
 
 async fn process(
-    fixture: &Fixture,
+    harness: &Harness,
     spec: &StreamSpec,
     records: &Columns,
 ) -> Result<Outcome, millstream_task::OperatorError> {
-    let kind = StreamKind::new(fixture.engine.clone());
+    let kind = StreamKind::new(harness.engine.clone());
     kind.validate(&deployment(spec)).await.expect("valid");
     let plan = kind.plan(&deployment(spec)).await.expect("a plan");
     assert_eq!((&plan.inputs, &plan.outputs), (&vec![spec.input.clone()], &vec![spec.output.clone()]));
     let partition =
-        fixture.topics.topic(&spec.input).expect("the input").topic_partitions().next().expect("a partition");
+        harness.topics.topic(&spec.input).expect("the input").topic_partitions().next().expect("a partition");
     (plan.operator)(partition).expect("a worker").process(records).await
 }
 
@@ -48,9 +48,9 @@ fn values(records: &Columns) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_filters_projects_and_keeps_keys_and_times() {
-    let fixture = flights().await;
+    let harness = flights().await;
     let outcome = run(
-        &fixture,
+        &harness,
         r#"CREATE STREAM late AS SELECT carrier, flight * 10 AS number, "depDelay" / 60 AS hours, _offset AS source, _key AS k
            FROM flights WHERE "depDelay" > 2 OR "depDelay" IS NULL"#,
     )
@@ -75,9 +75,9 @@ async fn a_stream_filters_projects_and_keeps_keys_and_times() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_streams_schema_reads_what_it_writes() {
-    let fixture = flights().await;
+    let harness = flights().await;
     let sql = r#"CREATE STREAM s WITH (partitions = 4, on_error = 'dead-letter') AS SELECT carrier, "depDelay" > 30 AS late, at, CAST(flight AS TEXT) AS f FROM flights;"#;
-    let spec = fixture.engine.create_stream_spec(sql).await.expect("a spec");
+    let spec = harness.engine.create_stream_spec(sql).await.expect("a spec");
     assert_eq!((spec.name.as_str(), spec.input.as_str(), spec.output.as_str()), ("s", "flights", "s"));
     assert_eq!((spec.partitions, spec.on_error), (Some(4), ErrorPolicy::DeadLetter));
     assert_eq!(spec.dead_letter_topic().as_deref(), Some("s-dead-letters"));
@@ -88,12 +88,12 @@ async fn a_streams_schema_reads_what_it_writes() {
         json!({"carrier": {"type": ["string", "null"]}, "late": {"type": ["boolean", "null"]},
             "at": {"type": ["string", "null"], "format": "date-time"}, "f": {"type": ["string", "null"]}})
     );
-    let outcome = process(&fixture, &spec, &fixture.topics.inner.records("flights", 0)).await.expect("an outcome");
-    fixture.topic("s", 1, Some(&spec.schema)).await;
+    let outcome = process(&harness, &spec, &harness.topics.inner.records("flights", 0)).await.expect("an outcome");
+    harness.topic("s", 1, Some(&spec.schema)).await;
     for (value, time) in outcome.outputs[0].records.values.iter().zip(0..) {
-        fixture.append("s", 0, &[(time, None, value)]).await;
+        harness.append("s", 0, &[(time, None, value)]).await;
     }
-    let (rows, stats) = fixture.run("SELECT carrier, late, at, f FROM s ORDER BY f").await.expect("rows");
+    let (rows, stats) = harness.run("SELECT carrier, late, at, f FROM s ORDER BY f").await.expect("rows");
     assert_eq!(stats.bad_rows, 0);
     assert_eq!(rows[0], json!({"carrier": "UA", "late": false, "at": "2013-01-01T05:00:00Z", "f": "1"}));
     assert_eq!(rows.len(), 3);
@@ -101,35 +101,35 @@ async fn a_streams_schema_reads_what_it_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_star_means_the_fields() {
-    let fixture = flights().await;
-    let outcome = run(&fixture, "CREATE STREAM copy AS SELECT * FROM flights WHERE flight = 1").await;
+    let harness = flights().await;
+    let outcome = run(&harness, "CREATE STREAM copy AS SELECT * FROM flights WHERE flight = 1").await;
     assert_eq!(
         values(&outcome.outputs[0].records),
         [json!({"carrier": "UA", "flight": 1, "depDelay": 2.5, "at": "2013-01-01T05:00:00Z"})]
     );
-    let outcome = run(&fixture, "CREATE STREAM copy AS SELECT *, _offset AS o FROM flights WHERE flight = 1").await;
+    let outcome = run(&harness, "CREATE STREAM copy AS SELECT *, _offset AS o FROM flights WHERE flight = 1").await;
     assert_eq!(values(&outcome.outputs[0].records)[0]["o"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tombstone_that_passes_stays_one() {
-    let fixture = Fixture::new();
-    fixture.topic("t", 1, Some(FLIGHTS)).await;
-    fixture.append("t", 0, &[(1, Some("k"), None), (2, Some("l"), Some(br#"{"carrier":"UA","flight":1}"#))]).await;
-    let outcome = run(&fixture, "CREATE STREAM c AS SELECT carrier FROM t").await;
+    let harness = Harness::new();
+    harness.topic("t", 1, Some(FLIGHTS)).await;
+    harness.append("t", 0, &[(1, Some("k"), None), (2, Some("l"), Some(br#"{"carrier":"UA","flight":1}"#))]).await;
+    let outcome = run(&harness, "CREATE STREAM c AS SELECT carrier FROM t").await;
     assert_eq!(values(&outcome.outputs[0].records), [Value::Null, json!({"carrier": "UA"})]);
     assert_eq!(outcome.outputs[0].records.keys.get(0), Some(&b"k"[..]));
-    let outcome = run(&fixture, "CREATE STREAM c AS SELECT carrier FROM t WHERE flight > 0").await;
+    let outcome = run(&harness, "CREATE STREAM c AS SELECT carrier FROM t WHERE flight > 0").await;
     assert_eq!(outcome.outputs[0].inputs, [1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_over_a_topic_without_a_schema_uses_its_text() {
-    let fixture = Fixture::new();
-    fixture.topic("raw", 1, None).await;
-    fixture.append("raw", 0, &[(1, None, Some(br#"{"a":{"b":1},"s":"x"}"#)), (2, None, Some(b"no json"))]).await;
+    let harness = Harness::new();
+    harness.topic("raw", 1, None).await;
+    harness.append("raw", 0, &[(1, None, Some(br#"{"a":{"b":1},"s":"x"}"#)), (2, None, Some(b"no json"))]).await;
     let outcome = run(
-        &fixture,
+        &harness,
         "CREATE STREAM r AS SELECT _value->>'s' AS s, _value->'a' AS a FROM raw WHERE _value->>'s' IS NOT NULL",
     )
     .await;
@@ -138,7 +138,7 @@ async fn a_stream_over_a_topic_without_a_schema_uses_its_text() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_streams_cannot_do_is_named() {
-    let fixture = flights().await;
+    let harness = flights().await;
     for (query, words) in [
         ("SELECT count(*) FROM flights", "an aggregate"),
         ("SELECT carrier FROM flights GROUP BY carrier", "GROUP BY"),
@@ -160,12 +160,12 @@ async fn what_streams_cannot_do_is_named() {
         ("INSERT INTO flights VALUES (1)", "a stream without a SELECT"),
         ("SELEC carrier FROM flights", "can't be parsed"),
     ] {
-        let error = fixture.engine.create_stream_spec(&format!("CREATE STREAM s AS {query}")).await.expect_err(query);
+        let error = harness.engine.create_stream_spec(&format!("CREATE STREAM s AS {query}")).await.expect_err(query);
         assert!(error.to_string().contains(words), "{query}: {error}");
     }
     let deep = format!("CREATE STREAM s AS SELECT {}1{} AS a FROM flights", "(".repeat(10_000), ")".repeat(10_000));
-    assert!(matches!(fixture.engine.create_stream_spec(&deep).await, Err(Error::TooComplex { .. })));
-    let itself = fixture
+    assert!(matches!(harness.engine.create_stream_spec(&deep).await, Err(Error::TooComplex { .. })));
+    let itself = harness
         .engine
         .create_stream_spec("CREATE STREAM flights AS SELECT carrier FROM flights")
         .await
@@ -175,13 +175,13 @@ async fn what_streams_cannot_do_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expression_that_fails_lets_the_host_find_the_record() {
-    let fixture = flights().await;
-    let spec = fixture
+    let harness = flights().await;
+    let spec = harness
         .engine
         .create_stream_spec("CREATE STREAM s AS SELECT carrier::int AS n FROM flights")
         .await
         .expect("a spec");
-    let error = process(&fixture, &spec, &fixture.topics.inner.records("flights", 0)).await.expect_err("no number");
+    let error = process(&harness, &spec, &harness.topics.inner.records("flights", 0)).await.expect_err("no number");
     assert_eq!(error.kind, ErrorKind::Guest);
     assert!(error.message.contains("UA"), "{}", error.message);
 }

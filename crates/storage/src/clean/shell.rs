@@ -2,14 +2,14 @@
 
 use super::keys::KeyMap;
 use super::round::{BatchFacts, Round};
-use super::transactions::{MarkerFate, MarkerKind, Transactions};
+use super::transactions::{MarkerDecision, MarkerKind, Transactions};
 use crate::error::Error;
 use crate::pace::Pace;
-use crate::scan::{Place, Scan};
+use crate::scan::{BatchPosition, Scan};
 use crate::segment::Segment;
 use crate::txn_index::AbortedTxn;
 use bytes::Bytes;
-use millstream_record::{BATCH_HEADER_BYTES, Batch, Kept, Limits, Retain};
+use millstream_record::{BATCH_HEADER_BYTES, Batch, Limits, Retain, RetainedBatch};
 use millstream_types::{Offset, TimestampMs, TopicConfig};
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub(crate) type Step<T> = Result<Result<T, Stopped>, Error>;
 #[derive(Default)]
 struct Output {
     bytes: Vec<Bytes>,
-    places: Vec<Place>,
+    places: Vec<BatchPosition>,
     size: u64,
     /// Aborted transactions that still have data.
     aborted: Vec<AbortedTxn>,
@@ -133,7 +133,7 @@ impl<'a> Cleaner<'a> {
             let kept = self.keep(round, passed, &batch, &mut output.aborted);
             let kept = kept.map_err(|error| Error::corrupt(segment.path(), place.position, error.to_string()))?;
             if let Some(kept) = kept {
-                let mut at = Place::of(&kept, output.size);
+                let mut at = BatchPosition::of(&kept, output.size);
                 if kept.record_count() == 0 {
                     // The header's largest timestamp belongs to records that were removed.
                     at.max_timestamp = TimestampMs::NONE;
@@ -160,7 +160,7 @@ impl<'a> Cleaner<'a> {
     ) -> Result<Option<Batch>, millstream_record::Error> {
         let (producer, last) = (batch.producer_id(), batch.last_offset());
         let is_spent = if batch.is_control() {
-            let MarkerFate { is_spent, aborted: stays } = passed.pass_marker(producer, marker_kind(batch), last);
+            let MarkerDecision { is_spent, aborted: stays } = passed.pass_marker(producer, marker_kind(batch), last);
             aborted.extend(stays);
             is_spent
         } else {
@@ -190,14 +190,14 @@ impl<'a> Cleaner<'a> {
         self.cleaned.records_kept += retained.records as u64;
         self.cleaned.records_without_key += without_key;
         Ok(match retained.kept {
-            Kept::Whole => Some(batch.clone()),
-            Kept::Rewritten(batch) => Some(batch),
-            Kept::Nothing => verdict.stays_empty.then(|| batch.emptied()),
+            RetainedBatch::Whole => Some(batch.clone()),
+            RetainedBatch::Rewritten(batch) => Some(batch),
+            RetainedBatch::Nothing => verdict.stays_empty.then(|| batch.emptied()),
         })
     }
 
     /// Reads the batch at `place`, or returns `None` if the node is stopping. Yields to other tasks from time to time.
-    async fn read(&mut self, scan: &mut Scan<'_>, place: &Place) -> Result<Option<Batch>, Error> {
+    async fn read(&mut self, scan: &mut Scan<'_>, place: &BatchPosition) -> Result<Option<Batch>, Error> {
         let batch = scan.batch(place).await?;
         self.pace.took(batch.size()).await;
         self.unpaused += batch.size().max(BATCH_HEADER_BYTES);

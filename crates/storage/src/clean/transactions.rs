@@ -17,7 +17,7 @@ pub(crate) enum MarkerKind {
 
 /// Decision about a control batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MarkerFate {
+pub(crate) struct MarkerDecision {
     /// Set if the transaction has no data left. The marker can be removed after its delete horizon.
     pub is_spent: bool,
     /// Entry that stays in the index of aborted transactions.
@@ -66,17 +66,17 @@ impl Transactions {
     }
 
     /// Handles a control batch that ends at offset `last`.
-    pub fn pass_marker(&mut self, producer: ProducerId, kind: MarkerKind, last: Offset) -> MarkerFate {
+    pub fn pass_marker(&mut self, producer: ProducerId, kind: MarkerKind, last: Offset) -> MarkerDecision {
         self.begin_to(last);
         match kind {
             MarkerKind::Abort => {
                 let aborted =
                     self.aborted.remove(&producer).filter(|ongoing| ongoing.has_data).map(|ongoing| ongoing.txn);
-                MarkerFate { is_spent: aborted.is_none(), aborted }
+                MarkerDecision { is_spent: aborted.is_none(), aborted }
             }
-            MarkerKind::Commit => MarkerFate { is_spent: !self.committed.remove(&producer), aborted: None },
-            MarkerKind::Empty => MarkerFate { is_spent: true, aborted: None },
-            MarkerKind::Other => MarkerFate { is_spent: false, aborted: None },
+            MarkerKind::Commit => MarkerDecision { is_spent: !self.committed.remove(&producer), aborted: None },
+            MarkerKind::Empty => MarkerDecision { is_spent: true, aborted: None },
+            MarkerKind::Other => MarkerDecision { is_spent: false, aborted: None },
         }
     }
 
@@ -101,8 +101,8 @@ mod tests {
         AbortedTxn { producer, first_offset: Offset(first), last_offset: Offset(last), last_stable: Offset(last + 1) }
     }
 
-    const SPENT: MarkerFate = MarkerFate { is_spent: true, aborted: None };
-    const STAYS: MarkerFate = MarkerFate { is_spent: false, aborted: None };
+    const SPENT: MarkerDecision = MarkerDecision { is_spent: true, aborted: None };
+    const STAYS: MarkerDecision = MarkerDecision { is_spent: false, aborted: None };
 
     #[test]
     fn data_is_aborted_from_its_transactions_first_offset_to_its_marker() {
@@ -114,7 +114,7 @@ mod tests {
         assert!(!passed.pass_data(B, true, Offset(14)), "another's");
         assert!(!passed.pass_data(A, false, Offset(15)), "not of a transaction");
         let fate = passed.pass_marker(A, MarkerKind::Abort, Offset(30));
-        assert_eq!(fate, MarkerFate { is_spent: false, aborted: Some(txn(A, 10, 30)) });
+        assert_eq!(fate, MarkerDecision { is_spent: false, aborted: Some(txn(A, 10, 30)) });
         assert!(!passed.pass_data(A, true, Offset(31)));
     }
 

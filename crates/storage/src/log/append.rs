@@ -2,7 +2,7 @@
 
 use super::{Log, Shared};
 use crate::error::Error;
-use crate::scan::Place;
+use crate::scan::BatchPosition;
 use crate::segment::{Next, Segment};
 use bytes::Bytes;
 use millstream_record::Batch;
@@ -23,7 +23,7 @@ pub struct Appended {
 }
 
 struct Placed {
-    place: Place,
+    place: BatchPosition,
     buffers: [Bytes; 2],
 }
 
@@ -43,7 +43,7 @@ impl Log {
         let mut next = base;
         let mut placed = Vec::with_capacity(batches.len());
         for batch in batches {
-            let place = Place {
+            let place = BatchPosition {
                 position: 0,
                 size: batch.size() as u64,
                 base: next,
@@ -77,7 +77,7 @@ impl Log {
             check_epoch(newest, batch.partition_leader_epoch())?;
             newest = Some(batch.partition_leader_epoch());
             next = batch.next_offset();
-            placed.push(Placed { place: Place::of(batch, 0), buffers: [batch.bytes().clone(), Bytes::new()] });
+            placed.push(Placed { place: BatchPosition::of(batch, 0), buffers: [batch.bytes().clone(), Bytes::new()] });
         }
         let rolled = self.0.append_all(placed, &config).await?;
         Ok(Appended { base_offset: base, next_offset: next, append_time: None, rolled })
@@ -245,7 +245,7 @@ async fn write_run(segment: &Segment, run: &mut [Placed], config: &TopicConfig) 
     };
     let mut position = written.map_err(Error::io("append to", segment.path()))?;
     let places = run.iter().map(|placed| {
-        let place = Place { position, ..placed.place };
+        let place = BatchPosition { position, ..placed.place };
         position = place.end();
         place
     });

@@ -14,14 +14,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// State of the log at the start of a compaction.
-struct Begun {
+struct CompactionStart {
     segments: Vec<Arc<Segment>>,
     until: Offset,
     truncations: u64,
     config: Arc<TopicConfig>,
 }
 
-impl Begun {
+impl CompactionStart {
     /// Returns the base offset of the next segment.
     fn next(&self, place: usize) -> Offset {
         self.segments.get(place + 1).map_or(self.until, |after| after.base)
@@ -107,7 +107,7 @@ impl Log {
     }
 
     /// Maps the keys of the dirty part to their last offsets until the map is full.
-    async fn map_keys(&self, cleaner: &mut Cleaner<'_>, begun: &Begun, first_dirty: Offset) -> Step<KeyMap> {
+    async fn map_keys(&self, cleaner: &mut Cleaner<'_>, begun: &CompactionStart, first_dirty: Offset) -> Step<KeyMap> {
         let records_max = u64::try_from(begun.until - first_dirty).unwrap_or(0);
         let CleaningBudget { memory_bytes, load, .. } = cleaner.budget;
         let mut keys = KeyMap::new(memory_bytes, load, records_max, first_dirty);
@@ -128,7 +128,7 @@ impl Log {
     }
 
     /// Replaces groups of segments from the log start to the end of the key map.
-    async fn rewrite_all(&self, cleaner: &mut Cleaner<'_>, begun: &Begun, round: &Round<'_>) -> Step<()> {
+    async fn rewrite_all(&self, cleaner: &mut Cleaner<'_>, begun: &CompactionStart, round: &Round<'_>) -> Step<()> {
         let mut sizes = Vec::new();
         for (place, segment) in begun.segments.iter().enumerate() {
             if segment.base < round.keys.mapped_to() {
@@ -163,7 +163,7 @@ impl Log {
     async fn rewrite_group(
         &self,
         cleaner: &mut Cleaner<'_>,
-        (begun, range): (&Begun, Range<usize>),
+        (begun, range): (&CompactionStart, Range<usize>),
         round: &Round<'_>,
         passed: &mut Transactions,
     ) -> Step<(Segment, Vec<AbortedTxn>)> {
@@ -184,10 +184,10 @@ impl Log {
 }
 
 impl Shared {
-    fn begin(&self, until: Offset) -> Begun {
+    fn begin(&self, until: Offset) -> CompactionStart {
         let state = self.state.lock();
         let segments = state.segments.range(..until).map(|(_, segment)| segment.clone()).collect();
-        Begun { segments, until, truncations: state.truncations, config: self.config.lock().clone() }
+        CompactionStart { segments, until, truncations: state.truncations, config: self.config.lock().clone() }
     }
 
     /// Syncs everything below `offset` and stores the recovery point.

@@ -26,7 +26,7 @@ use crate::segment::{Extent, Segment};
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::Offset;
-use plan::{Copied, Step, Wanted};
+use plan::{Copied, SourceSegment, Step};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ pub struct LogCopy {
 
 /// Rate limit and progress callback of a copy that runs while the log is in use.
 #[derive(Clone, Copy)]
-struct Way<'a> {
+struct CopyOptions<'a> {
     pace: &'a Pace,
     /// Receives the progress. The copy stops when it returns false.
     goes_on: &'a (dyn Fn(CopyProgress) -> bool + Send + Sync),
@@ -108,7 +108,7 @@ impl LogCopy {
         pace: &Pace,
         goes_on: &(dyn Fn(CopyProgress) -> bool + Send + Sync),
     ) -> Result<Option<u64>, Error> {
-        if !self.look(Some(Way { pace, goes_on })).await? {
+        if !self.look(Some(CopyOptions { pace, goes_on })).await? {
             return Ok(None);
         }
         let (_, wanted) = self.wanted();
@@ -116,11 +116,11 @@ impl LogCopy {
     }
 
     /// Returns the current segments of the log.
-    fn wanted(&self) -> (Vec<Arc<Segment>>, Vec<Wanted>) {
+    fn wanted(&self) -> (Vec<Arc<Segment>>, Vec<SourceSegment>) {
         let segments = self.log.0.segments();
         let wanted = segments.iter().enumerate().map(|(place, segment)| {
             let Extent { size, next } = segment.extent();
-            Wanted { base: segment.base, size, next, is_closed: place + 1 < segments.len() }
+            SourceSegment { base: segment.base, size, next, is_closed: place + 1 < segments.len() }
         });
         let wanted = wanted.collect();
         (segments, wanted)
@@ -128,7 +128,7 @@ impl LogCopy {
 
     /// Returns the truncation count and the current segments of the log. Waits for a running truncation if other tasks
     /// can write.
-    async fn now(&self, others_write: bool) -> (u64, Vec<Arc<Segment>>, Vec<Wanted>) {
+    async fn now(&self, others_write: bool) -> (u64, Vec<Arc<Segment>>, Vec<SourceSegment>) {
         let _writer = if others_write { Some(self.log.0.writer.lock().await) } else { None };
         let truncations = self.log.0.state.lock().truncations;
         let (segments, wanted) = self.wanted();
@@ -136,7 +136,7 @@ impl LogCopy {
     }
 
     /// Updates the copy to the current state of the log. Returns false if it was stopped.
-    async fn look(&mut self, way: Option<Way<'_>>) -> Result<bool, Error> {
+    async fn look(&mut self, way: Option<CopyOptions<'_>>) -> Result<bool, Error> {
         let (truncations, segments, wanted) = self.now(way.is_some()).await;
         if truncations != self.truncations {
             self.begin_anew().await?;
@@ -163,7 +163,12 @@ impl LogCopy {
     }
 
     /// Returns false if the copy was stopped.
-    async fn copy_records(&mut self, segment: &Segment, to: &Wanted, way: Option<Way<'_>>) -> Result<bool, Error> {
+    async fn copy_records(
+        &mut self,
+        segment: &Segment,
+        to: &SourceSegment,
+        way: Option<CopyOptions<'_>>,
+    ) -> Result<bool, Error> {
         let path = names::file(&self.folder, segment.base, Suffix::Log);
         let disk = &self.log.0.runtime.disk;
         let file = disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;

@@ -2,7 +2,7 @@
 
 use super::{Log, Shared};
 use crate::error::Error;
-use crate::scan::Place;
+use crate::scan::BatchPosition;
 use crate::segment::Segment;
 use millstream_record::split;
 use millstream_types::{Offset, TimestampMs};
@@ -57,7 +57,7 @@ impl Shared {
     async fn find_record(
         &self,
         segment: &Segment,
-        place: &Place,
+        place: &BatchPosition,
         (start, time): (Offset, TimestampMs),
     ) -> Result<Option<(Offset, TimestampMs)>, Error> {
         let len = usize::try_from(place.size).unwrap_or(usize::MAX);

@@ -1,11 +1,11 @@
 //! Segments written by a compaction, and the queries that a compaction needs on existing segments.
 
-use super::preallocation::Ahead;
+use super::preallocation::Preallocation;
 use super::{Extent, Largest, Segment, Tail};
 use crate::error::Error;
 use crate::index::Index;
 use crate::names::{self, CLEANED, Suffix};
-use crate::scan::{Place, Scan};
+use crate::scan::{BatchPosition, Scan};
 use bytes::Bytes;
 use millstream_runtime::{DiskFile, OpenMode, Runtime};
 use millstream_types::Offset;
@@ -28,7 +28,7 @@ impl Segment {
         };
         let tail = Tail {
             size: 0,
-            ahead: Ahead::none(0),
+            ahead: Preallocation::none(0),
             next: base,
             largest: Some(Largest { timestamp: -1, offset: base }),
             first_timestamp: None,
@@ -51,9 +51,14 @@ impl Segment {
     }
 
     /// Appends compacted batches. Positions in `places` are relative to the first of the bytes.
-    pub async fn append_cleaned(&self, bytes: Vec<Bytes>, places: &[Place], index_interval: u64) -> Result<(), Error> {
+    pub async fn append_cleaned(
+        &self,
+        bytes: Vec<Bytes>,
+        places: &[BatchPosition],
+        index_interval: u64,
+    ) -> Result<(), Error> {
         let at = self.log.append(&bytes).await.map_err(Error::io("append to", &self.path))?;
-        let places = places.iter().map(|place| Place { position: place.position + at, ..*place });
+        let places = places.iter().map(|place| BatchPosition { position: place.position + at, ..*place });
         self.grow(places, index_interval);
         Ok(())
     }

@@ -6,7 +6,7 @@
 use super::{Extent, Segment};
 use crate::error::Error;
 use crate::pace::Pace;
-use crate::scan::{Place, RECOVERY_CHUNK_BYTES, Scan};
+use crate::scan::{BatchPosition, RECOVERY_CHUNK_BYTES, Scan};
 use millstream_record::{BATCH_HEADER_BYTES, Batch};
 use millstream_types::{LeaderEpoch, Offset};
 use std::ops::Range;
@@ -38,28 +38,31 @@ impl Damage {
 }
 
 /// A damaged batch. `end` is the position of the next batch if the length in the header is correct.
-struct Unsound {
+struct DamagedBatch {
     problem: String,
     end: Option<u64>,
 }
 
 /// Reads the next batch of a scan and checks header, offsets and CRC. Returns `None` at the end of the scan.
-async fn next_sound(scan: &mut Scan<'_>, segment_end: Offset) -> Result<Result<Option<Place>, Unsound>, Error> {
+async fn next_sound(
+    scan: &mut Scan<'_>,
+    segment_end: Offset,
+) -> Result<Result<Option<BatchPosition>, DamagedBatch>, Error> {
     let place = match scan.next().await {
         Ok(Some(place)) => place,
         Ok(None) => return Ok(Ok(None)),
-        Err(Error::Corrupt { problem, .. }) => return Ok(Err(Unsound { problem, end: None })),
+        Err(Error::Corrupt { problem, .. }) => return Ok(Err(DamagedBatch { problem, end: None })),
         Err(error) => return Err(error),
     };
     if place.next > segment_end {
         let last = place.last();
         let problem =
             format!("a batch has offsets up to {last}; expected less than {segment_end}, where the segment ends");
-        return Ok(Err(Unsound { problem, end: Some(place.end()) }));
+        return Ok(Err(DamagedBatch { problem, end: Some(place.end()) }));
     }
     match scan.check_crc(&place).await {
         Ok(()) => Ok(Ok(Some(place))),
-        Err(Error::Corrupt { problem, .. }) => Ok(Err(Unsound { problem, end: Some(place.end()) })),
+        Err(Error::Corrupt { problem, .. }) => Ok(Err(DamagedBatch { problem, end: Some(place.end()) })),
         Err(error) => Err(error),
     }
 }
@@ -78,13 +81,13 @@ impl Segment {
         let mut scan = self.scan_from(position, extent.size, floor);
         let mut epoch = LeaderEpoch::NONE;
         // Last valid batch and its lowest possible base offset.
-        let mut before: Option<(Place, Offset)> = None;
+        let mut before: Option<(BatchPosition, Offset)> = None;
         while scan.position() < until {
             let at = scan.position();
             let place = match next_sound(&mut scan, extent.next).await? {
                 Ok(Some(place)) => place,
                 Ok(None) => break,
-                Err(Unsound { problem, end }) => {
+                Err(DamagedBatch { problem, end }) => {
                     if let Some((misplaced, lowest)) = before.take()
                         && let Some(place) = self.sound_below((at, lowest), misplaced.base, extent).await?
                     {
@@ -132,7 +135,7 @@ impl Segment {
         (position, lowest): (u64, Offset),
         below: Offset,
         extent: Extent,
-    ) -> Result<Option<Place>, Error> {
+    ) -> Result<Option<BatchPosition>, Error> {
         let place = next_sound(&mut self.scan_from(position, extent.size, lowest), extent.next).await?;
         Ok(place.ok().flatten().filter(|place| place.base < below))
     }
@@ -144,7 +147,7 @@ impl Segment {
         (position, floor): (u64, Offset),
         claimed_end: Option<u64>,
         extent: Extent,
-    ) -> Result<Option<Place>, Error> {
+    ) -> Result<Option<BatchPosition>, Error> {
         // If no valid batch starts there, the length is wrong or the next batch is damaged too.
         if let Some(end) = claimed_end
             && let Ok(next) = next_sound(&mut self.scan_from(end, extent.size, floor), extent.next).await?
@@ -198,7 +201,7 @@ impl Segment {
     }
 
     /// Returns the first damage that ends after the start of a batch.
-    pub fn damage_from(&self, place: &Place) -> Option<Damage> {
+    pub fn damage_from(&self, place: &BatchPosition) -> Option<Damage> {
         self.damages.lock().iter().find(|damage| damage.bytes.end > place.position).cloned()
     }
 

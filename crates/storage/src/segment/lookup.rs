@@ -4,12 +4,12 @@
 use super::times::is_entry_of;
 use super::{Extent, Segment};
 use crate::error::Error;
-use crate::scan::{Place, Scan};
+use crate::scan::{BatchPosition, Scan};
 use millstream_types::Offset;
 
 impl Segment {
     /// Returns the first batch with `offset` or a later one, or `None` after the segment's end.
-    pub async fn place_of(&self, offset: Offset) -> Result<Option<Place>, Error> {
+    pub async fn place_of(&self, offset: Offset) -> Result<Option<BatchPosition>, Error> {
         let extent = {
             let tail = self.tail.lock();
             if offset >= tail.next || tail.size == 0 {
@@ -32,7 +32,7 @@ impl Segment {
 
     /// Returns the end position of the last batch that ends at or before `limit`, and the offset after it. `start` is
     /// the first batch of the range.
-    pub async fn boundary(&self, start: &Place, limit: u64, extent: Extent) -> Result<(u64, Offset), Error> {
+    pub async fn boundary(&self, start: &BatchPosition, limit: u64, extent: Extent) -> Result<(u64, Offset), Error> {
         if limit >= extent.size {
             return Ok((extent.size, extent.next));
         }
@@ -85,7 +85,7 @@ impl Segment {
     }
 
     /// Returns the first batch with at least this timestamp and at least the offset `from`.
-    pub async fn place_of_time(&self, timestamp: i64, from: Offset) -> Result<Option<Place>, Error> {
+    pub async fn place_of_time(&self, timestamp: i64, from: Offset) -> Result<Option<BatchPosition>, Error> {
         let mut entry = self.times.last_where(|entry| entry.timestamp < timestamp).await?;
         if let Some(found) = entry {
             let place = self.place_of(self.base + i64::from(found.relative)).await?;

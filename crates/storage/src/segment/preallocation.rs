@@ -30,7 +30,7 @@ static ZEROS: [u8; LARGE_PIECE_BYTES as usize] = [0; LARGE_PIECE_BYTES as usize]
 
 /// Space of a file beyond its records.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ahead {
+pub(super) struct Preallocation {
     /// Length of the file, at or after its last record.
     end: u64,
     /// End of the preallocated disk space, if known.
@@ -39,7 +39,7 @@ pub(super) struct Ahead {
     rested: u64,
 }
 
-impl Ahead {
+impl Preallocation {
     /// State of a file that ends with its last record.
     pub const fn none(size: u64) -> Self {
         Self { end: size, reserved: 0, rested: size }
@@ -120,7 +120,7 @@ impl Segment {
         if ahead.end.max(ahead.reserved) > size {
             self.log.truncate(size).await.map_err(Error::io("truncate the preallocated zeros", &self.path))?;
         }
-        self.tail.lock().ahead = Ahead::none(size);
+        self.tail.lock().ahead = Preallocation::none(size);
         Ok(())
     }
 }

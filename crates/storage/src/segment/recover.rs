@@ -1,11 +1,11 @@
 //! Recovery of segments after an unclean stop: checks batches, truncates unfinished ones and rebuilds indexes.
 
-use super::preallocation::{Ahead, LARGE_PIECE_BYTES};
+use super::preallocation::{LARGE_PIECE_BYTES, Preallocation};
 use super::{Extent, Largest, Segment};
 use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::index::{OffsetEntry, TimeEntry};
-use crate::scan::{Place, RECOVERY_CHUNK_BYTES, Scan};
+use crate::scan::{BatchPosition, RECOVERY_CHUNK_BYTES, Scan};
 use millstream_record::BATCH_HEADER_BYTES;
 use millstream_runtime::Runtime;
 use millstream_types::{Offset, TopicConfig};
@@ -83,8 +83,8 @@ impl Segment {
     async fn tail_is_good(
         &self,
         scan: &mut Scan<'_>,
-        first: Option<Place>,
-        last: Option<Place>,
+        first: Option<BatchPosition>,
+        last: Option<BatchPosition>,
     ) -> Result<bool, Error> {
         let indexed = self.offsets.last().await?;
         if let Some(entry) = indexed
@@ -114,7 +114,7 @@ impl Segment {
         epochs: &mut Epochs,
     ) -> Result<(Self, Cut), Error> {
         let segment = Self::open(runtime, folder, base, jitter_ms).await?;
-        segment.tail.lock().ahead = Ahead::after_kill(segment.log.len());
+        segment.tail.lock().ahead = Preallocation::after_kill(segment.log.len());
         let known = if trust.has_resumable { segment.resume(trust.recovery_point).await? } else { None };
         if let Some(known) = known {
             let mut found = epochs.clone();
@@ -248,7 +248,7 @@ impl Segment {
     }
 
     /// Reads the header of the batch at `position`, if there is a valid one.
-    async fn header_at(&self, position: u64) -> Result<Option<Place>, Error> {
+    async fn header_at(&self, position: u64) -> Result<Option<BatchPosition>, Error> {
         match self.scan(position, self.log.len()).chunks(BATCH_HEADER_BYTES).next().await {
             Err(Error::Corrupt { .. }) => Ok(None),
             place => place,
@@ -296,7 +296,7 @@ impl Segment {
         tail.recent.clear();
     }
 
-    async fn next_checked(&self, scan: &mut Scan<'_>) -> Result<Option<Place>, Error> {
+    async fn next_checked(&self, scan: &mut Scan<'_>) -> Result<Option<BatchPosition>, Error> {
         let Some(place) = scan.next().await? else { return Ok(None) };
         if place.last() - self.base > i64::from(i32::MAX) {
             return Err(Error::corrupt(

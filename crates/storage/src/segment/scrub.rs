@@ -3,7 +3,7 @@
 use super::{Damage, Extent, Segment};
 use crate::error::Error;
 use crate::pace::Pace;
-use crate::scan::{Place, RECOVERY_CHUNK_BYTES};
+use crate::scan::{BatchPosition, RECOVERY_CHUNK_BYTES};
 use millstream_types::Offset;
 
 impl Segment {
@@ -42,7 +42,7 @@ impl Segment {
 
     /// Checks unchecked batches from `start` on before a read. Returns the maximum size of the read, which is lower if
     /// batches must be checked, because the reader waits for the check.
-    pub async fn check_before_read(&self, start: &Place, max_bytes: usize) -> Result<usize, Error> {
+    pub async fn check_before_read(&self, start: &BatchPosition, max_bytes: usize) -> Result<usize, Error> {
         let unchecked = self.unchecked();
         if start.position >= unchecked.size {
             return Ok(max_bytes);

@@ -4,7 +4,7 @@
 use super::{Largest, Segment};
 use crate::error::Error;
 use crate::index::TimeEntry;
-use crate::scan::{Place, RECOVERY_CHUNK_BYTES};
+use crate::scan::{BatchPosition, RECOVERY_CHUNK_BYTES};
 use millstream_record::BATCH_HEADER_BYTES;
 use millstream_types::TimestampMs;
 
@@ -95,7 +95,7 @@ impl Segment {
 }
 
 /// Returns whether the entry has the timestamp of the batch at its offset.
-pub(super) fn is_entry_of(entry: &TimeEntry, place: &Place, segment: &Segment) -> bool {
+pub(super) fn is_entry_of(entry: &TimeEntry, place: &BatchPosition, segment: &Segment) -> bool {
     let offset = segment.base + i64::from(entry.relative);
     (place.base..place.next).contains(&offset) && place.max_timestamp.0 == entry.timestamp
 }

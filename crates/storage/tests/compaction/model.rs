@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Outcome of a record's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum TxnOutcome {
     Open,
     Committed,
     Aborted,
@@ -18,7 +18,7 @@ pub struct Written {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub producer: i64,
-    pub fate: Fate,
+    pub fate: TxnOutcome,
     /// Set after the record was seen to be removed. It must not reappear.
     pub is_gone: bool,
 }
@@ -31,7 +31,7 @@ pub struct Marker {
 
 /// Record as returned to a reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct ReadRecord {
     pub time: i64,
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
@@ -39,8 +39,8 @@ pub struct Seen {
 
 /// Everything that a scan of the log found.
 #[derive(Debug, Default)]
-pub struct Sight {
-    pub records: BTreeMap<i64, Seen>,
+pub struct LogScan {
+    pub records: BTreeMap<i64, ReadRecord>,
     /// Offsets that a read_committed consumer gets.
     pub committed: BTreeSet<i64>,
     pub markers: BTreeSet<i64>,
@@ -86,28 +86,29 @@ impl Model {
         for (offset, record) in self.records.iter_mut().filter(|(_, record)| record.producer >= 10) {
             let ended = self.markers.range(offset..).any(|(_, marker)| marker.producer == record.producer);
             if !ended {
-                record.fate = Fate::Open;
+                record.fate = TxnOutcome::Open;
             }
         }
         self.open.clear();
-        for (offset, record) in self.records.iter().filter(|(_, record)| record.fate == Fate::Open) {
+        for (offset, record) in self.records.iter().filter(|(_, record)| record.fate == TxnOutcome::Open) {
             self.open.entry(record.producer).or_insert(*offset);
         }
     }
 
     /// Checks a scan of a log that was compacted below `cleaned_to`. Returns the observed events for the statistics.
-    pub fn check(&mut self, sight: &Sight, cleaned_to: i64, context: &str) -> Vec<&'static str> {
+    pub fn check(&mut self, sight: &LogScan, cleaned_to: i64, context: &str) -> Vec<&'static str> {
         let mut did = Vec::new();
         for (offset, seen) in &sight.records {
             let written = self.records.get(offset).unwrap_or_else(|| panic!("{context}: {offset} was never written"));
             assert!(!written.is_gone, "{context}: {offset} came back");
-            let known = Seen { time: written.time, key: written.key.clone(), value: written.value.clone() };
+            let known = ReadRecord { time: written.time, key: written.key.clone(), value: written.value.clone() };
             assert_eq!(*seen, known, "{context}: {offset} changed");
             let is_given_out = sight.committed.contains(offset);
-            assert_eq!(is_given_out, written.fate == Fate::Committed, "{context}: {offset} {:?}", written.fate);
+            assert_eq!(is_given_out, written.fate == TxnOutcome::Committed, "{context}: {offset} {:?}", written.fate);
         }
         let mut latest: BTreeMap<&[u8], i64> = BTreeMap::new();
-        for (offset, written) in self.records.range(..cleaned_to).filter(|(_, written)| written.fate == Fate::Committed)
+        for (offset, written) in
+            self.records.range(..cleaned_to).filter(|(_, written)| written.fate == TxnOutcome::Committed)
         {
             if let Some(key) = &written.key {
                 latest.insert(key, *offset);
@@ -120,11 +121,12 @@ impl Model {
             let is_tombstone = written.value.is_none();
             if *offset >= cleaned_to {
                 // A kill may have occurred after the swap and before the end of the compaction.
-                let must = written.fate != Fate::Aborted && !self.has_later(*offset, written) && written.key.is_some();
+                let must =
+                    written.fate != TxnOutcome::Aborted && !self.has_later(*offset, written) && written.key.is_some();
                 assert!(is_there || !must || is_tombstone, "{context}: {offset} is missing");
             } else if !latest.contains(offset) {
                 assert!(!is_there, "{context}: {offset} {written:?} is still there below {cleaned_to}");
-                did.push(if written.fate == Fate::Aborted { "aborted data gone" } else { "overwritten gone" });
+                did.push(if written.fate == TxnOutcome::Aborted { "aborted data gone" } else { "overwritten gone" });
                 did.extend(written.key.is_none().then_some("record without key gone"));
             } else {
                 // An interrupted compaction may have known a later record of the key.
@@ -147,10 +149,12 @@ impl Model {
     }
 
     fn has_later(&self, offset: i64, written: &Written) -> bool {
-        self.records.range(offset + 1..).any(|(_, later)| later.key == written.key && later.fate == Fate::Committed)
+        self.records
+            .range(offset + 1..)
+            .any(|(_, later)| later.key == written.key && later.fate == TxnOutcome::Committed)
     }
 
-    fn check_markers(&mut self, sight: &Sight, context: &str, did: &mut Vec<&'static str>) {
+    fn check_markers(&mut self, sight: &LogScan, context: &str, did: &mut Vec<&'static str>) {
         for offset in &sight.markers {
             assert!(!self.markers[offset].is_gone, "{context}: marker {offset} came back");
         }

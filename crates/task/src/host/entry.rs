@@ -3,7 +3,7 @@
 use super::Inner;
 use crate::error_log::ErrorLog;
 use crate::runner::Runner;
-use crate::status::Board;
+use crate::status::StatusBoard;
 use crate::{Deployment, DeploymentKey, DeploymentState, Error, State, instruments};
 use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
@@ -18,7 +18,7 @@ const STOP_SLACK: Duration = Duration::from_secs(3);
 pub(super) struct Entry {
     pub key: DeploymentKey,
     pub slot: tokio::sync::Mutex<Option<Run>>,
-    board: Mutex<Arc<Board>>,
+    board: Mutex<Arc<StatusBoard>>,
     /// Survives runs, so that errors are still available after a restart.
     pub errors: Arc<ErrorLog>,
 }
@@ -33,17 +33,17 @@ pub(super) struct Run {
 impl Entry {
     pub fn new(deployment: &Deployment) -> Self {
         let errors = Arc::new(ErrorLog::default());
-        let board = Arc::new(Board::new(deployment, State::Starting, errors.clone()));
+        let board = Arc::new(StatusBoard::new(deployment, State::Starting, errors.clone()));
         Self { key: deployment.key.clone(), slot: tokio::sync::Mutex::new(None), board: Mutex::new(board), errors }
     }
 
     /// Returns the status of the last run. The previous generation's status is shown until a new generation has
     /// started.
-    pub fn board(&self) -> Arc<Board> {
+    pub fn board(&self) -> Arc<StatusBoard> {
         self.board.lock().clone()
     }
 
-    fn set_board(&self, board: Arc<Board>) {
+    fn set_board(&self, board: Arc<StatusBoard>) {
         *self.board.lock() = board;
     }
 }
@@ -77,7 +77,7 @@ impl Inner {
     }
 
     fn start_run(&self, entry: &Entry, deployment: Deployment) -> Option<Run> {
-        let board = Arc::new(Board::new(&deployment, State::Starting, entry.errors.clone()));
+        let board = Arc::new(StatusBoard::new(&deployment, State::Starting, entry.errors.clone()));
         entry.set_board(board.clone());
         let Some(kind) = self.kinds.lock().get(&deployment.key.kind).cloned() else {
             let message =

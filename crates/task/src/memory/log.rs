@@ -10,7 +10,7 @@ use std::ops::Range;
 
 /// Transactional state of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum TxnState {
     /// The batch is not transactional.
     Plain,
     /// The batch belongs to this open transaction.
@@ -24,7 +24,7 @@ pub(super) enum Fate {
 struct Batch {
     /// Records with their offsets. A marker has one record, which readers do not see.
     records: Columns,
-    fate: Fate,
+    fate: TxnState,
 }
 
 impl Batch {
@@ -50,7 +50,7 @@ impl Log {
     }
 
     pub(super) fn stable(&self) -> i64 {
-        let open = self.batches.iter().find(|batch| matches!(batch.fate, Fate::Open(_)));
+        let open = self.batches.iter().find(|batch| matches!(batch.fate, TxnState::Open(_)));
         open.and_then(|batch| batch.records.offsets.first().copied()).unwrap_or(self.end)
     }
 
@@ -59,7 +59,7 @@ impl Log {
         let mut open: Vec<u64> = self
             .batches
             .iter()
-            .filter_map(|batch| if let Fate::Open(transaction) = batch.fate { Some(transaction) } else { None })
+            .filter_map(|batch| if let TxnState::Open(transaction) = batch.fate { Some(transaction) } else { None })
             .collect();
         open.sort_unstable();
         open.dedup();
@@ -68,7 +68,7 @@ impl Log {
 
     /// Returns the records that are visible to readers of committed records.
     pub(super) fn committed(&self) -> impl Iterator<Item = &Columns> {
-        let seen = self.batches.iter().filter(|batch| matches!(batch.fate, Fate::Plain | Fate::Committed));
+        let seen = self.batches.iter().filter(|batch| matches!(batch.fate, TxnState::Plain | TxnState::Committed));
         seen.map(|batch| &batch.records)
     }
 
@@ -78,7 +78,7 @@ impl Log {
         self.batches.retain(|batch| batch.last() >= start);
     }
 
-    pub(super) fn append(&mut self, records: &Columns, fate: Fate) -> Offset {
+    pub(super) fn append(&mut self, records: &Columns, fate: TxnState) -> Offset {
         let base = self.end;
         let mut records = records.clone();
         records.offsets = (base..).take(records.len()).collect();
@@ -92,14 +92,14 @@ impl Log {
     /// Ends a transaction that has records in this partition.
     pub(super) fn end(&mut self, transaction: u64, commits: bool) {
         let mut was_open = false;
-        for batch in self.batches.iter_mut().filter(|batch| batch.fate == Fate::Open(transaction)) {
-            batch.fate = if commits { Fate::Committed } else { Fate::Aborted };
+        for batch in self.batches.iter_mut().filter(|batch| batch.fate == TxnState::Open(transaction)) {
+            batch.fate = if commits { TxnState::Committed } else { TxnState::Aborted };
             was_open = true;
         }
         if was_open {
             let mut marker = Columns::default();
             marker.push(0, None, None, []);
-            self.append(&marker, Fate::Marker);
+            self.append(&marker, TxnState::Marker);
         }
     }
 
@@ -116,10 +116,10 @@ impl Log {
                 break;
             }
             let whole = match batch.fate {
-                Fate::Plain => encode(&batch.records),
-                Fate::Committed | Fate::Open(_) => batch::transactional(&batch.records),
-                Fate::Aborted => batch::emptied(&batch.records),
-                Fate::Marker => batch::marker(&batch.records),
+                TxnState::Plain => encode(&batch.records),
+                TxnState::Committed | TxnState::Open(_) => batch::transactional(&batch.records),
+                TxnState::Aborted => batch::emptied(&batch.records),
+                TxnState::Marker => batch::marker(&batch.records),
             };
             if !read.is_empty() && bytes + whole.len() > bytes_max {
                 break;

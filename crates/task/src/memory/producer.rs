@@ -1,6 +1,6 @@
 //! In-memory transactions.
 
-use super::log::Fate;
+use super::log::TxnState;
 use super::topics::{Operation, State};
 use crate::{CommittedOffset, Error, Producer};
 use async_trait::async_trait;
@@ -61,7 +61,7 @@ impl Producer for MemoryProducer {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let mut state = self.state.lock();
         self.holder(&mut state)?;
-        let base = state.append(partition, records, Fate::Open(self.epoch))?;
+        let base = state.append(partition, records, TxnState::Open(self.epoch))?;
         self.holder(&mut state)?.partitions.insert(partition);
         Ok(base)
     }

@@ -1,6 +1,6 @@
 //! In-memory topics.
 
-use super::log::{Fate, Log};
+use super::log::{Log, TxnState};
 use super::producer::{Holder, MemoryProducer};
 use crate::{Bounds, CommittedOffset, Error, Fetched, Producer, TopicView, Topics};
 use async_trait::async_trait;
@@ -176,7 +176,12 @@ impl State {
     }
 
     /// Appends a batch with this `fate`, unless an error is injected or the records are too large.
-    pub(super) fn append(&mut self, partition: TopicPartition, records: &Columns, fate: Fate) -> Result<Offset, Error> {
+    pub(super) fn append(
+        &mut self,
+        partition: TopicPartition,
+        records: &Columns,
+        fate: TxnState,
+    ) -> Result<Offset, Error> {
         self.fault(Operation::Append)?;
         let bytes = records.payload_bytes();
         if let Some(most) = self.record_bytes_max.filter(|most| bytes > *most) {
@@ -257,7 +262,7 @@ impl Topics for MemoryTopics {
     }
 
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
-        let base = self.state.lock().append(partition, records, Fate::Plain)?;
+        let base = self.state.lock().append(partition, records, TxnState::Plain)?;
         self.tick();
         Ok(base)
     }

@@ -1,6 +1,6 @@
 //! Tests of dead letters that their topic refuses at first.
 
-use crate::kit::{Node, header, key, spec, state, until};
+use crate::harness::{Node, header, key, spec, state, until};
 use millstream_record::Columns;
 use millstream_task::{State, Topics};
 use millstream_types::{Offset, PartitionIndex, TopicPartition};

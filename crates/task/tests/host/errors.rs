@@ -1,6 +1,6 @@
 //! Tests of errors in the status and in the error log.
 
-use crate::kit::{Node, key, spec, state, until};
+use crate::harness::{Node, key, spec, state, until};
 use millstream_task::State;
 use millstream_task::memory::Operation;
 use millstream_types::{ErrorKind, Offset};

@@ -1,7 +1,7 @@
 //! Tests of exactly-once processing: outputs and progress are in one transaction, which is aborted and repeated after
 //! any failure.
 
-use crate::kit::{Node, key, spec, state, until};
+use crate::harness::{Node, key, spec, state, until};
 use millstream_runtime::{Random, SeededRandom};
 use millstream_task::memory::Operation;
 use millstream_task::{Host, ResetTo, State, Topics};

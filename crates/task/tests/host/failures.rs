@@ -1,6 +1,6 @@
 //! Tests of error policies, retries, bisection, deleted input and invalid outcomes of operators.
 
-use crate::kit::{Node, header, key, spec, state, until};
+use crate::harness::{Node, header, key, spec, state, until};
 use millstream_task::memory::Operation;
 use millstream_task::{DeploymentStore, ResetTo, State};
 use millstream_types::{ErrorKind, Offset};

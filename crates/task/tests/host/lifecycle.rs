@@ -1,6 +1,6 @@
 //! Tests of deploy, pause, resume, restart, reset, rollback and delete, and of progress across restarts.
 
-use crate::kit::{Node, key, spec, state, until};
+use crate::harness::{Node, key, spec, state, until};
 use millstream_task::memory::Operation;
 use millstream_task::{Error, ResetTo, State, Topics};
 use millstream_types::{ErrorKind, Offset, TimestampMs};

@@ -1,6 +1,6 @@
 //! Tests of sources: stored positions, new workers after errors, policies, and finished sources.
 
-use crate::kit::{Node, state, until};
+use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_task::memory::Operation;

@@ -3,7 +3,7 @@
 use crate::harness::{Harness, first_offset, id, open, read_all};
 use millstream_runtime::Runtime;
 use millstream_storage::{AbortedTxn, Recovery};
-use millstream_tier::{Found, LogSource};
+use millstream_tier::{LogSource, TimestampMatch};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, ProducerId, TimestampMs};
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn a_time_is_found_in_whatever_segment_it_is() {
     let found = async |ms: i64| harness.tier.offset_for_time(id(), TimestampMs(ms)).await.unwrap();
     let at = |offset: i64, epoch: i32| {
         let (offset, timestamp, leader_epoch) = (Offset(offset), TimestampMs(offset * 1_000), LeaderEpoch(epoch));
-        Some(Found { offset, timestamp, leader_epoch })
+        Some(TimestampMatch { offset, timestamp, leader_epoch })
     };
     assert_eq!(found(-1).await, at(0, 0));
     assert_eq!(found(31_000).await, at(31, 0));

@@ -1,7 +1,7 @@
 //! A transactional producer with `transaction.version=2`: initializes, writes, ends transactions, and handles errors
 //! like Kafka's client.
 
-use crate::world::{Dice, Message, PARTITIONS, Tag};
+use crate::simulation::{Message, PARTITIONS, Rng, Tag};
 use millstream_txn::{Error, Identity, Outcome};
 
 /// Maximum number of records in a transaction.
@@ -9,7 +9,7 @@ const RECORDS_MAX: u64 = 5;
 
 /// Current step of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Doing {
+pub enum ClientStep {
     Nothing,
     Init(Option<Identity>),
     Produce(usize),
@@ -23,7 +23,7 @@ pub struct Client {
     pub id: usize,
     pub identity: Identity,
     pub tag: Tag,
-    pub doing: Doing,
+    pub doing: ClientStep,
     /// Number of the current request. Responses to earlier requests are ignored.
     pub call: u64,
     /// Set after the request was sent. It is retried from time to time.
@@ -34,7 +34,7 @@ pub struct Client {
 }
 
 /// Outcome of the transaction as the client learned it from a response.
-pub enum Learned {
+pub enum ObservedOutcome {
     Nothing,
     Acked,
     Ended(Outcome),
@@ -48,7 +48,7 @@ impl Client {
             id,
             identity: Identity::NONE,
             tag: Tag(0),
-            doing: Doing::Init(None),
+            doing: ClientStep::Init(None),
             call: 0,
             is_sent: false,
             sequences: [0; PARTITIONS],
@@ -58,14 +58,14 @@ impl Client {
     }
 
     /// Chooses the next step, unless the client is waiting for a response.
-    pub fn choose(&mut self, dice: &mut Dice, next_call: u64) {
-        if self.doing == Doing::Nothing {
+    pub fn choose(&mut self, rng: &mut Rng, next_call: u64) {
+        if self.doing == ClientStep::Nothing {
             self.call = next_call;
             self.doing = match self.left {
-                0 if self.acked > 0 && dice.below(10) < 7 => Doing::End(Outcome::Commit),
-                0 => Doing::End(Outcome::Abort),
-                _ if dice.below(50) == 0 => Doing::Init(Some(self.identity)),
-                _ => Doing::Produce(dice.index(PARTITIONS)),
+                0 if self.acked > 0 && rng.below(10) < 7 => ClientStep::End(Outcome::Commit),
+                0 => ClientStep::End(Outcome::Abort),
+                _ if rng.below(50) == 0 => ClientStep::Init(Some(self.identity)),
+                _ => ClientStep::Produce(rng.index(PARTITIONS)),
             };
             self.left = self.left.saturating_sub(1);
         }
@@ -75,53 +75,61 @@ impl Client {
     pub fn request(&self) -> Message {
         let Self { number: client, call, tag, identity, .. } = *self;
         match self.doing {
-            Doing::Nothing => unreachable!("it has chosen"),
-            Doing::Init(expected) => Message::Init { client, call, expected },
-            Doing::Produce(partition) => {
+            ClientStep::Nothing => unreachable!("it has chosen"),
+            ClientStep::Init(expected) => Message::Init { client, call, expected },
+            ClientStep::Produce(partition) => {
                 Message::Produce { client, call, tag, identity, sequence: self.sequences[partition], partition }
             }
-            Doing::End(outcome) => Message::End { client, call, tag, identity, outcome },
+            ClientStep::End(outcome) => Message::End { client, call, tag, identity, outcome },
         }
     }
 
-    fn begin(&mut self, identity: Identity, tag: Tag, dice: &mut Dice) {
+    fn begin(&mut self, identity: Identity, tag: Tag, rng: &mut Rng) {
         if identity != self.identity {
             self.sequences = [0; PARTITIONS];
         }
-        (self.identity, self.tag, self.left, self.acked) = (identity, tag, dice.below(RECORDS_MAX) + 1, 0);
-        self.doing = Doing::Nothing;
+        (self.identity, self.tag, self.left, self.acked) = (identity, tag, rng.below(RECORDS_MAX) + 1, 0);
+        self.doing = ClientStep::Nothing;
     }
 
     /// Handles the response to the current request.
-    pub fn answered(&mut self, answer: Result<Identity, Error>, tag: Tag, next_call: u64, dice: &mut Dice) -> Learned {
+    pub fn answered(
+        &mut self,
+        answer: Result<Identity, Error>,
+        tag: Tag,
+        next_call: u64,
+        rng: &mut Rng,
+    ) -> ObservedOutcome {
         self.is_sent = false;
         match (self.doing, answer) {
-            (_, Err(Error::ConcurrentTransactions { .. } | Error::CoordinatorNotAvailable { .. })) => Learned::Nothing,
-            (Doing::Init(_), Ok(identity)) => {
-                self.begin(identity, tag, dice);
-                Learned::Nothing
+            (_, Err(Error::ConcurrentTransactions { .. } | Error::CoordinatorNotAvailable { .. })) => {
+                ObservedOutcome::Nothing
             }
-            (Doing::Produce(partition), Ok(_)) => {
+            (ClientStep::Init(_), Ok(identity)) => {
+                self.begin(identity, tag, rng);
+                ObservedOutcome::Nothing
+            }
+            (ClientStep::Produce(partition), Ok(_)) => {
                 self.sequences[partition] += 1;
                 self.acked += 1;
-                self.doing = Doing::Nothing;
-                Learned::Acked
+                self.doing = ClientStep::Nothing;
+                ObservedOutcome::Acked
             }
-            (Doing::End(outcome), Ok(identity)) => {
-                self.begin(identity, tag, dice);
-                Learned::Ended(outcome)
+            (ClientStep::End(outcome), Ok(identity)) => {
+                self.begin(identity, tag, rng);
+                ObservedOutcome::Ended(outcome)
             }
             // An abortable error: the transaction is lost, but the producer can continue.
-            (Doing::Produce(_), Err(Error::NotInTransaction { .. } | Error::OutOfOrderSequence { .. })) => {
-                (self.doing, self.call) = (Doing::End(Outcome::Abort), next_call);
-                Learned::Nothing
+            (ClientStep::Produce(_), Err(Error::NotInTransaction { .. } | Error::OutOfOrderSequence { .. })) => {
+                (self.doing, self.call) = (ClientStep::End(Outcome::Abort), next_call);
+                ObservedOutcome::Nothing
             }
             // Another client has taken over the id. A new instance takes it back.
             (_, Err(_)) => {
-                (self.doing, self.call) = (Doing::Init(None), next_call);
-                Learned::Fenced
+                (self.doing, self.call) = (ClientStep::Init(None), next_call);
+                ObservedOutcome::Fenced
             }
-            (Doing::Nothing, Ok(_)) => Learned::Nothing,
+            (ClientStep::Nothing, Ok(_)) => ObservedOutcome::Nothing,
         }
     }
 }

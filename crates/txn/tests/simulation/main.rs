@@ -8,10 +8,10 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests")]
 
 mod client;
-mod world;
+mod simulation;
 
+use simulation::Simulation;
 use std::collections::BTreeMap;
-use world::World;
 
 /// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.
 const SEEDS: u64 = 1_500;
@@ -36,8 +36,8 @@ fn seeds() -> std::ops::Range<u64> {
     first..first + number("SIMULATION_SEEDS", SEEDS)
 }
 
-fn run(seed: u64) -> World {
-    let mut world = World::new(seed);
+fn run(seed: u64) -> Simulation {
+    let mut world = Simulation::new(seed);
     (0..STEPS).for_each(|_| world.step());
     world.heal();
     world

@@ -18,15 +18,15 @@ pub fn component(path: &str) -> Bytes {
 }
 
 #[derive(Default)]
-pub struct Kept(pub Mutex<Vec<(LogLevel, String)>>);
+pub struct RecordedLogs(pub Mutex<Vec<(LogLevel, String)>>);
 
-impl LogSink for Kept {
+impl LogSink for RecordedLogs {
     fn line(&self, level: LogLevel, message: &str) {
         self.0.lock().unwrap().push((level, message.to_owned()));
     }
 }
 
-impl Kept {
+impl RecordedLogs {
     pub fn lines(&self) -> Vec<(LogLevel, String)> {
         self.0.lock().unwrap().clone()
     }
@@ -46,7 +46,7 @@ pub fn instance_with(compiled: &Compiled, settings: &str, limits: Limits, log: A
 }
 
 pub fn instance(compiled: &Compiled, settings: &str) -> Instance {
-    instance_with(compiled, settings, Limits::default(), Arc::new(Kept::default()))
+    instance_with(compiled, settings, Limits::default(), Arc::new(RecordedLogs::default()))
 }
 
 pub fn records(values: &[&str]) -> Columns {

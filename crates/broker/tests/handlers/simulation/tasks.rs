@@ -8,7 +8,7 @@ use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Guarantee, Host, Kind, Operator,
-    OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceOutput, SourcePlan, SourceWorker, Work,
+    OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceOutput, SourcePlan, SourceWorker, StartAt, Work,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::ErrorKind;
@@ -72,7 +72,7 @@ impl Kind for Marks {
             guarantee: Guarantee::ExactlyOnce,
             // Short relative to a run, so that some crashes hit a commit.
             commit_interval: Some(Duration::from_millis(40)),
-            from_earliest: true,
+            start_at: StartAt::Earliest,
             batch_bytes_max: 2_000,
             operator: Box::new(|_| Ok(Box::new(Marks))),
         })

@@ -32,7 +32,7 @@ fn source(about: &str) -> (&str, &'static str, &'static [&'static str]) {
 }
 
 /// Runs the demo's steps against one node.
-pub struct Mission {
+pub struct DemoRun {
     pub client: Client,
     /// The data folder of the node that leads the partitions.
     pub data: PathBuf,
@@ -44,7 +44,7 @@ pub struct Mission {
     pub nodes: Option<Nodes>,
 }
 
-impl Mission {
+impl DemoRun {
     /// Runs all steps and prints each when it is done.
     pub async fn run(&mut self, show: &mut Show) -> Result<(), Error> {
         self.topics(show).await?;

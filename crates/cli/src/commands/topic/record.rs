@@ -1,6 +1,6 @@
 //! The JSON form of records, which `topic consume -o json` prints and `topic produce --json` reads.
 
-use millstream_admin::{Given, Headers};
+use millstream_admin::{Headers, RequestContent};
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -29,7 +29,7 @@ impl Content {
 impl<'de> Deserialize<'de> for Content {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = Box::<RawValue>::deserialize(deserializer)?;
-        Given::parse(&json).map(|given| Self(given.into_bytes())).map_err(D::Error::custom)
+        RequestContent::parse(&json).map(|given| Self(given.into_bytes())).map_err(D::Error::custom)
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) fn assign(question: &Question<'_>, assigned: &mut BTreeMap<Arc<str>, 
     if subscriptions.all(|topics| topics == first) {
         assign_alike(question, first, assigned);
     } else {
-        Unlike::new(question).assign(assigned);
+        Heterogeneous::new(question).assign(assigned);
     }
 }
 
@@ -68,7 +68,7 @@ fn ones(partitions: Option<&Partitions>) -> impl Iterator<Item = One> {
 }
 
 /// Members subscribe to different topics.
-struct Unlike<'a> {
+struct Heterogeneous<'a> {
     /// Possible owners of each topic's partitions.
     subscribers: BTreeMap<TopicId, Vec<&'a Arc<str>>>,
     question: &'a Question<'a>,
@@ -80,7 +80,7 @@ struct Unlike<'a> {
 /// bounds the duration of a request.
 const PASSES_MAX: usize = 50;
 
-impl<'a> Unlike<'a> {
+impl<'a> Heterogeneous<'a> {
     fn new(question: &'a Question<'a>) -> Self {
         let mut subscribers: BTreeMap<TopicId, Vec<&Arc<str>>> = BTreeMap::new();
         for (id, member) in question.members {

@@ -7,7 +7,7 @@ use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_runtime::Clock;
 use millstream_schema::SchemaLookup;
-use millstream_sql::{Creation, Engine, Found, FoundTopic, StreamSpec, decide_stream};
+use millstream_sql::{Creation, Engine, ExistingNames, ExistingTopic, StreamSpec, decide_stream};
 use millstream_task::{DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
@@ -91,9 +91,9 @@ impl Streams {
     }
 
     /// Looks up the existing stream `key` and the topic `output`.
-    async fn found(&self, key: &DeploymentKey, output: &str) -> Result<Found, TaskError> {
+    async fn found(&self, key: &DeploymentKey, output: &str) -> Result<ExistingNames, TaskError> {
         let stream = self.host.deployment(key).map(|stored| StreamSpec::from_value(&stored.spec)).transpose()?;
-        let Some(view) = self.topics.topic(output) else { return Ok(Found { stream, topic: None }) };
+        let Some(view) = self.topics.topic(output) else { return Ok(ExistingNames { stream, topic: None }) };
         let mut has_records = false;
         for partition in view.topic_partitions() {
             has_records |= self.topics.bounds(partition).await?.high_watermark.0 > 0;
@@ -101,6 +101,6 @@ impl Streams {
         let others = self.host.status().into_iter().filter(|other| other.key != *key);
         let writers = others.filter(|other| other.outputs.iter().any(|topic| topic == output));
         let writers = writers.map(|other| format!("{} {:?}", other.key.kind.word(), other.key.name)).collect();
-        Ok(Found { stream, topic: Some(FoundTopic { has_records, writers }) })
+        Ok(ExistingNames { stream, topic: Some(ExistingTopic { has_records, writers }) })
     }
 }

@@ -7,11 +7,14 @@ use crate::adapters::topics::LogTopics;
 use crate::kinds::sql::segments;
 use crate::kinds::tier::Cold;
 use async_trait::async_trait;
-use millstream_admin::{Cluster, Groups};
+use millstream_admin::{BrokerRow, Cluster, Groups};
 use millstream_connect::Connectors;
 use millstream_schema::{SchemaLookup, value_subject};
+use millstream_sql::system_rows::{
+    ConnectorRow, FunctionRow, GroupRow, NodeRow, PartitionRow, ReplicaRow, RuleRow, SegmentRow, StreamRow, TopicRow,
+};
 use millstream_sql::{SystemTable, SystemTables};
-use millstream_task::{DeploymentKind, DeploymentStatus, Error, Host, secret};
+use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error, Host, secret};
 use millstream_types::{PartitionIndex, TopicPartition};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -31,13 +34,6 @@ pub struct System {
 
 type Row = Map<String, Value>;
 
-fn row(value: Value) -> Row {
-    match value {
-        Value::Object(row) => row,
-        _ => Row::new(),
-    }
-}
-
 #[async_trait]
 impl SystemTables for System {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Row>, Error> {
@@ -45,7 +41,7 @@ impl SystemTables for System {
             SystemTable::Topics => Ok(self.topics()),
             SystemTable::Partitions => self.partitions().await,
             SystemTable::Replicas => Ok(self.replicas()),
-            SystemTable::Nodes => Ok(self.cluster.brokers().into_iter().map(|node| row(json!(node))).collect()),
+            SystemTable::Nodes => Ok(self.cluster.brokers().into_iter().map(node_row).collect()),
             SystemTable::Segments => self.segments().await,
             SystemTable::Groups => self.groups().await,
             SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function)),
@@ -62,11 +58,16 @@ impl System {
         let image = self.log.quorum.image();
         let one = |topic: millstream_admin::TopicRow| {
             let configs = image.topic_named(&topic.name).map(|known| json!(known.overrides).to_string());
-            row(json!({
-                "name": topic.name, "id": topic.id, "partitions": topic.partitions, "internal": topic.internal,
-                "schema_id": schemas.latest(&value_subject(&topic.name)).map(|schema| schema.id),
-                "records": topic.records, "bytes": topic.bytes, "configs": configs,
-            }))
+            Row::from(TopicRow {
+                name: topic.name.clone(),
+                id: topic.id,
+                partitions: topic.partitions,
+                internal: topic.internal,
+                schema_id: schemas.latest(&value_subject(&topic.name)).map(|schema| schema.id),
+                records: topic.records,
+                bytes: topic.bytes,
+                configs,
+            })
         };
         self.cluster.topics().into_iter().map(one).collect()
     }
@@ -83,11 +84,18 @@ impl System {
                 let remote_bytes = self.cold.manifest(partition).map_or(0, |manifest| manifest.bytes());
                 let ids =
                     |brokers: &[millstream_types::BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
-                rows.push(row(json!({
-                    "topic": topic.name, "partition": detail.partition, "leader": detail.leader, "leader_epoch": detail.leader_epoch,
-                    "replicas": ids(&state.replicas), "isr": ids(&state.isr),
-                    "log_start": detail.log_start, "high_watermark": detail.high_watermark, "local_bytes": detail.bytes, "remote_bytes": remote_bytes,
-                })));
+                rows.push(Row::from(PartitionRow {
+                    topic: topic.name.clone(),
+                    partition: detail.partition,
+                    leader: detail.leader,
+                    leader_epoch: detail.leader_epoch,
+                    replicas: ids(&state.replicas),
+                    isr: ids(&state.isr),
+                    log_start: detail.log_start,
+                    high_watermark: detail.high_watermark,
+                    local_bytes: detail.bytes,
+                    remote_bytes,
+                }));
             }
         }
         Ok(rows)
@@ -99,10 +107,14 @@ impl System {
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
                 rows.extend(partition.replicas.iter().map(|node| {
-                    row(json!({
-                        "topic": *topic.name, "partition": index.0, "node": node.0, "is_leader": partition.leader == *node,
-                        "in_sync": partition.isr.contains(node), "alive": image.is_alive(*node),
-                    }))
+                    Row::from(ReplicaRow {
+                        topic: topic.name.to_string(),
+                        partition: index.0,
+                        node: node.0,
+                        is_leader: partition.leader == *node,
+                        in_sync: partition.isr.contains(node),
+                        alive: image.is_alive(*node),
+                    })
                 }));
             }
         }
@@ -117,12 +129,16 @@ impl System {
             let manifest = self.cold.manifest(handle.id());
             let cold = manifest.as_ref().map_or(&[][..], |manifest| &manifest.segments);
             rows.extend(segments::merge(&local, cold).into_iter().map(|segment| {
-                row(json!({
-                    "topic": handle.topic(), "partition": handle.id().partition.0, "base_offset": segment.base.0,
-                    "next_offset": segment.next.0, "bytes": segment.bytes, "state": segment.state.text(),
-                    "max_timestamp": segment.max_timestamp.map(|time| time.0),
-                    "object": segment.cold.and_then(|cold| self.cold.log_object(handle.id(), cold)),
-                }))
+                Row::from(SegmentRow {
+                    topic: handle.topic().to_owned(),
+                    partition: handle.id().partition.0,
+                    base_offset: segment.base.0,
+                    next_offset: segment.next.0,
+                    bytes: segment.bytes,
+                    state: segment.state.text().to_owned(),
+                    max_timestamp: segment.max_timestamp,
+                    object: segment.cold.and_then(|cold| self.cold.log_object(handle.id(), cold)),
+                })
             }));
         }
         Ok(rows)
@@ -132,11 +148,17 @@ impl System {
         let mut rows = Vec::new();
         for group in self.groups.list().await? {
             for offset in self.groups.describe(&group.group).await?.offsets {
-                rows.push(row(json!({
-                    "name": group.group, "state": group.state, "protocol": group.protocol_type, "members": group.members,
-                    "topic": offset.topic, "partition": offset.partition, "committed": offset.offset,
-                    "end_offset": offset.high_watermark, "lag": offset.lag,
-                })));
+                rows.push(Row::from(GroupRow {
+                    name: group.group.clone(),
+                    state: group.state.clone(),
+                    protocol: group.protocol_type.clone(),
+                    members: group.members,
+                    topic: offset.topic,
+                    partition: offset.partition,
+                    committed: offset.offset,
+                    end_offset: offset.high_watermark,
+                    lag: offset.lag,
+                }));
             }
         }
         Ok(rows)
@@ -144,23 +166,82 @@ impl System {
 
     fn deployments(&self, kind: DeploymentKind) -> Vec<Row> {
         let statuses = self.host.status().into_iter().filter(|status| status.key.kind == kind);
-        statuses.map(|status| self.deployment(&status)).collect()
+        statuses.map(|status| self.deployment(status)).collect()
     }
 
-    /// Creates a row with the columns of all four deployment tables. Each table selects its own.
-    fn deployment(&self, status: &DeploymentStatus) -> Row {
+    fn deployment(&self, status: DeploymentStatus) -> Row {
         let spec = self.host.deployment(&status.key).map_or(Value::Null, |stored| secret::hide(&stored.spec));
-        let target = spec.get("target").map(Value::to_string);
-        let types = self.connectors.types();
-        let kind = spec.get("type").and_then(Value::as_str);
-        let connector = types.iter().find(|one| kind.is_some_and(|name| name == one.name));
-        row(json!({
-            "name": status.key.name, "generation": status.generation, "state": status.state, "inputs": status.inputs,
-            "outputs": status.outputs, "tasks": status.tasks.len(), "records_in": status.counts.records_in,
-            "records_out": status.counts.records_out, "matched": status.counts.records_out, "failures": status.counts.records_failed,
-            "lag": status.lag.as_ref().map(|lag| lag.amount), "last_error": status.last_error.as_ref().map(|error| &error.message),
-            "type": spec.get("type"), "direction": connector.map(|connector| connector.direction), "sql": spec.get("sql"), "bus": spec.pointer("/input/bus"),
-            "pattern": spec.get("pattern").map(Value::to_string), "targets": target.into_iter().collect::<Vec<_>>(),
-        }))
+        let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
+        let DeploymentStatus { generation, state, inputs, outputs, .. } = status;
+        let Counts { records_in, records_out, records_failed: failures, .. } = status.counts;
+        let (name, tasks, lag) = (status.key.name, status.tasks.len(), status.lag.map(|lag| lag.amount));
+        let last_error = status.last_error.map(|error| error.message);
+        match status.key.kind {
+            DeploymentKind::Function => FunctionRow {
+                name,
+                generation,
+                state,
+                inputs,
+                outputs,
+                tasks,
+                records_in,
+                records_out,
+                failures,
+                lag,
+                last_error,
+            }
+            .into(),
+            DeploymentKind::Stream => {
+                let sql = text("/sql");
+                StreamRow {
+                    name,
+                    generation,
+                    state,
+                    sql,
+                    inputs,
+                    outputs,
+                    records_in,
+                    records_out,
+                    failures,
+                    lag,
+                    last_error,
+                }
+                .into()
+            }
+            DeploymentKind::Connector => {
+                let r#type = text("/type");
+                let known = self
+                    .connectors
+                    .types()
+                    .into_iter()
+                    .find(|one| r#type.as_ref().is_some_and(|name| *name == one.name));
+                let direction = known.map(|connector| connector.direction.word().to_owned());
+                ConnectorRow {
+                    name,
+                    r#type,
+                    direction,
+                    state,
+                    tasks,
+                    records_in,
+                    records_out,
+                    failures,
+                    lag,
+                    last_error,
+                }
+                .into()
+            }
+            DeploymentKind::Rule => {
+                let (bus, pattern) = (text("/input/bus"), spec.get("pattern").map(Value::to_string));
+                let targets = spec.get("target").map(Value::to_string).into_iter().collect();
+                RuleRow { name, bus, state, pattern, targets, matched: records_out, failures, lag, last_error }.into()
+            }
+        }
     }
+}
+
+fn node_row(broker: BrokerRow) -> Row {
+    let BrokerRow {
+        node, address, home, controller, voter, fenced, partitions, replicas, out_of_sync, at_risk, ..
+    } = broker;
+    NodeRow { node, address, home, controller, voter, fenced, partitions, replicas, out_of_sync, at_risk }.into()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Segment of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wanted {
+pub struct SourceSegment {
     pub base: Offset,
     pub size: u64,
     /// Offset after the last record.
@@ -33,7 +33,7 @@ pub enum Step {
 }
 
 /// Returns the steps that make the copy equal to the log. `log` must be in offset order.
-pub fn plan(log: &[Wanted], copied: &BTreeMap<Offset, Copied>) -> Vec<Step> {
+pub fn plan(log: &[SourceSegment], copied: &BTreeMap<Offset, Copied>) -> Vec<Step> {
     let there: BTreeSet<Offset> = log.iter().map(|segment| segment.base).collect();
     let mut steps: Vec<Step> = copied.keys().filter(|base| !there.contains(base)).copied().map(Step::Drop).collect();
     for segment in log {
@@ -49,8 +49,8 @@ pub fn plan(log: &[Wanted], copied: &BTreeMap<Offset, Copied>) -> Vec<Step> {
 }
 
 /// Returns the number of bytes that are missing in the copy.
-pub fn missing(log: &[Wanted], copied: &BTreeMap<Offset, Copied>) -> u64 {
-    let of = |segment: &Wanted| copied.get(&segment.base).map_or(0, |known| known.size);
+pub fn missing(log: &[SourceSegment], copied: &BTreeMap<Offset, Copied>) -> u64 {
+    let of = |segment: &SourceSegment| copied.get(&segment.base).map_or(0, |known| known.size);
     log.iter().map(|segment| segment.size.saturating_sub(of(segment))).sum()
 }
 
@@ -58,8 +58,8 @@ pub fn missing(log: &[Wanted], copied: &BTreeMap<Offset, Copied>) -> u64 {
 mod tests {
     use super::*;
 
-    const fn wanted(base: i64, size: u64, is_closed: bool) -> Wanted {
-        Wanted { base: Offset(base), size, next: Offset(base + 5), is_closed }
+    const fn wanted(base: i64, size: u64, is_closed: bool) -> SourceSegment {
+        SourceSegment { base: Offset(base), size, next: Offset(base + 5), is_closed }
     }
 
     #[test]

@@ -104,13 +104,13 @@ impl Topics for Counted {
     }
 }
 
-pub struct Fixture {
+pub struct Harness {
     pub topics: Arc<Counted>,
     pub schemas: Arc<MemorySchemas>,
     pub engine: Arc<Engine>,
 }
 
-impl Fixture {
+impl Harness {
     pub fn new() -> Self {
         Self::with(Limits::default(), Arc::new(NoSystem))
     }
@@ -181,17 +181,17 @@ pub const FLIGHTS: &str = r#"{"type":"object","required":["carrier","flight"],"p
 pub const AIRLINES: &str = r#"{"type":"object","properties":{"carrier":{"type":"string"},"name":{"type":"string"}}}"#;
 
 /// Creates the topics `flights`, with two batches in each of two partitions and one invalid record, and `airlines`.
-pub async fn flights() -> Fixture {
-    let fixture = Fixture::new();
-    fill(&fixture).await;
-    fixture
+pub async fn flights() -> Harness {
+    let harness = Harness::new();
+    fill(&harness).await;
+    harness
 }
 
-pub async fn fill(fixture: &Fixture) {
-    fixture.topic("flights", 2, Some(FLIGHTS)).await;
-    fixture.topic("airlines", 1, Some(AIRLINES)).await;
+pub async fn fill(harness: &Harness) {
+    harness.topic("flights", 2, Some(FLIGHTS)).await;
+    harness.topic("airlines", 1, Some(AIRLINES)).await;
     let one = |text: &'static str| Some(text.as_bytes());
-    fixture
+    harness
         .append(
             "flights",
             0,
@@ -201,7 +201,7 @@ pub async fn fill(fixture: &Fixture) {
             ],
         )
         .await;
-    fixture
+    harness
         .append(
             "flights",
             0,
@@ -211,9 +211,9 @@ pub async fn fill(fixture: &Fixture) {
             ],
         )
         .await;
-    fixture.append("flights", 1, &[(1500, Some("B6"), one(r#"{"carrier":"B6","flight":5,"depDelay":-3}"#))]).await;
-    fixture.append("flights", 1, &[(9000, Some("B6"), one(r#"{"carrier":"B6","flight":6,"depDelay":40.25}"#))]).await;
-    fixture
+    harness.append("flights", 1, &[(1500, Some("B6"), one(r#"{"carrier":"B6","flight":5,"depDelay":-3}"#))]).await;
+    harness.append("flights", 1, &[(9000, Some("B6"), one(r#"{"carrier":"B6","flight":6,"depDelay":40.25}"#))]).await;
+    harness
         .append(
             "airlines",
             0,

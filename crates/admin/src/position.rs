@@ -5,7 +5,7 @@ use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 
 /// A position in every partition of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum From {
+pub enum TopicPosition {
     /// First available record.
     Earliest,
     /// End of the partition.
@@ -15,7 +15,7 @@ pub enum From {
     Time(TimestampMs),
 }
 
-impl From {
+impl TopicPosition {
     /// Parses user input.
     ///
     /// # Errors
@@ -91,10 +91,10 @@ mod tests {
 
     #[test]
     fn every_form_is_read() {
-        assert_eq!(From::parse("earliest"), Ok(From::Earliest));
-        assert_eq!(From::parse("17"), Ok(From::Offset(Offset(17))));
-        assert_eq!(From::parse("1970-01-01T00:00:01Z"), Ok(From::Time(TimestampMs(1000))));
-        let error = From::parse("yesterday").unwrap_err();
+        assert_eq!(TopicPosition::parse("earliest"), Ok(TopicPosition::Earliest));
+        assert_eq!(TopicPosition::parse("17"), Ok(TopicPosition::Offset(Offset(17))));
+        assert_eq!(TopicPosition::parse("1970-01-01T00:00:01Z"), Ok(TopicPosition::Time(TimestampMs(1000))));
+        let error = TopicPosition::parse("yesterday").unwrap_err();
         assert!(error.message.starts_with("\"yesterday\" is not a position in a topic"), "{error}");
     }
 }

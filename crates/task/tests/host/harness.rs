@@ -6,7 +6,7 @@ use millstream_runtime::{Runtime, SimDisk};
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, ErrorPolicy, Failure, Guarantee, Host,
-    Kind, Operator, OperatorError, Outcome, Output, Plan, Ports, Report, State, Topics,
+    Kind, Operator, OperatorError, Outcome, Output, Plan, Ports, Report, StartAt, State, Topics,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
@@ -153,12 +153,12 @@ impl Kind for Letters {
             dead_letter_topic: (policy == ErrorPolicy::DeadLetter).then(|| "dead".to_owned()),
             guarantee: if exactly.is_some() { Guarantee::ExactlyOnce } else { Guarantee::AtLeastOnce },
             commit_interval: exactly.map(Duration::from_millis),
-            from_earliest: spec.get("latest").is_none(),
+            start_at: if spec.get("latest").is_some() { StartAt::Latest } else { StartAt::Earliest },
             batch_bytes_max: 1 << 20,
             operator: Box::new(move |_| {
                 let (suffix, failing, calls) = (suffix.clone(), failing.clone(), calls.clone());
                 Ok(if gather {
-                    Box::new(Gather::default())
+                    Box::new(BufferingSink::default())
                 } else {
                     Box::new(Letter { suffix, failing, calls, report: None })
                 })
@@ -223,12 +223,12 @@ impl Operator for Letter {
 
 /// A sink that settles records in groups of three.
 #[derive(Default)]
-struct Gather {
+struct BufferingSink {
     held: Vec<i64>,
 }
 
 #[async_trait]
-impl Operator for Gather {
+impl Operator for BufferingSink {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         self.held.extend(&input.offsets);
         self.held.drain(..self.held.len() / 3 * 3);

@@ -59,7 +59,7 @@ pub enum Event {
 }
 
 #[derive(Clone)]
-pub struct World {
+pub struct Simulation {
     pub image: Image,
     nodes: [Node; NODES],
     /// Records below any high watermark so far.
@@ -96,7 +96,7 @@ impl Event {
     }
 }
 
-impl World {
+impl Simulation {
     /// Creates a world in which the controller and the brokers have these values of `min.insync.replicas`. They differ
     /// while a change of the option spreads, and if nodes were started with different options.
     pub fn new((controllers, min_isr): (i32, i32), left: Faults) -> Self {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Location of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ReplicaLocation {
     /// The data folder with this index.
     In(usize),
     /// A data folder that this node was started without.
@@ -16,26 +16,26 @@ pub(crate) enum Place {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Places {
-    at: BTreeMap<TopicPartition, Place>,
+pub(crate) struct ReplicaLocations {
+    at: BTreeMap<TopicPartition, ReplicaLocation>,
     /// Replicas that were found on disk, with the index of their folder.
     seen: BTreeMap<TopicPartition, usize>,
     /// Number of replicas in each folder.
     counts: Vec<usize>,
 }
 
-impl Places {
+impl ReplicaLocations {
     /// Creates the initial state from the stored record, before any folder is scanned. `folder_of` maps a directory id
     /// to a folder index.
     pub(crate) fn new(record: &Record, folders: usize, folder_of: impl Fn(DirectoryId) -> Option<usize>) -> Self {
         let mut places = Self { counts: vec![0; folders], ..Self::default() };
         for (replica, id) in &record.replicas {
-            places.set(*replica, folder_of(*id).map_or(Place::Gone(*id), Place::In));
+            places.set(*replica, folder_of(*id).map_or(ReplicaLocation::Gone(*id), ReplicaLocation::In));
         }
         places
     }
 
-    pub(crate) fn get(&self, replica: TopicPartition) -> Option<Place> {
+    pub(crate) fn get(&self, replica: TopicPartition) -> Option<ReplicaLocation> {
         self.at.get(&replica).copied()
     }
 
@@ -44,13 +44,13 @@ impl Places {
         self.seen.get(&replica).copied()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicPartition, Place)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicPartition, ReplicaLocation)> {
         self.at.iter().map(|(replica, place)| (*replica, *place))
     }
 
-    pub(crate) fn set(&mut self, replica: TopicPartition, place: Place) {
+    pub(crate) fn set(&mut self, replica: TopicPartition, place: ReplicaLocation) {
         self.forget_place(replica);
-        if let Place::In(folder) = place {
+        if let ReplicaLocation::In(folder) = place {
             self.counts[folder] += 1;
         }
         self.at.insert(replica, place);
@@ -62,7 +62,7 @@ impl Places {
             Some(other) if *other != folder => Some(*other),
             _ => {
                 self.seen.insert(replica, folder);
-                self.set(replica, Place::In(folder));
+                self.set(replica, ReplicaLocation::In(folder));
                 None
             }
         }
@@ -71,7 +71,7 @@ impl Places {
     /// Records that a replica is in this folder and in no other.
     pub(crate) fn settle(&mut self, replica: TopicPartition, folder: usize) {
         self.seen.insert(replica, folder);
-        self.set(replica, Place::In(folder));
+        self.set(replica, ReplicaLocation::In(folder));
     }
 
     /// Chooses a folder for a new replica: the usable folder with the fewest replicas; on a tie, the first one.
@@ -89,7 +89,7 @@ impl Places {
     }
 
     fn forget_place(&mut self, replica: TopicPartition) {
-        if let Some(Place::In(folder)) = self.at.get(&replica) {
+        if let Some(ReplicaLocation::In(folder)) = self.at.get(&replica) {
             self.counts[*folder] -= 1;
         }
     }
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_new_replica_goes_where_the_fewest_are() {
-        let mut places = Places::new(&Record::default(), 3, |_| None);
+        let mut places = ReplicaLocations::new(&Record::default(), 3, |_| None);
         let chosen: Vec<usize> = (0..4).map(|number| places.choose(replica(number), &[true; 3])).collect();
         assert_eq!(chosen, [0, 1, 2, 0]);
         assert_eq!(places.choose(replica(4), &[true, false, true]), 2, "not where nothing can be written");
@@ -124,11 +124,11 @@ mod tests {
             replicas: [(replica(0), here), (replica(1), away), (replica(2), here)].into(),
             ..Record::default()
         };
-        let mut places = Places::new(&record, 3, |id| (id == here).then_some(1));
-        assert_eq!(places.get(replica(1)), Some(Place::Gone(away)));
+        let mut places = ReplicaLocations::new(&record, 3, |id| (id == here).then_some(1));
+        assert_eq!(places.get(replica(1)), Some(ReplicaLocation::Gone(away)));
         assert_eq!(places.found(replica(0), 2), None, "it was moved by hand");
-        assert_eq!(places.get(replica(0)), Some(Place::In(2)));
-        assert_eq!(places.get(replica(2)), Some(Place::In(1)));
+        assert_eq!(places.get(replica(0)), Some(ReplicaLocation::In(2)));
+        assert_eq!(places.get(replica(2)), Some(ReplicaLocation::In(1)));
         assert_eq!(places.found(replica(0), 0), Some(2), "now it is in two");
     }
 }

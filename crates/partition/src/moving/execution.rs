@@ -2,8 +2,8 @@
 
 use super::{Move, remains};
 use crate::folder::Folder;
-use crate::folders::Place;
-use crate::follow::{self, Deed, Left};
+use crate::folders::ReplicaLocation;
+use crate::follow::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle, Partitions, producers, upkeep, writer};
@@ -179,12 +179,13 @@ async fn swap(
     // From here on the copy is the replica, whatever happens.
     let (id, index) = (partition.id, partition.id.partition);
     shared.moves.arrived.lock().insert(id);
-    shared.folders.settle(id, Place::In(goal.place));
+    shared.folders.settle(id, ReplicaLocation::In(goal.place));
     shared.high_watermarks.lock().insert((topic.name.to_string(), index.0), partition.bounds().high_watermark);
     shared.cleaners.keep(partition, goal);
     shared.partitions.write().remove(&id);
     partition.close();
-    follow::in_trips(shared, vec![(topic, index)], Deed::Settle(Left::Known(Recovery::CLEAN))).await;
+    follow::in_trips(shared, vec![(topic, index)], PartitionOperation::Settle(ShutdownState::Known(Recovery::CLEAN)))
+        .await;
     if is_doubtful && let Ok(moved) = Partitions(shared.clone()).get(id) {
         moved.0.log.doubt();
     }

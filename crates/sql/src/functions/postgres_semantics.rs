@@ -23,9 +23,9 @@ use datafusion_functions_json::udfs::{json_get_float_udf, json_get_int_udf};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(super) struct Meanings;
+pub(super) struct PostgresSemantics;
 
-impl FunctionRewrite for Meanings {
+impl FunctionRewrite for PostgresSemantics {
     fn name(&self) -> &'static str {
         "postgresql_meanings"
     }

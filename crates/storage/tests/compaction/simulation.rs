@@ -1,6 +1,6 @@
 //! Log on a disk that can stop, with its model and the random operations.
 
-use crate::model::{Fate, Marker, Model, Seen, Sight, Written};
+use crate::model::{LogScan, Marker, Model, ReadRecord, TxnOutcome, Written};
 use crate::stopping_disk::StoppingDisk;
 use millstream_record::{Batch, BatchBuilder, Codec, Limits, split};
 use millstream_runtime::{Disk, Random, Runtime, SeededRandom, SimDisk};
@@ -17,7 +17,7 @@ use std::time::Duration;
 const TRANSACTIONAL: std::ops::Range<i64> = 10..13;
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
-pub struct World {
+pub struct Simulation {
     seed: u64,
     random: SeededRandom,
     sim: Arc<SimDisk>,
@@ -42,7 +42,7 @@ fn machine(seed: u64, sim: &Arc<SimDisk>) -> (Arc<StoppingDisk>, Runtime) {
     (disk, runtime)
 }
 
-impl World {
+impl Simulation {
     pub async fn new(seed: u64) -> Self {
         let random = SeededRandom::new(seed);
         let config = Arc::new(TopicConfig {
@@ -127,7 +127,7 @@ impl World {
             let key = (self.below(40) > 0).then(|| self.below(14).to_string().into_bytes());
             let value = (self.below(5) > 0).then(|| vec![b'v'; usize::try_from(self.random.below(60)).unwrap()]);
             builder.push(TimestampMs(time), key.as_deref(), value.as_deref(), [("h", None)]);
-            let fate = if is_transactional { Fate::Open } else { Fate::Committed };
+            let fate = if is_transactional { TxnOutcome::Open } else { TxnOutcome::Committed };
             self.model.records.insert(base + at, Written { time, key, value, producer, fate, is_gone: false });
         }
         let batch = builder.build(Offset(0), EPOCH).unwrap();
@@ -161,7 +161,7 @@ impl World {
         self.model.end += 1;
         self.model.markers.insert(marker, Marker { producer, is_gone: false });
         let first = self.model.open.remove(&producer).unwrap();
-        let fate = if commits { Fate::Committed } else { Fate::Aborted };
+        let fate = if commits { TxnOutcome::Committed } else { TxnOutcome::Aborted };
         for (_, record) in self.model.records.range_mut(first..marker) {
             if record.producer == producer {
                 record.fate = fate;
@@ -238,8 +238,8 @@ impl World {
         assert!(self.log.offset_of_max_timestamp().await.is_ok());
     }
 
-    async fn sight(&self) -> Sight {
-        let mut sight = Sight::default();
+    async fn sight(&self) -> LogScan {
+        let mut sight = LogScan::default();
         let (mut from, below) = (self.log.log_start(), Offset(self.model.last_stable()));
         let mut aborted_now: BTreeSet<ProducerId> = BTreeSet::new();
         let mut last_batch = -1;
@@ -272,7 +272,7 @@ impl World {
     }
 
     /// Filters records like a client: skips those of an aborted transaction from its first offset to its marker.
-    fn see(&self, batch: &Batch, aborted: &mut BTreeSet<ProducerId>, is_unstable: bool, sight: &mut Sight) {
+    fn see(&self, batch: &Batch, aborted: &mut BTreeSet<ProducerId>, is_unstable: bool, sight: &mut LogScan) {
         sight.batch_ends.insert((batch.producer_id().0, batch.last_offset().0));
         let is_hidden = is_unstable || batch.is_transactional() && aborted.contains(&batch.producer_id());
         let mut marker = None;
@@ -284,8 +284,9 @@ impl World {
                 }
                 assert_eq!(record.headers.count(), 1);
                 let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
-                sight.records.insert(record.offset.0, Seen { time: record.timestamp.0, key, value });
-                let is_open = self.model.records.get(&record.offset.0).is_some_and(|known| known.fate == Fate::Open);
+                sight.records.insert(record.offset.0, ReadRecord { time: record.timestamp.0, key, value });
+                let is_open =
+                    self.model.records.get(&record.offset.0).is_some_and(|known| known.fate == TxnOutcome::Open);
                 if !is_hidden || is_unstable && !is_open && !self.is_aborted(record.offset.0) {
                     sight.committed.insert(record.offset.0);
                 }
@@ -300,7 +301,7 @@ impl World {
     }
 
     fn is_aborted(&self, offset: i64) -> bool {
-        self.model.records.get(&offset).is_some_and(|known| known.fate == Fate::Aborted)
+        self.model.records.get(&offset).is_some_and(|known| known.fate == TxnOutcome::Aborted)
     }
 
     async fn stop_in_a_compaction(&mut self) {

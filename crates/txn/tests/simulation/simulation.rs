@@ -1,6 +1,6 @@
 //! World of the simulation: network, coordinator with its log, partitions, and the responses that clients got.
 
-use crate::client::{Client, Doing, Learned};
+use crate::client::{Client, ClientStep, ObservedOutcome};
 use millstream_txn::{
     AddRequest, Change, Config, Effects, EndRequest, Error, Guard, Identity, InitRequest, Marker, Now, Outcome,
     Partition, Producers, Sequenced, Shard, StoredRecord, Transaction, TransactionState, Unverified, Verdict, Version,
@@ -17,9 +17,9 @@ const TIMEOUT_MS: i32 = 5_000;
 const LONG_MS: u64 = 16_000;
 
 /// SplitMix64.
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -88,7 +88,7 @@ pub enum Message {
 }
 
 /// Receiver of a coordinator's reply.
-enum Asker {
+enum Requester {
     Client(usize, u64),
     Append(Message),
 }
@@ -115,8 +115,8 @@ struct Promised {
 }
 
 /// State of the simulation.
-pub struct World {
-    dice: Dice,
+pub struct Simulation {
+    rng: Rng,
     shard: Shard,
     records: Vec<StoredRecord>,
     writes: VecDeque<Write>,
@@ -125,16 +125,16 @@ pub struct World {
     logs: [Log; PARTITIONS],
     network: Vec<Message>,
     clients: Vec<Client>,
-    askers: BTreeMap<Waiter, Asker>,
+    askers: BTreeMap<Waiter, Requester>,
     promised: BTreeMap<Tag, Promised>,
     drawn: u64,
     pub counts: BTreeMap<&'static str, u64>,
 }
 
-impl World {
+impl Simulation {
     pub fn new(seed: u64) -> Self {
         let mut world = Self {
-            dice: Dice(seed),
+            rng: Rng(seed),
             shard: Shard::new(Config::default(), 0),
             records: vec![nearly_used_up()],
             writes: VecDeque::new(),
@@ -173,8 +173,8 @@ impl World {
 
     /// Executes a random event.
     pub fn step(&mut self) {
-        self.now_ms += self.dice.below(20);
-        match self.dice.below(1_000) {
+        self.now_ms += self.rng.below(20);
+        match self.rng.below(1_000) {
             0..2 => self.crash(),
             2 => {
                 self.count("time passed");
@@ -189,7 +189,7 @@ impl World {
 
     /// Delivers all messages without starting new transactions, and lets open transactions time out.
     pub fn heal(&mut self) {
-        self.dice = Dice(0);
+        self.rng = Rng(0);
         for _ in 0..50 {
             while !self.network.is_empty() || !self.writes.is_empty() {
                 self.settle_first(Ok(()));
@@ -215,7 +215,7 @@ impl World {
     fn crash(&mut self) {
         self.count("crash");
         // Some of the pending writes have succeeded, but no response was sent.
-        let written = self.dice.index(self.writes.len() + 1);
+        let written = self.rng.index(self.writes.len() + 1);
         self.records.extend(self.writes.drain(..).take(written).map(|write| write.record));
         self.askers.clear();
         self.coordinator_epoch += 1;
@@ -235,13 +235,13 @@ impl World {
     fn act(&mut self) {
         let call = self.draw();
         // The second client of an id acts rarely. Two clients that alternate would only fence each other.
-        let client = if self.dice.below(100) == 0 { 1 } else { 2 * self.dice.index(2) };
+        let client = if self.rng.below(100) == 0 { 1 } else { 2 * self.rng.index(2) };
         let client = &mut self.clients[client];
-        if client.doing != Doing::Nothing && client.is_sent && self.dice.below(10) != 0 {
+        if client.doing != ClientStep::Nothing && client.is_sent && self.rng.below(10) != 0 {
             return;
         }
         client.is_sent = true;
-        client.choose(&mut self.dice, call);
+        client.choose(&mut self.rng, call);
         let request = client.request();
         if let Message::End { tag, outcome: Outcome::Commit, .. } = request {
             self.promised.entry(tag).or_default().asked_commit = true;
@@ -250,7 +250,7 @@ impl World {
     }
 
     fn write(&mut self) {
-        let outcome = if self.dice.below(20) == 0 { Err(WriteError::NotAvailable) } else { Ok(()) };
+        let outcome = if self.rng.below(20) == 0 { Err(WriteError::NotAvailable) } else { Ok(()) };
         self.settle_first(outcome);
     }
 
@@ -268,8 +268,8 @@ impl World {
         if self.network.is_empty() {
             return;
         }
-        let index = self.dice.index(self.network.len());
-        let message = match self.dice.below(10) {
+        let index = self.rng.index(self.network.len());
+        let message = match self.rng.below(10) {
             // The message is duplicated.
             0 => self.network[index].clone(),
             // The message is lost. The coordinator retries its own messages until it gets a response, so those are not
@@ -290,7 +290,7 @@ impl World {
                 let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
                 let id = IDS[self.clients[client].id].to_owned();
                 let request = InitRequest { id, timeout_ms: TIMEOUT_MS, expected, fresh };
-                let waiter = self.asker(Asker::Client(client, call));
+                let waiter = self.asker(Requester::Client(client, call));
                 let effects = self.shard.init(&request, waiter, now);
                 self.run(effects);
             }
@@ -305,7 +305,7 @@ impl World {
                 let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
                 let id = IDS[self.clients[client].id].to_owned();
                 let request = EndRequest { id, identity, outcome, version: Version::Bumping, fresh };
-                let waiter = self.asker(Asker::Client(client, call));
+                let waiter = self.asker(Requester::Client(client, call));
                 let effects = self.shard.end(&request, waiter, now);
                 self.run(effects);
             }
@@ -318,7 +318,7 @@ impl World {
         }
     }
 
-    fn asker(&mut self, asker: Asker) -> Waiter {
+    fn asker(&mut self, asker: Requester) -> Waiter {
         let waiter = Waiter(self.draw());
         self.askers.insert(waiter, asker);
         waiter
@@ -337,7 +337,7 @@ impl World {
         }
         let id = IDS[self.clients[client].id].to_owned();
         let partitions = [named(partition)].into_iter().collect();
-        let waiter = self.asker(Asker::Append(append));
+        let waiter = self.asker(Requester::Append(append));
         let effects = self.shard.add(&AddRequest { id, identity, partitions, version: Version::Bumping }, waiter, now);
         self.run(effects);
     }
@@ -380,24 +380,24 @@ impl World {
     fn answer(&mut self, client: usize, call: u64, answer: Result<Identity, Error>) {
         let (tag, next_call) = (Tag(self.draw()), self.draw());
         let client = &mut self.clients[client];
-        if client.call != call || client.doing == Doing::Nothing {
+        if client.call != call || client.doing == ClientStep::Nothing {
             return;
         }
         let (before, of) = (client.identity, client.tag);
-        let learned = client.answered(answer, tag, next_call, &mut self.dice);
+        let learned = client.answered(answer, tag, next_call, &mut self.rng);
         let is_rotated = client.identity.producer != before.producer && before != Identity::NONE;
         let promised = self.promised.entry(of).or_default();
         let event = match learned {
-            Learned::Nothing => None,
-            Learned::Acked => {
+            ObservedOutcome::Nothing => None,
+            ObservedOutcome::Acked => {
                 promised.acked.insert(call);
                 None
             }
-            Learned::Ended(outcome) => {
+            ObservedOutcome::Ended(outcome) => {
                 promised.answered = Some(outcome);
                 Some(if outcome == Outcome::Commit { "commit answered" } else { "abort answered" })
             }
-            Learned::Fenced => Some("fenced"),
+            ObservedOutcome::Fenced => Some("fenced"),
         };
         event.into_iter().for_each(|event| self.count(event));
         if is_rotated {
@@ -410,14 +410,14 @@ impl World {
         for (waiter, answer) in effects.replies {
             match (self.askers.remove(&waiter), answer) {
                 (None, _) => {}
-                (Some(Asker::Client(client, call)), answer) => {
+                (Some(Requester::Client(client, call)), answer) => {
                     self.network.push(Message::Answer { client, call, answer });
                 }
-                (Some(Asker::Append(append)), Ok(_)) => self.network.push(append),
-                (Some(Asker::Append(Message::Append { client, call, .. })), Err(error)) => {
+                (Some(Requester::Append(append)), Ok(_)) => self.network.push(append),
+                (Some(Requester::Append(Message::Append { client, call, .. })), Err(error)) => {
                     self.network.push(Message::Answer { client, call, answer: Err(error) });
                 }
-                (Some(Asker::Append(_)), Err(_)) => unreachable!("only an append asks for partitions"),
+                (Some(Requester::Append(_)), Err(_)) => unreachable!("only an append asks for partitions"),
             }
         }
         for ending in effects.endings {

@@ -6,9 +6,9 @@ use std::ops::Range;
 
 /// First offset to end offset (exclusive) of each range.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Together(BTreeMap<i64, i64>);
+pub(super) struct DeliveryRanges(BTreeMap<i64, i64>);
 
-impl Together {
+impl DeliveryRanges {
     /// Adds a delivered or restored range, which does not overlap others.
     pub(super) fn add(&mut self, range: &Range<i64>) {
         self.0.insert(range.start, range.end);

@@ -1,28 +1,29 @@
 //! World of the share group simulation: members, the node, and the events that affect them.
 
-use crate::desk::{Desk, GROUP};
-use crate::dice::Dice;
-use crate::keeper::Keeper;
+use crate::coordinator::ShareCoordinator;
+use crate::harness::{GROUP, Harness};
 use crate::partition::{LOCK_MS, Shared};
-use crate::state::{Errand, Opening, Writing};
-use millstream_group::share::Wish;
+use crate::rng::Rng;
+use crate::state::{Job, Opening, Writing};
+use millstream_group::share::AcquireRequest;
 use millstream_group::{
-    Beaten, ClusterWatch, Config, Error, GroupState, Partitions, ShareConfig, ShareHeartbeatRequest, Waiter, WriteError,
+    ClusterWatch, Config, Error, GroupState, HeartbeatResponse, Partitions, ShareConfig, ShareHeartbeatRequest, Waiter,
+    WriteError,
 };
 use millstream_types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const TOPICS: [&str; 2] = ["t", "u"];
-pub type Place = (TopicId, i32);
+pub type PartitionKey = (TopicId, i32);
 
 /// Counters of events.
 macro_rules! seen {
     ($($name:ident: $floor:expr),* $(,)?) => {
         #[derive(Debug, Default)]
-        pub struct Seen { $(pub $name: usize),* }
+        pub struct Coverage { $(pub $name: usize),* }
 
-        impl Seen {
+        impl Coverage {
             pub fn add(&mut self, other: &Self) {
                 $(self.$name += other.$name;)*
             }
@@ -54,44 +55,44 @@ struct Client {
     asked: Option<Waiter>,
     loses_answer: bool,
     /// Acquired records that are not acknowledged yet.
-    held: BTreeMap<Place, BTreeSet<i64>>,
+    held: BTreeMap<PartitionKey, BTreeSet<i64>>,
     is_alive: bool,
 }
 
 /// State of the simulation.
-pub struct World {
-    pub desk: Desk,
-    pub keeper: Keeper,
-    pub dice: Dice,
+pub struct Simulation {
+    pub harness: Harness,
+    pub keeper: ShareCoordinator,
+    pub rng: Rng,
     clients: Vec<Client>,
     names: usize,
     /// Delayed heartbeats. The responses to them are ignored.
     late: Vec<ShareHeartbeatRequest>,
-    pub shared: BTreeMap<Place, Shared>,
-    pub errands: Vec<Errand>,
-    pub openings: BTreeMap<Place, Opening>,
-    pub writings: BTreeMap<Place, Writing>,
+    pub shared: BTreeMap<PartitionKey, Shared>,
+    pub errands: Vec<Job>,
+    pub openings: BTreeMap<PartitionKey, Opening>,
+    pub writings: BTreeMap<PartitionKey, Writing>,
     /// Pending writes of former leaders.
-    pub stale: Vec<(Place, millstream_group::share::WriteState)>,
+    pub stale: Vec<(PartitionKey, millstream_group::share::WriteState)>,
     pub stale_asked: Vec<Waiter>,
-    pub seen: Seen,
+    pub seen: Coverage,
 }
 
-impl World {
+impl Simulation {
     pub fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let members_max = if dice.below(5) == 0 { 3 } else { 100 };
+        let mut rng = Rng(seed);
+        let members_max = if rng.below(5) == 0 { 3 } else { 100 };
         let share = ShareConfig { members_max, ..ShareConfig::default() };
-        let mut desk = Desk::new(Config { share, ..Config::default() });
-        desk.writes_at_once = false;
+        let mut harness = Harness::new(Config { share, ..Config::default() });
+        harness.writes_at_once = false;
         for name in TOPICS {
-            desk.town.make(name, i32::try_from(1 + dice.below(3)).unwrap());
+            harness.test_cluster.make(name, i32::try_from(1 + rng.below(3)).unwrap());
         }
-        let keeper = Keeper::new(desk.now());
+        let keeper = ShareCoordinator::new(harness.now());
         let mut world = Self {
-            desk,
+            harness,
             keeper,
-            dice,
+            rng,
             clients: Vec::new(),
             names: 0,
             late: Vec::new(),
@@ -101,9 +102,9 @@ impl World {
             writings: BTreeMap::new(),
             stale: Vec::new(),
             stale_asked: Vec::new(),
-            seen: Seen::default(),
+            seen: Coverage::default(),
         };
-        for _ in 0..2 + world.dice.below(4) {
+        for _ in 0..2 + world.rng.below(4) {
             let client = world.born();
             world.clients.push(client);
         }
@@ -112,13 +113,13 @@ impl World {
     }
 
     fn pick(&mut self, count: usize) -> usize {
-        usize::try_from(self.dice.below(count as u64)).unwrap()
+        usize::try_from(self.rng.below(count as u64)).unwrap()
     }
 
     /// Starts a new process.
     fn born(&mut self) -> Client {
         self.names += 1;
-        let names = if self.dice.below(4) == 0 { &TOPICS[..1] } else { &TOPICS[..] };
+        let names = if self.rng.below(4) == 0 { &TOPICS[..1] } else { &TOPICS[..] };
         Client {
             id: format!("m{}", self.names),
             topics: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -133,17 +134,17 @@ impl World {
     }
 
     pub fn step(&mut self) {
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..=54 => {
                 let index = self.pick(self.clients.len());
                 self.act(index);
             }
             55..=60 => {
-                let ms = self.dice.below(4_000);
+                let ms = self.rng.below(4_000);
                 self.advance(ms);
             }
             61 => {
-                let ms = self.dice.below(50_000);
+                let ms = self.rng.below(50_000);
                 self.advance(ms);
             }
             62..=66 => self.change_logs(),
@@ -152,7 +153,7 @@ impl World {
             71..=74 if !self.late.is_empty() => {
                 let index = self.pick(self.late.len());
                 let request = self.late.remove(index);
-                self.desk.share_beat_later(request);
+                self.harness.share_beat_later(request);
             }
             75 => self.send_stale(),
             76..=85 => self.settle_group(Ok(())),
@@ -163,13 +164,13 @@ impl World {
 
     fn fail(&mut self) {
         let outcome = Err(WriteError::NotAvailable);
-        if self.dice.below(3) == 0 { self.settle_group(outcome) } else { self.settle_states(outcome) }
+        if self.rng.below(3) == 0 { self.settle_group(outcome) } else { self.settle_states(outcome) }
     }
 
     pub fn settle_group(&mut self, outcome: Result<(), WriteError>) {
-        if !self.desk.held.is_empty() {
+        if !self.harness.held.is_empty() {
             self.seen.failed_writes += usize::from(outcome.is_err());
-            self.desk.settle(outcome);
+            self.harness.settle(outcome);
         }
     }
 
@@ -184,29 +185,29 @@ impl World {
 
     fn advance(&mut self, ms: u64) {
         let before = self.members();
-        self.desk.advance(ms);
+        self.harness.advance(ms);
         self.seen.pruned += before.saturating_sub(self.members());
-        self.keeper.tick(self.desk.now());
+        self.keeper.tick(self.harness.now());
         for shared in self.shared.values_mut() {
-            self.seen.expired += shared.expire(self.desk.now_ms);
+            self.seen.expired += shared.expire(self.harness.now_ms);
         }
     }
 
     fn members(&self) -> usize {
-        self.desk.shard.describe_share(GROUP).map_or(0, |group| group.members.len())
+        self.harness.shard.describe_share(GROUP).map_or(0, |group| group.members.len())
     }
 
     fn change_logs(&mut self) {
-        let places: Vec<Place> = self.shared.keys().copied().collect();
+        let places: Vec<PartitionKey> = self.shared.keys().copied().collect();
         let place = places[self.pick(places.len())];
-        let (what, count, is_aborted) = (self.dice.below(20), self.dice.below(12), self.dice.below(8) == 0);
+        let (what, count, is_aborted) = (self.rng.below(20), self.rng.below(12), self.rng.below(8) == 0);
         let records = &mut self.shared.get_mut(&place).unwrap().records;
         match what {
             0 => {
                 let name = TOPICS[self.pick(TOPICS.len())];
-                let now = self.desk.partitions_of(name);
+                let now = self.harness.partitions_of(name);
                 if now < 5 {
-                    self.desk.town.grow(name, now + 1);
+                    self.harness.test_cluster.grow(name, now + 1);
                     self.make_partitions();
                 }
             }
@@ -226,12 +227,12 @@ impl World {
 
     fn act(&mut self, index: usize) {
         if !self.clients[index].is_alive {
-            if self.dice.below(15) == 0 {
+            if self.rng.below(15) == 0 {
                 self.clients[index] = self.born();
             }
             return;
         }
-        match self.dice.below(80) {
+        match self.rng.below(80) {
             0 => self.die(index, false),
             1 => self.die(index, true),
             2 => {
@@ -250,10 +251,10 @@ impl World {
         if leaves && self.clients[index].epoch > 0 {
             self.seen.left += 1;
             let request = ShareHeartbeatRequest { epoch: -1, topics: None, ..self.request(index) };
-            self.desk.share_beat_later(request);
+            self.harness.share_beat_later(request);
         }
         self.seen.died += usize::from(!leaves);
-        if leaves || self.dice.below(2) == 0 {
+        if leaves || self.rng.below(2) == 0 {
             let id = self.clients[index].id.clone();
             self.shared.values_mut().for_each(|shared| shared.release(&id));
         }
@@ -279,7 +280,7 @@ impl World {
         }
         self.seen.heartbeats += 1;
         let request = self.request(index);
-        match self.dice.below(20) {
+        match self.rng.below(20) {
             0 => {
                 // The request is lost.
                 self.seen.lost += 1;
@@ -293,18 +294,18 @@ impl World {
                 self.clients[index].says_all = true;
                 return;
             }
-            2..=3 => drop(self.desk.share_beat_later(request.clone())),
+            2..=3 => drop(self.harness.share_beat_later(request.clone())),
             _ => {}
         }
-        self.clients[index].asked = Some(self.desk.share_beat_later(request));
-        self.clients[index].loses_answer = self.dice.below(12) == 0;
+        self.clients[index].asked = Some(self.harness.share_beat_later(request));
+        self.clients[index].loses_answer = self.rng.below(12) == 0;
     }
 
     pub fn collect_heartbeats(&mut self) {
         for index in 0..self.clients.len() {
-            let answered = self.clients[index].asked.filter(|waiter| !self.desk.is_waiting(*waiter));
+            let answered = self.clients[index].asked.filter(|waiter| !self.harness.is_waiting(*waiter));
             let Some(waiter) = answered else { continue };
-            let answer = self.desk.beaten(waiter);
+            let answer = self.harness.beaten(waiter);
             self.clients[index].asked = None;
             if self.clients[index].loses_answer {
                 self.seen.lost += 1;
@@ -315,7 +316,7 @@ impl World {
         }
     }
 
-    fn learn(&mut self, index: usize, answer: Result<Beaten, Error>) {
+    fn learn(&mut self, index: usize, answer: Result<HeartbeatResponse, Error>) {
         let client = &mut self.clients[index];
         match answer {
             Ok(beaten) => {
@@ -337,7 +338,7 @@ impl World {
         }
     }
 
-    fn places_of(&self, index: usize) -> Vec<Place> {
+    fn places_of(&self, index: usize) -> Vec<PartitionKey> {
         let assigned = self.clients[index].assigned.iter();
         assigned.flat_map(|(topic, of)| of.iter().map(|partition| (*topic, *partition))).collect()
     }
@@ -348,20 +349,20 @@ impl World {
             return;
         }
         let place = places[self.pick(places.len())];
-        let wish = Wish {
+        let wish = AcquireRequest {
             member: Arc::from(self.clients[index].id.as_str()),
-            records_max: 1 + i64::try_from(self.dice.below(15)).unwrap(),
-            keeps_limit: self.dice.below(2) == 0,
-            batch_records: 1 + i64::try_from(self.dice.below(9)).unwrap(),
+            records_max: 1 + i64::try_from(self.rng.below(15)).unwrap(),
+            keeps_limit: self.rng.below(2) == 0,
+            batch_records: 1 + i64::try_from(self.rng.below(9)).unwrap(),
         };
-        let is_lost = self.dice.below(15) == 0;
+        let is_lost = self.rng.below(15) == 0;
         self.take(index, place, &wish, is_lost);
     }
 
     /// Fetches records. Returns whether there were any.
-    fn take(&mut self, index: usize, place: Place, wish: &Wish, is_lost: bool) -> bool {
+    fn take(&mut self, index: usize, place: PartitionKey, wish: &AcquireRequest, is_lost: bool) -> bool {
         self.open(place);
-        let given = self.shared.get_mut(&place).unwrap().acquire(wish, self.desk.now_ms);
+        let given = self.shared.get_mut(&place).unwrap().acquire(wish, self.harness.now_ms);
         self.seen.limited += usize::from(wish.keeps_limit && !given.is_empty());
         for one in &given {
             self.seen.acquired += 1;
@@ -376,7 +377,7 @@ impl World {
 
     /// Acknowledges some adjacent records that the member believes to hold.
     fn acknowledge(&mut self, index: usize) {
-        let places: Vec<Place> = self.clients[index].held.keys().copied().collect();
+        let places: Vec<PartitionKey> = self.clients[index].held.keys().copied().collect();
         if places.is_empty() {
             return;
         }
@@ -387,12 +388,12 @@ impl World {
         let length = self.pick(longest + 1);
         let (first, last) = (held[at], held[at + length]);
         let one_for_all = [1, 1, 1, 2, 3, 4][self.pick(6)];
-        let differ = self.dice.below(3) == 0;
+        let differ = self.rng.below(3) == 0;
         let records = &self.shared[&place].records;
         let is_whole = (first..=last).all(|offset| records.has(offset));
         let kinds: Vec<i8> = if differ || !is_whole {
             let kinds = (first..=last).map(|offset| match self.shared[&place].records.has(offset) {
-                true => [1, 1, 2, 3, 4][usize::try_from(self.dice.below(5)).unwrap()],
+                true => [1, 1, 2, 3, 4][usize::try_from(self.rng.below(5)).unwrap()],
                 // The record was compacted away.
                 false => 0,
             });
@@ -403,18 +404,18 @@ impl World {
         self.say(index, place, (first, last, kinds));
     }
 
-    fn say(&mut self, index: usize, place: Place, said: (i64, i64, Vec<i8>)) {
+    fn say(&mut self, index: usize, place: PartitionKey, said: (i64, i64, Vec<i8>)) {
         let (first, last, kinds) = said.clone();
-        if self.dice.below(20) == 0 {
+        if self.rng.below(20) == 0 {
             // The request is lost, but the member believes that it arrived.
             return;
         }
         let id = self.clients[index].id.clone();
         let shared = self.shared.get_mut(&place).unwrap();
-        let is_taken = shared.acknowledge(&id, said.clone(), self.desk.now_ms);
-        if self.dice.below(12) == 0 {
+        let is_taken = shared.acknowledge(&id, said.clone(), self.harness.now_ms);
+        if self.rng.below(12) == 0 {
             // The request is duplicated.
-            shared.acknowledge(&id, said, self.desk.now_ms);
+            shared.acknowledge(&id, said, self.harness.now_ms);
         }
         let held = self.clients[index].held.get_mut(&place).unwrap();
         for (at, offset) in (first..=last).enumerate() {
@@ -457,7 +458,7 @@ impl World {
                     self.clients[index].asked = None;
                     self.clients[index].loses_answer = false;
                     let request = self.request(index);
-                    self.clients[index].asked = Some(self.desk.share_beat_later(request));
+                    self.clients[index].asked = Some(self.harness.share_beat_later(request));
                     self.settle_all();
                     self.accept_all(index);
                 }
@@ -470,7 +471,7 @@ impl World {
 
     fn settle_all(&mut self) {
         self.collect();
-        while !self.desk.held.is_empty() || !self.keeper.held.is_empty() {
+        while !self.harness.held.is_empty() || !self.keeper.held.is_empty() {
             self.settle_group(Ok(()));
             self.settle_states(Ok(()));
             self.collect();
@@ -480,7 +481,8 @@ impl World {
     fn accept_all(&mut self, index: usize) {
         let member: Arc<str> = Arc::from(self.clients[index].id.as_str());
         for place in self.places_of(index) {
-            let wish = Wish { member: member.clone(), records_max: 500, keeps_limit: false, batch_records: 1 };
+            let wish =
+                AcquireRequest { member: member.clone(), records_max: 500, keeps_limit: false, batch_records: 1 };
             self.open(place);
             self.settle_all();
             while self.take(index, place, &wish, false) {}
@@ -491,7 +493,7 @@ impl World {
                 self.shared.get_mut(&place).unwrap().acknowledge(
                     &member,
                     (offset, offset, vec![kind]),
-                    self.desk.now_ms,
+                    self.harness.now_ms,
                 );
             }
         }
@@ -500,19 +502,19 @@ impl World {
 
     pub fn check_converged(&self) {
         let alive = self.clients.iter().filter(|client| client.is_alive).count();
-        let Ok(group) = self.desk.shard.describe_share(GROUP) else {
+        let Ok(group) = self.harness.shard.describe_share(GROUP) else {
             assert_eq!(alive, 0, "somebody lives, and there is no group");
             return;
         };
-        assert_eq!(group.members.len(), alive.min(self.desk.config.share.members_max));
+        assert_eq!(group.members.len(), alive.min(self.harness.config.share.members_max));
         assert_eq!(group.state, if alive == 0 { GroupState::Empty } else { GroupState::Stable });
-        let mut read: BTreeMap<Place, usize> = BTreeMap::new();
+        let mut read: BTreeMap<PartitionKey, usize> = BTreeMap::new();
         let mut wanted = BTreeSet::new();
         for member in &group.members {
             let client = self.clients.iter().find(|client| client.id == member.member && client.is_alive).unwrap();
             assert_eq!((client.epoch, &client.assigned), (member.epoch, &member.assignment), "{}", client.id);
             for name in &client.topics {
-                let topic = self.desk.town.latest().topic(name).unwrap();
+                let topic = self.harness.test_cluster.latest().topic(name).unwrap();
                 wanted.extend((0..topic.partitions).map(|partition| (topic.id, partition)));
             }
             assert!(!client.assigned.is_empty(), "{} has nothing to read", client.id);
@@ -520,7 +522,7 @@ impl World {
                 partitions.iter().for_each(|one| *read.entry((*topic, *one)).or_default() += 1);
             }
         }
-        assert_eq!(read.keys().copied().collect::<BTreeSet<Place>>(), wanted, "every partition is read");
+        assert_eq!(read.keys().copied().collect::<BTreeSet<PartitionKey>>(), wanted, "every partition is read");
         let longest = u64::try_from(40 * 4_000).unwrap();
         assert!(longest > LOCK_MS, "locks of the dead have ended");
         read.keys().for_each(|place| self.shared[place].check_nothing_is_lost());

@@ -5,7 +5,7 @@ use crate::driver::Driver;
 use crate::error::Error;
 use crate::owner::partition_of;
 use crate::port::{Controller, OffsetsLog};
-use crate::shard::{Errands, Shard, Unavailable};
+use crate::shard::{JobRunner, Shard, Unavailable};
 use crate::slot::Slot;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::PartitionIndex;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-struct Led<S: Shard> {
+struct LedPartition<S: Shard> {
     slot: Arc<Slot<S>>,
     log: Arc<dyn OffsetsLog>,
     tasks: Tasks,
@@ -24,7 +24,7 @@ pub(crate) type SlotAndLog<S> = (Arc<Slot<S>>, Arc<dyn OffsetsLog>);
 
 /// Dependencies that all boards share.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct ShardPorts {
     pub(crate) runtime: Runtime,
     pub(crate) controller: Arc<dyn Controller>,
     /// Incremented when a partition is loaded, added or removed.
@@ -32,17 +32,17 @@ pub(crate) struct Surroundings {
 }
 
 /// Led partitions of the internal topic [`Shard::TOPIC`].
-pub(crate) struct Board<S: Shard> {
-    around: Surroundings,
+pub(crate) struct LedPartitions<S: Shard> {
+    around: ShardPorts,
     config: S::Config,
-    errands: Arc<dyn Errands<S>>,
-    led: RwLock<BTreeMap<PartitionIndex, Led<S>>>,
+    jobs: Arc<dyn JobRunner<S>>,
+    led: RwLock<BTreeMap<PartitionIndex, LedPartition<S>>>,
 }
 
-impl<S: Shard> Board<S> {
+impl<S: Shard> LedPartitions<S> {
     /// Creates a board without partitions.
-    pub(crate) fn new(around: Surroundings, config: S::Config, errands: Arc<dyn Errands<S>>) -> Self {
-        Self { around, config, errands, led: RwLock::new(BTreeMap::new()) }
+    pub(crate) fn new(around: ShardPorts, config: S::Config, jobs: Arc<dyn JobRunner<S>>) -> Self {
+        Self { around, config, jobs, led: RwLock::new(BTreeMap::new()) }
     }
 
     /// Starts to lead partition `index`: replaces an existing slot, loads the log, and then serves requests.
@@ -57,11 +57,11 @@ impl<S: Shard> Board<S> {
             log: log.clone(),
             clock,
             config: self.config.clone(),
-            errands: self.errands.clone(),
+            jobs: self.jobs.clone(),
             changes: self.around.changes.clone(),
         };
         tasks.spawn_until_stopped(S::HOLDS, driver.run());
-        self.led.write().insert(index, Led { slot, log, tasks });
+        self.led.write().insert(index, LedPartition { slot, log, tasks });
         self.around.changes.send_modify(|count| *count += 1);
     }
 

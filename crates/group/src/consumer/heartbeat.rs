@@ -6,31 +6,39 @@ use super::member::{Current, JOIN_EPOCH, MemberMetadata, Owned, Partitions, STAT
 use super::reconcile::Step;
 use super::stored::{ConsumerChange, TargetEpoch};
 use crate::Error;
-use crate::request::{Beaten, ConsumerHeartbeatRequest};
+use crate::request::{ConsumerHeartbeatRequest, HeartbeatResponse};
 use crate::turn::Turn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A member together with its state before the request.
-pub(super) struct Worked {
+pub(super) struct MemberUpdate {
     pub(super) id: Arc<str>,
     pub(super) before: Arc<MemberMetadata>,
     pub(super) had: Arc<Current>,
 }
 
 /// Subscription and owned partitions in a request.
-pub(super) struct Said<'a> {
+pub(super) struct ReportedState<'a> {
     pub(super) metadata: MemberMetadata,
     pub(super) owned: Option<&'a Partitions>,
 }
 
 impl Consumer {
     /// Handles a heartbeat that does not leave the group.
-    pub(crate) fn beat(&mut self, request: &ConsumerHeartbeatRequest, turn: &mut Turn<'_>) -> Result<Beaten, Error> {
+    pub(crate) fn beat(
+        &mut self,
+        request: &ConsumerHeartbeatRequest,
+        turn: &mut Turn<'_>,
+    ) -> Result<HeartbeatResponse, Error> {
         self.decide(|group| group.try_beat(request, turn))
     }
 
-    fn try_beat(&mut self, request: &ConsumerHeartbeatRequest, turn: &mut Turn<'_>) -> Result<Beaten, Error> {
+    fn try_beat(
+        &mut self,
+        request: &ConsumerHeartbeatRequest,
+        turn: &mut Turn<'_>,
+    ) -> Result<HeartbeatResponse, Error> {
         self.check_room(&request.member, turn.config.consumer.members_max)?;
         let worked = match request.instance.as_deref() {
             None => self.dynamic(&request.member, request.epoch == JOIN_EPOCH)?,
@@ -46,13 +54,13 @@ impl Consumer {
             Some(instance) => self.static_member(&request.member, instance)?,
         };
         check_epoch(request, &worked.had)?;
-        let said = Said { metadata: request.updated(&worked.before), owned: request.owned.as_ref() };
+        let said = ReportedState { metadata: request.updated(&worked.before), owned: request.owned.as_ref() };
         self.go_on(&worked, said, turn)?;
         let interval_ms = turn.config.consumer.heartbeat_ms(turn.cluster.times_of(&self.id));
         let current = self.stored.current(&worked.id);
         let is_told =
             request.epoch == JOIN_EPOCH || request.is_full() || is_other(&worked.had.assigned, &current.assigned);
-        Ok(Beaten {
+        Ok(HeartbeatResponse {
             member: worked.id.to_string(),
             epoch: current.epoch,
             interval_ms,
@@ -61,9 +69,14 @@ impl Consumer {
     }
 
     /// Updates the member, computes a new target assignment if necessary, and moves the member towards it.
-    pub(super) fn go_on(&mut self, worked: &Worked, said: Said<'_>, turn: &mut Turn<'_>) -> Result<(), Error> {
-        let Worked { id, before, .. } = worked;
-        let Said { metadata, owned } = said;
+    pub(super) fn go_on(
+        &mut self,
+        worked: &MemberUpdate,
+        said: ReportedState<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Error> {
+        let MemberUpdate { id, before, .. } = worked;
+        let ReportedState { metadata, owned } = said;
         let names_changed = metadata.topics != before.topics;
         if metadata != **before || !self.stored.has_member(id) {
             self.change(ConsumerChange::Member(id.clone(), Some(Arc::new(metadata.clone()))));
@@ -86,13 +99,13 @@ impl Consumer {
         Ok(())
     }
 
-    pub(super) fn worked(&self, id: Arc<str>) -> Worked {
+    pub(super) fn worked(&self, id: Arc<str>) -> MemberUpdate {
         let before = self.stored.member(&id).map(|(_, metadata)| metadata).unwrap_or_default();
         let had = self.stored.current(&id);
-        Worked { id, before, had }
+        MemberUpdate { id, before, had }
     }
 
-    pub(super) fn dynamic(&self, member: &str, joins: bool) -> Result<Worked, Error> {
+    pub(super) fn dynamic(&self, member: &str, joins: bool) -> Result<MemberUpdate, Error> {
         match self.stored.member(member) {
             Some((id, _)) => Ok(self.worked(id)),
             None if joins => Ok(self.worked(Arc::from(member))),
@@ -101,7 +114,7 @@ impl Consumer {
     }
 
     /// Finds the static member with that instance id and checks its member id.
-    pub(super) fn static_member(&self, member: &str, instance: &str) -> Result<Worked, Error> {
+    pub(super) fn static_member(&self, member: &str, instance: &str) -> Result<MemberUpdate, Error> {
         let holder = self.stored.holder(instance).ok_or_else(|| self.unknown(instance))?;
         if *holder != *member {
             return Err(Error::FencedInstanceId {
@@ -120,7 +133,7 @@ impl Consumer {
         member: &str,
         instance: &str,
         may_replace: impl FnOnce(Arc<str>, &Self) -> Result<(), Error>,
-    ) -> Result<Worked, Error> {
+    ) -> Result<MemberUpdate, Error> {
         let Some(holder) = self.stored.holder(instance) else { return self.dynamic(member, true) };
         may_replace(holder.clone(), self)?;
         let before = self.worked(holder.clone());

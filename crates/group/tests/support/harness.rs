@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use millstream_group::{
-    Beaten, ByTopic, Change, ClusterWatch, CommitRequest, Config, ConsumerHeartbeatRequest, Effects, Error,
-    FetchRequest, HeartbeatRequest, JoinRefused, JoinRequest, Joined, LeaveRequest, Leaving, Left, Matched, Now,
-    OffsetCommit, PartitionResult, Partitions, Protocol, Reply, Resolve, Shard, ShareHeartbeatRequest, ShareWork,
-    ShareWorked, StoredRecord, SyncRequest, Synced, Ticket, Waiter, WriteError,
+    ByTopic, Change, ClusterWatch, CommitRequest, Config, ConsumerHeartbeatRequest, Effects, Error, FetchRequest,
+    HeartbeatRequest, HeartbeatResponse, JoinRefused, JoinRequest, Joined, LeaveRequest, LeaveResult, Leaving, Matched,
+    Now, OffsetCommit, PartitionResult, Partitions, Protocol, Reply, Resolve, Shard, ShareHeartbeatRequest, ShareWork,
+    ShareWorkResult, StoredRecord, SyncRequest, Synced, Ticket, Waiter, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,17 +15,17 @@ use std::sync::Arc;
 
 #[path = "cluster.rs"]
 pub mod cluster;
-pub use cluster::Town;
+pub use cluster::TestCluster;
 
 /// Group id in most tests.
 pub const GROUP: &str = "g";
 const WALL_START: i64 = 1_000_000;
 
 /// A shard under test: see the module documentation.
-pub struct Desk {
+pub struct Harness {
     pub shard: Shard,
     pub config: Config,
-    pub town: Town,
+    pub test_cluster: TestCluster,
     /// Requested pattern matches.
     pub resolve: Vec<Resolve>,
     /// Requested changes of share partition state.
@@ -91,13 +91,13 @@ pub fn commit_of(topic: &str, offset: i64) -> CommitRequest {
     }
 }
 
-impl Desk {
+impl Harness {
     pub fn new(config: Config) -> Self {
-        let town = Town::default();
-        let mut desk = Self {
-            shard: Shard::new(config.clone(), Arc::new(town.clone())),
+        let test_cluster = TestCluster::default();
+        let mut harness = Self {
+            shard: Shard::new(config.clone(), Arc::new(test_cluster.clone())),
             config,
-            town,
+            test_cluster,
             resolve: Vec::new(),
             shares: Vec::new(),
             now_ms: 0,
@@ -108,9 +108,9 @@ impl Desk {
             waiters: 0,
             randoms: 0,
         };
-        let effects = desk.shard.loaded(desk.now());
-        desk.absorb(effects);
-        desk
+        let effects = harness.shard.loaded(harness.now());
+        harness.absorb(effects);
+        harness
     }
 
     pub fn now(&self) -> Now {
@@ -164,7 +164,7 @@ impl Desk {
 
     /// Simulates a crash: a new shard loads the log.
     pub fn reload(&mut self) {
-        let mut shard = Shard::new(self.config.clone(), Arc::new(self.town.clone()));
+        let mut shard = Shard::new(self.config.clone(), Arc::new(self.test_cluster.clone()));
         for record in &self.log {
             shard.replay(Change::decode(&record.key, record.value.as_deref(), TimestampMs(0)).unwrap());
         }
@@ -218,14 +218,14 @@ impl Desk {
         waiter
     }
 
-    pub fn beaten(&self, waiter: Waiter) -> Result<Beaten, Error> {
+    pub fn beaten(&self, waiter: Waiter) -> Result<HeartbeatResponse, Error> {
         match self.replies.get(&waiter) {
             Some(Reply::Beat(answer)) => answer.clone(),
             other => panic!("no answer to a heartbeat: {other:?}"),
         }
     }
 
-    pub fn beat(&mut self, request: ConsumerHeartbeatRequest) -> Result<Beaten, Error> {
+    pub fn beat(&mut self, request: ConsumerHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
         let waiter = self.beat_later(request);
         self.beaten(waiter)
     }
@@ -264,11 +264,11 @@ impl Desk {
             }
         };
         let worked = match refused {
-            None => ShareWorked { done: partitions, ..ShareWorked::default() },
+            None => ShareWorkResult { done: partitions, ..ShareWorkResult::default() },
             Some(error) => {
                 let each = |of: BTreeSet<i32>| of.into_iter().map(|partition| (partition, error.clone())).collect();
                 let failed = partitions.into_iter().map(|(topic, of)| (topic, each(of))).collect();
-                ShareWorked { failed, ..ShareWorked::default() }
+                ShareWorkResult { failed, ..ShareWorkResult::default() }
             }
         };
         let effects = self.shard.shares_worked(&group, worked, self.now());
@@ -277,17 +277,17 @@ impl Desk {
     }
 
     pub fn partitions_of(&self, topic: &str) -> i32 {
-        self.town.latest().topic(topic).expect("the topic is there").partitions
+        self.test_cluster.latest().topic(topic).expect("the topic is there").partitions
     }
 
     pub fn name_of(&self, topic: millstream_types::TopicId) -> Option<String> {
-        self.town.latest().name_of(topic)
+        self.test_cluster.latest().name_of(topic)
     }
 
     /// Completes the requested pattern matches.
     pub fn match_patterns(&mut self) {
         for Resolve { group, patterns } in std::mem::take(&mut self.resolve) {
-            let cluster = self.town.latest();
+            let cluster = self.test_cluster.latest();
             let topics = millstream_group::resolve(&patterns, &cluster.names());
             let matched = Matched { version: cluster.version(), topics };
             let effects = self.shard.resolved(&group, matched, self.now());
@@ -306,7 +306,7 @@ impl Desk {
         waiter
     }
 
-    pub fn leave(&mut self, members: &[(&str, Option<&str>)]) -> Result<Vec<Left>, Error> {
+    pub fn leave(&mut self, members: &[(&str, Option<&str>)]) -> Result<Vec<LeaveResult>, Error> {
         let waiter = self.leave_later(members);
         match self.replies.get(&waiter) {
             Some(Reply::Leave(answer)) => answer.clone(),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 const CONFIG: StateConfig = StateConfig { updates_per_snapshot: 6, prune_interval_ms: 20_000 };
 
-pub struct Keeper {
+pub struct ShareCoordinator {
     shard: StateShard,
     pub log: Vec<StoredRecord>,
     /// Requested writes without an outcome yet.
@@ -19,7 +19,7 @@ pub struct Keeper {
     pub prunes: usize,
 }
 
-impl Keeper {
+impl ShareCoordinator {
     pub fn new(now: Now) -> Self {
         let mut shard = StateShard::new(CONFIG);
         shard.loaded(now);

@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub struct Kit {
+pub struct Harness {
     pub runtime: Runtime,
     pub topics: Arc<MemoryTopics>,
     pub host: Host,
     pub buses: Buses,
 }
 
-impl Kit {
+impl Harness {
     pub async fn new() -> Self {
         let (runtime, topics) = (Runtime::real(), Arc::new(MemoryTopics::new()));
         topics.create("bus.shop", 2, &BTreeMap::new()).await.unwrap();

@@ -15,14 +15,14 @@ pub struct Limits {
 
 /// Event ids with the times of their acceptance.
 #[derive(Debug)]
-pub struct Seen {
+pub struct RecentIds {
     limits: Limits,
     at: BTreeMap<String, i64>,
     order: VecDeque<(i64, String)>,
     bytes: usize,
 }
 
-impl Seen {
+impl RecentIds {
     pub const fn new(limits: Limits) -> Self {
         Self { limits, at: BTreeMap::new(), order: VecDeque::new(), bytes: 0 }
     }
@@ -60,8 +60,8 @@ impl Seen {
 mod tests {
     use super::*;
 
-    fn seen(window_ms: i64, ids: usize, bytes: usize) -> Seen {
-        Seen::new(Limits { window_ms, ids, bytes })
+    fn seen(window_ms: i64, ids: usize, bytes: usize) -> RecentIds {
+        RecentIds::new(Limits { window_ms, ids, bytes })
     }
 
     #[test]
@@ -88,6 +88,6 @@ mod tests {
 
     #[test]
     fn an_id_belongs_to_its_source() {
-        assert_ne!(Seen::identity("a", "b"), Seen::identity("ab", ""));
+        assert_ne!(RecentIds::identity("a", "b"), RecentIds::identity("ab", ""));
     }
 }
