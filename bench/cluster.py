@@ -1,0 +1,159 @@
+#!/usr/bin/env python3
+"""Measures three Millstream nodes and three Apache Kafka nodes in turn, on one machine.
+
+    cluster.py run       CPU seconds per GiB with three replicas, and the time of a failover (about 15 minutes; --quick: about 4)
+    cluster.py fencing   counts the fencings of three Millstream nodes with a slow producer, while other programs load the machine
+
+Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py; PEERS_LIBS is a folder with Kafka's jars, which are downloaded otherwise.
+"""
+import argparse
+import contextlib
+import datetime
+import json
+import os
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+
+import broker
+from broker import DIR, HERE, PEERS
+
+sys.path.insert(0, str(PEERS))
+import measure
+import wire
+
+ROWS = ("produce 1 KiB, acks=all, default batches", "produce 1 KiB, acks=all, 128 KiB batches")
+KAFKA = broker.Kafka("cluster-kafka")
+NODES = DIR / "cluster-millstream"
+
+
+@contextlib.contextmanager
+def millstream():
+    """Runs three nodes. Yields their addresses and process ids, in the order of the node ids."""
+    binary = broker.variable("MILLSTREAM_BINARY", "the path of a release build of millstream")
+    shutil.rmtree(NODES, ignore_errors=True)
+    NODES.mkdir(parents=True)
+    processes, listeners = [], []
+    try:
+        for node in "123":
+            command = [binary, "serve", "--data-dir", NODES / node, "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0",
+                       "--set", "cluster.listener=127.0.0.1:0", *(["--join", listeners[0]["cluster"]] if listeners else [])]
+            with open(NODES / f"{node}.log", "w") as log:
+                processes.append(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True))
+            listeners.append(listeners_of(processes[-1]))
+        subprocess.run([binary, "cluster", "status", "--wait"], env=os.environ | {"MILLSTREAM_HTTP": listeners[0]["http"]},
+                       stdout=subprocess.DEVNULL, check=True, timeout=broker.LIMIT_S)
+        yield [one["kafka"] for one in listeners], [str(process.pid) for process in processes]
+    finally:
+        for node, process in zip("123", processes):
+            process.kill()
+            process.wait()
+            shutil.rmtree(NODES / node, ignore_errors=True)
+
+
+def listeners_of(process):
+    found = {}
+    for name, address in map(str.split, process.stdout):
+        found[name] = address
+        if name == "http":
+            return found
+    sys.exit(f"cluster.py: a node did not start; the logs are in {NODES}")
+
+
+@contextlib.contextmanager
+def kafka():
+    """The same for Apache Kafka."""
+    KAFKA.wipe()
+    addresses = [f"127.0.0.1:{port}" for port in (19092, 19192, 19292)]
+    try:
+        KAFKA.sh("start", 3, 19092)
+        with wire.Connection(addresses[0], broker.LIMIT_S) as connection:
+            broker.until(lambda: len(wire.metadata(connection, "none")[0]) == 3, "three Kafka brokers")
+        yield addresses, KAFKA.sh("pids").split(",")
+    finally:
+        # A clean stop waits for a quorum that is gone.
+        subprocess.run(["kill", "-KILL", *KAFKA.sh("pids").split(",")], stderr=subprocess.DEVNULL)
+        KAFKA.wipe()
+
+
+def cpu_s_per_gib(label, addresses, pids, args):
+    """Returns the samples of each row. Kafka first runs all rows without measuring, for its JIT compiler."""
+    path = DIR / f"cluster-{label}.json"
+    command = [sys.executable, PEERS / "measure.py", "--bootstrap", ",".join(addresses), "--pid", ",".join(pids), "--label", label,
+               "--rf", 3, "--only", "|".join(ROWS), "--records", args.records, "--repeat", args.passes, "--no-warmup",
+               "--discard", int(label == "kafka"), "--json", path]
+    subprocess.run(list(map(str, command)), env=KAFKA.env, stdout=subprocess.DEVNULL, check=True)
+    return [[sample["broker_cpu_s_per_gib"] for sample in row["samples"]] for row in json.loads(path.read_text())["rows"]]
+
+
+def failover_s(addresses, pids, args):
+    broker.settle()
+    command = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{KAFKA.env['PEERS_LIBS']}/*",
+               PEERS / "Failover.java", ",".join(addresses), str(args.partitions), *pids]
+    seconds = float(subprocess.check_output(command, timeout=broker.LIMIT_S))
+    print(f"# failover: {seconds:.2f} s", file=sys.stderr)
+    return seconds
+
+
+def samples(side, args):
+    with side() as (addresses, pids):
+        cpu = cpu_s_per_gib(side.__name__, addresses, pids, args)
+        failovers = [failover_s(addresses, pids, args)]
+    while len(failovers) < args.passes:
+        with side() as (addresses, pids):
+            failovers.append(failover_s(addresses, pids, args))
+    return [*cpu, failovers]
+
+
+def cell(values):
+    return f"{statistics.median(values):.2f}" + (f" ({min(values):.2f}-{max(values):.2f})" if len(values) > 1 else "")
+
+
+def run(args):
+    KAFKA.sh("install")
+    ours, theirs, machine = samples(millstream, args), samples(kafka, args), measure.machine()
+    names = [*(f"{row}: CPU s/GiB" for row in ROWS), f"failover of {args.partitions:,} partitions: s"]
+    lines = [f"Taken {datetime.date.today()} on {machine['cores']} cores of {machine['cpu']}; records per row: {args.records:,}, passes: {args.passes}.",
+             "", "| row | Apache Kafka | Millstream | ratio | goal | |", "|---|---:|---:|---:|---:|---|"]
+    for name, own, other, goal in zip(names, ours, theirs, (3.5, 1.8, 2.0), strict=True):
+        median = statistics.median(own)
+        lines.append(f"| {name} | {cell(other)} | {cell(own)} | {median / statistics.median(other):.2f} | {goal} | {'met' if median <= goal else 'missed'} |")
+    table = "\n".join(lines) + "\n"
+    print(table)
+    if args.write:
+        readme = HERE / "README.md"
+        readme.write_text(re.sub(r"(?s)(?<=<!-- cluster.py: begin -->\n).*(?=<!-- cluster.py: end -->)", lambda _: table, readme.read_text()))
+
+
+def fencing(args):
+    with millstream() as (addresses, _), wire.Connection(addresses[0], broker.LIMIT_S) as connection:
+        wire.create_topic(connection, "trickle", 6, 3, [("min.insync.replicas", "2")])
+        is_refused = lambda: any(wire.produce_errors(connection.call(wire.PRODUCE, wire.produce_body("trickle", range(6), wire.batch(b"x")))).values())
+        broker.until(lambda: not is_refused(), "the first acknowledgement")
+        loads, refused, end = [], 0, time.monotonic() + 60 * args.minutes
+        while time.monotonic() < end:
+            refused += is_refused()
+            loads.append(os.getloadavg()[0])
+            time.sleep(1)
+        fenced = sum(log.read_text().count("fenced a broker") for log in NODES.glob("*.log"))
+    print(f"{args.minutes} minutes at a load average of {cell(loads)}: {fenced} fencings, {refused} of {len(loads)} writes refused")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("verb", choices=("run", "fencing"))
+    parser.add_argument("--quick", action="store_true", help="one pass with 500,000 records per row instead of three with 1,000,000")
+    parser.add_argument("--records", type=int, help="records of 1 KiB per row")
+    parser.add_argument("--partitions", type=int, default=1000, help="partitions of the node that is killed")
+    parser.add_argument("--minutes", type=float, default=30, help="duration of `fencing`")
+    parser.add_argument("--write", action="store_true", help="put the table into README.md")
+    args = parser.parse_args()
+    args.passes, args.records = (1, args.records or 500_000) if args.quick else (3, args.records or 1_000_000)
+    {"run": run, "fencing": fencing}[args.verb](args)
+
+
+if __name__ == "__main__":
+    main()
