@@ -165,6 +165,21 @@ impl Family {
         self.group_by(&["group", bootstrap, topic, group, protocol])
     }
 
+    /// Starts the workload of the fault tests with `BOOTSTRAP TOPIC PAUSE_MS`. `runner` is a program that runs its
+    /// arguments.
+    #[must_use]
+    pub fn history(self, mut runner: Command, words: &[&str]) -> Interactive {
+        let (program, verb) = match self {
+            Self::Librdkafka => (script("history.py"), Some("librdkafka")),
+            Self::KafkaPython => (script("history.py"), Some("kafka-python")),
+            Self::FranzGo => (self.command(), Some("history")),
+            Self::Java => (crate::kafka::java("-Xmx256m", "History"), None),
+            Self::Aiokafka | Self::Kafkajs | Self::Sarama => panic!("{self:?} has no such workload"),
+        };
+        runner.arg(program.get_program()).args(program.get_args()).args(verb);
+        Interactive::of(runner, words)
+    }
+
     fn group_by(self, words: &[&str]) -> Interactive {
         Interactive::of(self.command(), words)
     }
@@ -211,6 +226,17 @@ impl Interactive {
     #[must_use]
     pub fn seen(&self) -> Vec<Value> {
         self.lines.lock().expect("the reader does not panic").clone()
+    }
+
+    /// Removes the output lines so far and returns them.
+    #[must_use]
+    pub fn take_seen(&self) -> Vec<Value> {
+        std::mem::take(&mut self.lines.lock().expect("the reader does not panic"))
+    }
+
+    /// Closes the standard input of the program.
+    pub fn end_input(&mut self) {
+        self.stdin = None;
     }
 
     /// Returns the records received so far.

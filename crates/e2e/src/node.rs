@@ -132,6 +132,18 @@ impl Node {
         *self = next;
     }
 
+    /// Restarts the node with another setting, as `NAME=VALUE`.
+    pub fn restart_with(&mut self, setting: &str) {
+        self.way.settings.push(setting.to_owned());
+        self.restart();
+    }
+
+    /// Sends a signal such as `STOP` or `CONT`.
+    pub fn signal(&self, name: &str) {
+        let sent = Command::new("kill").args(["-s", name, &self.pid().to_string()]).status().expect("kill can be run");
+        assert!(sent.success(), "the node was not running any more");
+    }
+
     /// Starts the node with the same folder and ports, and kills it with SIGKILL after `moment`, even during startup.
     /// The node must not be running.
     pub fn start_and_kill(&mut self, moment: Duration) {
@@ -143,9 +155,7 @@ impl Node {
 
     /// Shuts the node down with SIGTERM and waits for its end. Returns whether it exited successfully.
     pub fn stop(&mut self) -> bool {
-        let pid = self.process.id().to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill can be run");
-        assert!(sent.success(), "the node was not running any more");
+        self.signal("TERM");
         self.ended_well()
     }
 

@@ -1,13 +1,21 @@
 //! Three nodes: the one that does the work is killed under load, and another one takes over.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, dead_code, reason = "a test")]
+#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, dead_code, reason = "a test")]
 
 #[path = "crash/driver.rs"]
 mod driver;
+#[path = "cluster/faults.rs"]
+mod faults;
+#[path = "cluster/history.rs"]
+mod history;
+#[path = "cluster/hosts.rs"]
+mod hosts;
 #[path = "tour/network.rs"]
 mod network;
 #[path = "tour/readme.rs"]
 mod readme;
+#[path = "cluster/recovery.rs"]
+mod recovery;
 
 use driver::{Driver, Sent};
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_script};
@@ -19,6 +27,10 @@ use std::time::Duration;
 
 const PARTITIONS: u64 = 3;
 const PATIENCE: Duration = Duration::from_secs(120);
+
+fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
 
 /// Numbers of the records in `topic` as a read-committed consumer sees them.
 fn numbers(bootstrap: &str, topic: &str) -> Vec<u64> {
@@ -93,6 +105,29 @@ fn a_node_that_can_not_join_says_why() {
         let error = refusal(args);
         assert!(error.contains(expected), "{args:?}: {error}");
     }
+    let join = format!("cluster.join={}", one.cluster);
+    let _joined = [Node::start(&[&join]), Node::start(&[&join, "node.id=7"])];
+    let rows = json_lines(&one.ok(&["cluster", "status", "-o", "json"]));
+    let ids: Vec<_> = rows.iter().map(|row| row["node"].clone()).collect();
+    assert_eq!(ids, [1, 2, 7], "a refused node uses up no id");
+}
+
+#[test]
+fn a_node_with_data_grows_to_three_under_load_and_is_killed() {
+    let mut cluster = Cluster { nodes: vec![Node::start(&[])] };
+    cluster.nodes[0].ok(&["topic", "create", "input", "--partitions", &PARTITIONS.to_string()]);
+    // A client refreshes its metadata only every five minutes, so it needs the address of a future node. Other tests do
+    // not listen on this loopback address.
+    let second = std::net::TcpListener::bind("127.0.0.38:0").unwrap().local_addr().unwrap();
+    let mut driver = Driver::start(&format!("{},{second}", cluster.bootstrap()), "input", PARTITIONS);
+    driver.goes_on();
+    let join = format!("cluster.join={}", cluster.nodes[0].cluster);
+    cluster.nodes.push(Node::start(&[&join, &format!("listeners=PLAINTEXT://{second}")]));
+    cluster.grow(3, &[]);
+    driver.goes_on();
+    cluster.nodes[0].kill();
+    driver.goes_on();
+    exactly(&cluster.bootstrap(), "input", &driver.end(), |_| true);
 }
 
 #[test]

@@ -34,7 +34,8 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     })?;
     let go = sources.join("go");
     let module = read(&go.join("go.mod"))?;
-    let programs = ["main.go", "franz.go", "sarama.go", "doors.go"].map(|program| read(&go.join(program)));
+    let programs =
+        ["main.go", "franz.go", "sarama.go", "doors.go", "history.go"].map(|program| read(&go.join(program)));
     let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
     step(&cache, "go", &wanted, || {
         passes(Command::new("go").args(["build", "-o"]).arg(cache.join("go/client")).arg(".").current_dir(&go))
@@ -49,6 +50,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
     install_event_ruler(&cache, &sources.join("java/event-ruler"))?;
     install_kcat(&cache)?;
+    install_iproute()?;
     install_chromium()?;
     Ok(cache)
 }
@@ -68,8 +70,18 @@ pub fn install_java(root: &Path) -> Result<PathBuf, String> {
 
 /// Compiles the Java programs of the tests and creates a class data archive for a faster start.
 fn install_programs(clients: &Path, sources: &Path) -> Result<(), String> {
-    const NAMES: [&str; 9] =
-        ["Archived", "Batches", "Client", "Compacted", "Doors", "ShareMember", "Tools", "Transactions", "WordCount"];
+    const NAMES: [&str; 10] = [
+        "Archived",
+        "Batches",
+        "Client",
+        "Compacted",
+        "Doors",
+        "History",
+        "ShareMember",
+        "Tools",
+        "Transactions",
+        "WordCount",
+    ];
     let programs = NAMES.map(|name| sources.join(format!("src/main/java/{name}.java")));
     let wanted: String = programs.iter().map(|program| read(program)).collect::<Result<_, _>>()?;
     step(clients, "java-programs", &(read(&sources.join("pom.xml"))? + &wanted), || {
@@ -158,6 +170,15 @@ fn install_kcat(clients: &Path) -> Result<(), String> {
     })
 }
 
+/// Installs `ip`, which connects the network namespaces of the cluster's fault tests.
+fn install_iproute() -> Result<(), String> {
+    if Command::new("ip").arg("-V").output().is_ok() {
+        return Ok(());
+    }
+    install_package("iproute2")
+        .map_err(|error| format!("{error}\nthe tests of the cluster need `ip`: install iproute2"))
+}
+
 /// Installs Debian's Chromium if there is no browser for the tests of the console.
 fn install_chromium() -> Result<(), String> {
     let is_there = |name: &str| Command::new(name).arg("--version").output().is_ok();
@@ -166,24 +187,18 @@ fn install_chromium() -> Result<(), String> {
     {
         return Ok(());
     }
-    eprintln!("installing chromium (once)");
-    let install = || {
-        passes(
-            Command::new("apt-get")
-                .args(["-q", "install", "-y", "--no-install-recommends", "chromium"])
-                .stdout(Stdio::null()),
-        )
-    };
-    install()
-        .or_else(|_| {
-            // The package lists are outdated or missing.
-            passes(Command::new("apt-get").args(["-q", "update"]).stdout(Stdio::null())).and_then(|()| install())
-        })
-        .map_err(|error| {
-            format!(
-                "{error}\nthe tests of the console need Chromium: install it, or set MILLSTREAM_CHROMIUM to its path"
-            )
-        })
+    install_package("chromium").map_err(|error| {
+        format!("{error}\nthe tests of the console need Chromium: install it, or set MILLSTREAM_CHROMIUM to its path")
+    })
+}
+
+/// Installs a Debian package, which needs root.
+fn install_package(name: &str) -> Result<(), String> {
+    eprintln!("installing {name} (once)");
+    let apt = |args: &[&str]| passes(Command::new("apt-get").arg("-q").args(args).stdout(Stdio::null()));
+    let install = || apt(&["install", "-y", "--no-install-recommends", name]);
+    // The package lists may be outdated or missing.
+    install().or_else(|_| apt(&["update"]).and_then(|()| install()))
 }
 
 /// Returns the folder of the clients. It is in the project's cache folder, which all checkouts share.

@@ -92,6 +92,11 @@ const LONG: &[Check] = &[
     ),
     long("all-crash", &[("MILLSTREAM_CRASH_ROUNDS", "50")], &["cargo", "test", "--workspace", "--test", "crash"]),
     long(
+        "all-faults",
+        &[("MILLSTREAM_FAULT_ROUNDS", "30")],
+        &["cargo", "test", "--workspace", "--test", "cluster", "faults"],
+    ),
+    long(
         "all-streams",
         &[("MILLSTREAM_STREAMS_KILLS", "20")],
         &["cargo", "test", "--workspace", "--test", "transactions"],

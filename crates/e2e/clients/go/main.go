@@ -128,6 +128,8 @@ func main() {
 		client.consume(words[1], words[2:])
 	case "group":
 		client.group(words[1], words[2], words[3])
+	case "history":
+		history(words[1], words[2], words[3])
 	case "admin":
 		client.admin(words[1], words[2])
 	case "doors":

@@ -1,0 +1,139 @@
+//! Nodes that return with a restored or incomplete data folder, and what an operator sees while nodes are missing.
+
+use crate::{PATIENCE, json_lines, refusal};
+use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
+use serde_json::json;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+fn produce(node: &Node, lines: &str) {
+    run_program(Command::new(binary()).args(["topic", "produce", "numbers"]).env("MILLSTREAM_HTTP", &node.http), lines);
+}
+
+fn until_records(node: &Node, count: usize) {
+    eventually(&format!("the topic has {count} records"), PATIENCE, || {
+        (node.run_if_alive(&["topic", "consume", "numbers"])?.lines().count() == count).then_some(())
+    });
+}
+
+fn node_with_a_record(settings: &[&str]) -> Cluster {
+    let node = Node::start(settings);
+    node.ok(&["topic", "create", "numbers", "--partitions", "1"]);
+    produce(&node, "1\n");
+    Cluster { nodes: vec![node] }
+}
+
+fn back_up(node: &mut Node) {
+    assert!(node.stop());
+    run_program(Command::new("cp").arg("-a").arg(node.data()).arg(node.folder().join("backup")), "");
+    node.restart();
+}
+
+fn restore(node: &mut Node) {
+    node.kill();
+    std::fs::remove_dir_all(node.data()).unwrap();
+    run_program(Command::new("cp").arg("-a").arg(node.folder().join("backup")).arg(node.data()), "");
+}
+
+/// Waits until the first node is in sync and has the same records on its disk as the second one.
+fn until_copied(cluster: &Cluster) {
+    cluster.until_in_sync(3);
+    let segment = |node: &Node| std::fs::read(node.data().join(format!("numbers-0/{:020}.log", 0))).unwrap();
+    assert_eq!(segment(&cluster.nodes[0]), segment(&cluster.nodes[1]));
+}
+
+fn until_first_is_replaced(cluster: &Cluster) {
+    eventually("another node is the home", PATIENCE, || (cluster.home(1) != 0).then_some(()));
+}
+
+#[test]
+fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
+    let mut cluster = node_with_a_record(&[]);
+    cluster.grow(3, &[]);
+    back_up(&mut cluster.nodes[0]);
+    cluster.until_in_sync(3);
+    produce(&cluster.nodes[1], "2\n");
+    restore(&mut cluster.nodes[0]);
+    cluster.nodes[0].restart();
+    until_copied(&cluster);
+    until_records(&cluster.nodes[0], 2);
+
+    let (data, join) = (cluster.nodes[0].data(), format!("cluster.join={}", cluster.nodes[1].cluster));
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(data.join("metadata")).unwrap();
+    // The first refusal must not make the folder look new.
+    for _ in 0..2 {
+        let error = refusal(&["--data-dir", data.to_str().unwrap()]);
+        assert!(error.contains("`metadata` are missing") && error.contains("--join"), "{error}");
+    }
+    cluster.nodes[0].restart_with(&join);
+    until_copied(&cluster);
+    until_records(&cluster.nodes[0], 2);
+}
+
+#[test]
+fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
+    let mut cluster = node_with_a_record(&[]);
+    back_up(&mut cluster.nodes[0]);
+    cluster.grow(3, &[]);
+    produce(&cluster.nodes[0], "2\n");
+    restore(&mut cluster.nodes[0]);
+    until_first_is_replaced(&cluster);
+
+    // The others must not reach the node before its start is complete.
+    cluster.nodes[1..].iter().for_each(|node| node.signal("STOP"));
+    cluster.nodes[0].restart();
+    cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
+    let first = &mut cluster.nodes[0];
+    eventually("the node gives up its partitions", PATIENCE, || {
+        let leads = first.metric("kafka_server_replicamanager_leadercount");
+        (leads == 0 && first.log().contains("is an old copy from before")).then_some(())
+    });
+    first.kill();
+    let error = refusal(&["--data-dir", first.data().to_str().unwrap()]);
+    assert!(error.contains("millstream cluster remove 1"), "{error}");
+
+    restore(first);
+    let join = format!("cluster.join={}", cluster.nodes[1].cluster);
+    cluster.nodes[0].restart_with(&join);
+    until_copied(&cluster);
+    until_records(&cluster.nodes[0], 2);
+}
+
+#[test]
+fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
+    let settings = ["broker.session.timeout.ms=4000"];
+    let mut cluster = node_with_a_record(&settings);
+    cluster.grow(3, &settings);
+    let home = &cluster.nodes[0];
+    home.ok(&["topic", "create", "strict", "--partitions", "1", "--config", "min.insync.replicas=3"]);
+    let paused = Instant::now();
+    cluster.nodes[2].signal("STOP");
+    // The acknowledgement waits until the node is fenced.
+    produce(home, "2\n3\n");
+    assert!(paused.elapsed() > Duration::from_millis(2_500), "the default session timeout was used");
+
+    let query = "SELECT node, lag_records, lag_bytes > 0 AS bytes, lag_seconds > 1 AS seconds FROM system.replicas \
+        WHERE topic = 'numbers' AND NOT is_leader ORDER BY node";
+    let expected = [
+        json!({"node": 2, "lag_records": 0, "bytes": false, "seconds": false}),
+        json!({"node": 3, "lag_records": 2, "bytes": true, "seconds": true}),
+    ];
+    assert_eq!(json_lines(&home.ok(&["sql", "-o", "json", "-c", query])), expected);
+    let described = json_lines(&home.ok(&["topic", "describe", "strict", "-o", "json"]));
+    assert_eq!(described[0]["partition_details"][0]["elr"], json!([3]));
+    for (series, expected) in [
+        ("kafka_server_replicamanager_underreplicatedpartitions", 2),
+        ("kafka_server_replicamanager_underminisrpartitioncount", 1),
+        ("kafka_controller_kafkacontroller_fencedbrokercount", 1),
+    ] {
+        let sum = || cluster.nodes[..2].iter().map(|node| node.metric(series)).sum::<u64>();
+        eventually(&format!("{series} is {expected}"), PATIENCE, || (sum() == expected).then_some(()));
+    }
+
+    cluster.nodes[1].signal("STOP");
+    eventually("the status names the missing majority", PATIENCE, || {
+        home.ok(&["cluster", "status", "-o", "json"]).contains("less than a majority of the voters").then_some(())
+    });
+    until_records(home, 3);
+}
