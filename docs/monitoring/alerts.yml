@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have no leader"
           description: "Clients cannot read or write them. `millstream doctor` checks the data folders."
+      - alert: MillstreamUnderReplicated
+        expr: kafka_server_replicamanager_underreplicatedpartitions > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have a replica that is not in sync"
+          description: "`millstream cluster status` names the node, and the table system.replicas has its lag."
       - alert: MillstreamDataFolderOffline
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         for: 1m

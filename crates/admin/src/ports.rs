@@ -105,6 +105,8 @@ pub struct PartitionDetail {
     pub replicas: Vec<i32>,
     /// Node ids of the replicas that are in sync.
     pub isr: Vec<i32>,
+    /// Node ids of the eligible leader replicas, which are not in sync but have all committed records (KIP-966).
+    pub elr: Vec<i32>,
     /// Log start offset.
     pub log_start: Option<i64>,
     /// High watermark.

@@ -18,7 +18,7 @@ pub fn routes() -> Api {
     let mut detail = row.clone();
     detail["configs"] = json!({"retention.ms": "3600000"});
     detail["partition_details"] = json!([{"partition": 0, "leader": 1, "leader_epoch": 0,
-        "replicas": [1, 2, 3], "isr": [1, 2, 3], "log_start": 0,
+        "replicas": [1, 2, 3], "isr": [1, 2, 3], "elr": [], "log_start": 0,
         "high_watermark": 400, "bytes": 16033}]);
     let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "3600000"}});
     let change = json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});

@@ -293,6 +293,8 @@ impl From<millstream_quorum::Error> for Failure {
             E::Disk { .. } | E::DiskFull { .. } | E::ControllerFull { .. } => ResponseError::KafkaStorageError,
             E::Corrupt { .. }
             | E::Beyond { .. }
+            | E::MetadataMissing { .. }
+            | E::OldCopy { .. }
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }

@@ -15,6 +15,9 @@ pub struct Join {
     pub directory: DirectoryId,
     /// Address under which other nodes reach it, as HOST:PORT.
     pub cluster_address: String,
+    /// Id from `--node-id`. Without one, the node gets the next free id.
+    #[serde(default)]
+    pub node: Option<BrokerId>,
 }
 
 /// Identity of a node that has joined.
@@ -27,9 +30,10 @@ pub struct Joined {
 /// Assigns a node id. The same data folder gets the same id again. The first join raises the feature level.
 ///
 /// # Errors
-/// [`Error::InvalidRequest`] if the cluster is not formed or another running node has the address.
+/// [`Error::InvalidRequest`] if the cluster is not formed, or if another node has the address or the requested id.
 pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
-    let Some(cluster_id) = image.cluster_id() else {
+    // The id of the first node is unknown before its registration, and would be assigned a second time.
+    let Some(cluster_id) = image.cluster_id().filter(|_| image.brokers().next().is_some()) else {
         return Err(Error::InvalidRequest { reason: "the cluster is not formed yet; try again".into() });
     };
     let joined = |node| Joined { node, cluster_id };
@@ -37,10 +41,14 @@ pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
     let registered = image.brokers().find(|broker| broker.directory == request.directory).map(|broker| broker.id);
     let assigned = image.nodes().iter().find(|(_, directory)| **directory == request.directory);
     if let Some(node) = assigned.map(|(node, _)| *node).or(registered) {
+        if let Some(wanted) = request.node.filter(|wanted| *wanted != node) {
+            let reason =
+                format!("this data folder has joined as node {node}, not {wanted}; start it without --node-id");
+            return Err(Error::InvalidRequest { reason });
+        }
         return Ok(Decision::unchanged(joined(node)));
     }
-    let ids = image.brokers().map(|broker| broker.id).chain(image.nodes().keys().copied());
-    let node = BrokerId(ids.map(|id| id.0).max().unwrap_or(0).checked_add(1).ok_or_else(used_up)?);
+    let node = free_id(image, request.node)?;
     let mut records = begin_several_nodes(image);
     records.push(Record::Node { node, directory: request.directory });
     Ok(Decision::new(records, joined(node)))
@@ -59,8 +67,18 @@ pub(crate) fn begin_several_nodes(image: &Image) -> Vec<Record> {
     }
 }
 
-fn used_up() -> Error {
-    Error::IdsExhausted { what: "node ids".into() }
+/// Returns the requested id, or the one after the highest. Ids of removed nodes are not assigned again.
+fn free_id(image: &Image, wanted: Option<BrokerId>) -> Result<BrokerId, Error> {
+    let mut used = image.brokers().map(|broker| broker.id).chain(image.nodes().keys().copied());
+    let Some(wanted) = wanted else {
+        let next = used.map(|id| id.0).max().unwrap_or(0).checked_add(1);
+        return next.map(BrokerId).ok_or_else(|| Error::IdsExhausted { what: "node ids".into() });
+    };
+    if used.any(|id| id == wanted) {
+        let reason = format!("node id {wanted} is used by another node; start without --node-id to get a free one");
+        return Err(Error::InvalidRequest { reason });
+    }
+    Ok(wanted)
 }
 
 fn check_address(image: &Image, request: &Join) -> Result<(), Error> {

@@ -52,7 +52,9 @@ pub enum Error {
         source: ColdError,
     },
     /// The replicas did not confirm an append or a deletion in time. It is in the log and may still reach all of them.
-    #[error("partition {name}: the replicas did not confirm within {waited:?}; the outcome is unknown")]
+    #[error(
+        "partition {name}: the replicas did not confirm within {waited:?}; the outcome is unknown; `millstream cluster status` shows whether a majority of the nodes runs, which is needed to go on without a replica"
+    )]
     Timeout {
         /// Folder name of the partition.
         name: Arc<str>,

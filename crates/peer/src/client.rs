@@ -132,7 +132,7 @@ impl Client {
             (stream, Response::Accepted) => Ok(stream),
             (_, Response::Refused(reason)) => Err(Error::Refused { address: address.to_owned(), reason }),
             (_, Response::Itself) => Err(Error::Itself { address: address.to_owned() }),
-            (_, Response::Joining) => Err(unreachable("it has not joined a cluster yet".to_owned())),
+            (_, Response::Joining) => Err(Error::Joining { address: address.to_owned() }),
             (_, Response::TlsRequired) => Err(unreachable("it requires TLS within TLS".to_owned())),
         }
     }

@@ -11,6 +11,8 @@ pub enum Error {
     Refused { address: String, reason: String },
     #[error("{address} is an address of this node itself; use that of another member")]
     Itself { address: String },
+    #[error("the node at {address} has not joined a cluster yet")]
+    Joining { address: String },
     /// The connection ended, or time ran out, before the response came. The other node may have handled the request.
     #[error("no answer from the node at {address}: {reason}")]
     Lost { address: String, reason: String },
@@ -23,7 +25,7 @@ impl Error {
     /// Returns whether the other node certainly did not handle the request.
     #[must_use]
     pub const fn is_unsent(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::Refused { .. } | Self::Itself { .. })
+        matches!(self, Self::Unreachable { .. } | Self::Refused { .. } | Self::Itself { .. } | Self::Joining { .. })
     }
 }
 

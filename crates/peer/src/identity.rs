@@ -45,6 +45,11 @@ impl Identity {
         self.0.state.write().node = node;
     }
 
+    /// Makes a node that was about to join the first member of a new cluster.
+    pub fn formed(&self, node: BrokerId, token: Token) {
+        *self.0.state.write() = State { node, token: Some(token) };
+    }
+
     /// Returns the node id, or [`BrokerId::NONE`] before this node has joined.
     #[must_use]
     pub fn node(&self) -> BrokerId {

@@ -173,7 +173,7 @@ async fn a_node_that_is_joining_itself_lets_no_other_in() {
     listener.serve(&runtime, identity.clone(), Arc::new(services)).unwrap();
     let newcomer = client(Identity::joining(None));
     let early = newcomer.call(&address, ECHO, Bytes::new(), LIMIT).await.unwrap_err();
-    assert!(matches!(&early, Error::Unreachable { reason, .. } if reason.contains("not joined")), "{early}");
+    assert!(matches!(&early, Error::Joining { .. }), "{early}");
     identity.joined(BrokerId(3));
     newcomer.call(&address, ECHO, Bytes::new(), LIMIT).await.unwrap();
 }

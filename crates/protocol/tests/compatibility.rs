@@ -54,6 +54,8 @@ fn rendered() -> String {
         let here = ours(*api as i16).map_or_else(String::new, versions);
         let _ = writeln!(text, "| {} | {name} | - | {here} | {why} |", *api as i16);
     }
+    text.push('\n');
+    text.push_str(include_str!("compatibility/several_nodes.md"));
     text.push_str(
         "\n## Differences\n\n\
          These are differences in APIs that both serve. A field is a path in the response, `[]` is an element of a list, and `*` is any text. Error\n\

@@ -45,6 +45,16 @@ impl Handle {
         })
     }
 
+    /// Returns whether this node has recently heard from a controller or, as the controller, from a majority of the voters.
+    /// Otherwise its image may be outdated, and dead brokers are not fenced.
+    #[must_use]
+    pub fn reaches_majority(&self) -> bool {
+        let (shared, QuorumDescription { state, members }) = (self.shared(), self.describe_here());
+        let timeout = shared.config.session_timeout;
+        let heard = members.iter().filter(|member| state.voters.contains(&member.node) && member.silence < timeout);
+        heard.count() * 2 > state.voters.len() || shared.runtime.clock.elapsed() < *shared.called_at.lock() + timeout
+    }
+
     pub(crate) fn describe_here(&self) -> QuorumDescription {
         let state = self.state();
         let own = MemberProgress { node: self.node_id(), log_end: state.log_end, silence: Duration::ZERO };

@@ -35,6 +35,12 @@ pub enum Error {
     /// A node that does not form a cluster needs the id of the cluster that it joins.
     #[error("the data folder {path} is new, and its node does not form a cluster; set the id of the cluster to join", path = path.display())]
     NoClusterId { path: PathBuf },
+    /// The data folder was used before, but its metadata log is empty.
+    #[error("the data folder {path} has data, but the metadata in its folder `metadata` are missing; if the cluster has other nodes, start with --join HOST:PORT of one of them to copy the metadata; otherwise restore that folder from a backup, or start with an empty data folder", path = path.display())]
+    MetadataMissing { path: PathBuf },
+    /// The node ran alone on a copy from the time before the other nodes joined.
+    #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data; stop this node, run `millstream cluster remove {node}` on another one, and start with an empty data folder and --join", path = path.display())]
+    OldCopy { path: PathBuf, node: BrokerId },
     /// No address leads to a cluster that this node may join.
     #[error("can't join the cluster: {reason}")]
     NotJoined { reason: String },
@@ -75,7 +81,9 @@ impl Error {
             Self::Disk { .. } | Self::NoLeader { .. } | Self::Superseded | Self::Stopped { .. } => {
                 ErrorKind::Unavailable
             }
-            Self::Corrupt { .. } | Self::Beyond { .. } => ErrorKind::Corrupt,
+            Self::Corrupt { .. } | Self::Beyond { .. } | Self::MetadataMissing { .. } | Self::OldCopy { .. } => {
+                ErrorKind::Corrupt
+            }
             Self::NewerFormat { .. } | Self::WrongFolder { .. } | Self::NoClusterId { .. } | Self::NotJoined { .. } => {
                 ErrorKind::Invalid
             }

@@ -113,7 +113,8 @@ impl Handle {
                 biased;
                 changed = leaders.changed() => changed.map_err(|_| self.stopped())?,
                 () = shared.runtime.clock.sleep(patience), if !others.is_empty() => {
-                    return Ok(ControllerLocation::At(others[attempt % others.len()].clone()));
+                    let drawn = usize::try_from(shared.runtime.random.next_u64() % others.len() as u64);
+                    return Ok(ControllerLocation::At(others[drawn.unwrap_or(0)].clone()));
                 }
                 () = shared.runtime.clock.sleep(RETRY), if others.is_empty() => {}
             }
@@ -195,6 +196,10 @@ impl Handle {
     async fn decide_for_another(&self, mut request: Request) -> Reply {
         // A failure before this point means that nothing was decided. Afterwards, a node that stops can't tell.
         if self.leading_term().await.is_err() {
+            return Reply::NoController;
+        }
+        // The joining node asks again when the first node has formed the cluster.
+        if matches!(request, Request::Join(_)) && self.image().brokers().next().is_none() {
             return Reply::NoController;
         }
         if let Request::Register(register) = &mut request {

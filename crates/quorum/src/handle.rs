@@ -18,6 +18,7 @@ use openraft::errors::ClientWriteError;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -66,6 +67,8 @@ pub(crate) struct Shared {
     pub hard: Arc<HardState>,
     /// Set if a power failure may have lost the newest records of this node's logs.
     pub lost_writes: bool,
+    /// Set after this node has learned that it runs alone on an old copy of its data folder.
+    pub diverged: AtomicBool,
     /// Last term of the previous process on this node. This process makes no decisions in it.
     pub past_term: u64,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,
@@ -73,6 +76,8 @@ pub(crate) struct Shared {
     pub is_active: watch::Sender<bool>,
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
+    /// Time of the last call of a controller, by the clock's `elapsed`.
+    pub called_at: Mutex<Duration>,
     /// Snapshot that is being received.
     pub incoming: Mutex<Option<Incoming>>,
     pub lock: Mutex<Option<Arc<dyn DiskFile>>>,
@@ -161,8 +166,11 @@ impl Handle {
     /// Checks that the quorum can make decisions.
     ///
     /// # Errors
-    /// [`Error::Stopped`], and [`Error::DiskFull`] until there is free space.
+    /// [`Error::Stopped`], [`Error::OldCopy`], and [`Error::DiskFull`] until there is free space.
     pub fn health(&self) -> Result<(), Error> {
+        if self.0.diverged.load(Ordering::Acquire) {
+            return Err(self.old_copy());
+        }
         if self.0.room.is_full() {
             return Err(self.full());
         }
@@ -230,6 +238,8 @@ impl Handle {
         let epoch = self.broker_epoch().unwrap_or(BrokerEpoch::NONE);
         if want_fence {
             self.0.is_active.send_replace(false);
+        } else if self.0.hard.get().await.diverged {
+            return Err(self.old_copy());
         }
         let is_fenced = self.ask(brokers::Heartbeat { broker: self.node_id(), epoch, want_fence }).await?;
         self.0.is_active.send_replace(!want_fence);

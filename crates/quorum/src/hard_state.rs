@@ -32,6 +32,9 @@ pub(crate) struct Stored {
     /// Boot id of the machine at the last start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
+    /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from the cluster's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
 }
 
 /// End of a cleanly closed log.
@@ -82,7 +85,15 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
     if disk.exists(&path).await.while_at("look for", &path)? {
         parse(&path, &disk.read(&path).await.while_at("read", &path)?)
     } else {
-        Ok(Stored { version: FORMAT, vote: None, purged: None, clean_end: None, registering: None, boot: None })
+        Ok(Stored {
+            version: FORMAT,
+            vote: None,
+            purged: None,
+            clean_end: None,
+            registering: None,
+            boot: None,
+            diverged: false,
+        })
     }
 }
 

@@ -29,7 +29,12 @@ impl Inbound {
         let raft = &self.0.shared().raft;
         let body = if api < wire::FORWARD { for_member(self.0.replica_id(), &body)? } else { body };
         match api {
-            wire::APPEND => answer(raft.append_entries(decode_append(&body)?).await),
+            wire::APPEND => {
+                let request = decode_append(&body)?;
+                self.0.check_leader(request.vote.leader_id.voted_for).await.map_err(|error| error.to_string())?;
+                *self.0.shared().called_at.lock() = self.0.shared().runtime.clock.elapsed();
+                answer(raft.append_entries(request).await)
+            }
             wire::VOTE => answer(raft.vote(from_json(&body)?).await),
             wire::PRE_VOTE => answer(raft.pre_vote(from_json(&body)?).await),
             wire::TRANSFER => answer(raft.handle_transfer_leader(from_json(&body)?).await),
@@ -51,6 +56,7 @@ impl Inbound {
     /// Keeps a part of a snapshot, and installs the snapshot when it is complete.
     async fn snapshot_part(&self, body: &Bytes) -> Result<Bytes, String> {
         let (part, content) = decode_part(body)?;
+        self.0.check_leader(part.vote.leader_id.voted_for).await.map_err(|error| error.to_string())?;
         let Some(snapshot) = self.collect(&part, &content)? else {
             return answer(Ok::<_, String>(None::<SnapshotResponse<TypeConfig>>));
         };

@@ -17,27 +17,42 @@ const REPORT: Duration = Duration::from_secs(5);
 /// Asks a running cluster for a node id. Tries the addresses of its members in turn until one answers, and logs for
 /// whom it waits. The same request always gets the same id, so it can be repeated after a crash.
 ///
+/// Returns `None` if this node has to form the cluster: it has the first of several addresses, and all others have
+/// answered that they belong to no cluster either. One list can thus start all nodes.
+///
 /// # Errors
 /// [`Error::NotJoined`] if a member refuses the connection, for example because of a wrong token, or if all addresses
 /// belong to this node; [`Error::Refused`] if the controller refuses the request.
-pub async fn join(clock: &dyn Clock, peers: &dyn Peers, addresses: &[String], request: Join) -> Result<Joined, Error> {
+pub async fn join(
+    clock: &dyn Clock,
+    peers: &dyn Peers,
+    addresses: &[String],
+    request: Join,
+) -> Result<Option<Joined>, Error> {
     let forwarded = Forwarded { request: request.into_request(), relayed: false };
     let body = wire::to_json(&forwarded).map_err(|error| Error::NotJoined { reason: error.to_string() })?;
     let mut reported = None;
     loop {
         let mut waits_for = Vec::new();
+        let (mut is_first, mut joining) = (false, 0);
         for address in addresses {
             let reason = match peers.call(address, wire::FORWARD, body.clone(), LIMIT).await {
                 Ok(answer) => match wire::from_json(&answer) {
-                    Ok(Reply::Decided { answer: Answer::Join(joined), .. }) => return Ok(joined),
+                    Ok(Reply::Decided { answer: Answer::Join(joined), .. }) => return Ok(Some(joined)),
                     Ok(Reply::Refused(refused)) => return Err(refused.into()),
                     Ok(Reply::Full(reason)) => reason,
                     Ok(_) => "it knows no controller; a majority of the cluster's voters must run".to_owned(),
                     Err(reason) => return Err(Error::NotJoined { reason }),
                 },
                 Err(error @ CallError::Refused { .. }) => return Err(Error::NotJoined { reason: error.to_string() }),
-                // One list of addresses can serve all nodes.
-                Err(CallError::Itself { .. }) => continue,
+                Err(CallError::Itself { .. }) => {
+                    is_first |= addresses.first() == Some(address);
+                    continue;
+                }
+                Err(CallError::Joining { .. }) => {
+                    joining += 1;
+                    "it has not joined a cluster yet".to_owned()
+                }
                 Err(error) => error.to_string(),
             };
             waits_for.push(format!("{address} ({reason})"));
@@ -46,6 +61,9 @@ pub async fn join(clock: &dyn Clock, peers: &dyn Peers, addresses: &[String], re
             let reason =
                 format!("{} leads to this node itself; name the address of another node", addresses.join(", "));
             return Err(Error::NotJoined { reason });
+        }
+        if is_first && joining == waits_for.len() {
+            return Ok(None);
         }
         let now = clock.elapsed();
         if reported.is_none_or(|reported| now - reported >= REPORT) {

@@ -1,27 +1,34 @@
-//! Detects a data folder that was restored from an old copy.
+//! Detects a data folder that was restored from an old copy, or that has lost its metadata.
 //!
 //! Raft relies on members that never forget a vote or an acknowledged entry. A member whose disk shows a past state could
 //! vote twice in a term, or elect a leader without committed entries. Before the Raft library starts, the member
 //! therefore asks the others what they remember of it. If they remember more than the disk, the member returns under a
 //! new directory id: as a new member without a vote, whose replicas are not in sync.
 //!
-//! This finds no old copy if no other member can be reached during the start.
+//! This finds no old copy if no other member can be reached during the start. A copy from the time before other nodes
+//! joined knows no member to ask, unless it is started with `--join`. It stops serving when their controller calls it.
 
+use crate::error::DiskContext;
 use crate::log_store::LogStore;
 use crate::network::{Peers, listener_address};
 use crate::raft_types::ReplicaId;
-use crate::{Handle, wire};
+use crate::{Config, Error, Handle, wire};
 use futures::future::join_all;
 use millstream_metadata::{Image, Record};
+use millstream_runtime::{Disk, EntryKind};
 use millstream_types::{BrokerEpoch, BrokerId};
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uuid::Uuid;
 
 /// Maximum duration of the question. A node whose peers are cut off starts this much later.
 const LIMIT: Duration = Duration::from_secs(1);
+/// Maximum duration of the repeated question, if no member has answered. The members may be busy.
+const REPEATED_LIMIT: Duration = Duration::from_secs(5);
 
 /// Facts that one member remembers of another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,8 +61,21 @@ impl Stored {
     }
 }
 
+/// Returns whether the data folder has a partition, or the checkpoint that a node writes after its start.
+pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, Error> {
+    for (name, kind) in disk.read_dir(data_dir).await.while_at("list", data_dir)? {
+        let topic_id = data_dir.join(&name).join("partition.metadata");
+        // A folder that can't be read, such as `lost+found`, is no partition.
+        let is_partition = kind == EntryKind::Directory && disk.exists(&topic_id).await.unwrap_or(false);
+        if is_partition || name == "replication-offset-checkpoint" {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Asks the other members whether they remember more of `own` than its disk.
-pub(crate) async fn is_old_copy(peers: &dyn Peers, own: ReplicaId, log: &LogStore, image: &Image) -> bool {
+pub(crate) async fn is_old_copy(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> bool {
     let mut brokers: BTreeMap<BrokerId, (BrokerEpoch, Option<String>)> = BTreeMap::new();
     for broker in image.brokers() {
         brokers.insert(broker.id, (broker.epoch, listener_address(&broker.listeners)));
@@ -68,13 +88,15 @@ pub(crate) async fn is_old_copy(peers: &dyn Peers, own: ReplicaId, log: &LogStor
     let registered = brokers.remove(&own.node).map(|(epoch, _)| epoch);
     let registering = log.hard().get().await.registering;
     let stored = Stored { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
-    let Ok(question) = wire::to_json(&own) else { return false };
-    let answers = brokers.values().filter_map(|(_, address)| address.as_deref()).map(|address| {
-        let call = peers.call(address, wire::RECALL, question.clone(), LIMIT);
-        async move { wire::from_json::<Memory>(&call.await.ok()?).ok() }
-    });
-    let answers = join_all(answers).await;
-    let forgotten = answers.iter().flatten().find(|memory| stored.has_forgotten(memory));
+    let mut addresses: Vec<String> = brokers.into_values().filter_map(|(_, address)| address).collect();
+    if addresses.is_empty() && registered.is_some() {
+        addresses.clone_from(&config.seeds);
+    }
+    let mut answers = memories(&*config.peers, &addresses, own, LIMIT).await;
+    if answers.is_empty() {
+        answers = memories(&*config.peers, &addresses, own, REPEATED_LIMIT).await;
+    }
+    let forgotten = answers.iter().find(|memory| stored.has_forgotten(memory));
     if let Some(memory) = forgotten {
         tracing::warn!(
             ?stored,
@@ -85,7 +107,37 @@ pub(crate) async fn is_old_copy(peers: &dyn Peers, own: ReplicaId, log: &LogStor
     forgotten.is_some()
 }
 
+/// Returns the memories of the members that answer within `limit`.
+async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Memory> {
+    let Ok(question) = wire::to_json(&own) else { return Vec::new() };
+    let calls = addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit));
+    join_all(calls).await.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
+}
+
 impl Handle {
+    /// Checks the leader that sends entries. The only voter of a cluster knows every node that ever joined it, so an
+    /// unknown leader proves that this disk shows the past. The broker then gives up its partitions for good.
+    pub(crate) async fn check_leader(&self, leader: ReplicaId) -> Result<(), Error> {
+        let (shared, image) = (self.shared(), self.image());
+        let is_known = image.broker(leader.node).is_some() || image.nodes().contains_key(&leader.node);
+        if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
+            return Ok(());
+        }
+        // The image is complete only after the registration. The leader calls again.
+        if self.broker_epoch().is_some() && !shared.diverged.load(Ordering::Acquire) {
+            let stored = shared.hard.update(|stored| stored.diverged = true).await;
+            stored.while_at("write", &shared.config.data_dir)?;
+            self.heartbeat(true).await?;
+            shared.diverged.store(true, Ordering::Release);
+            tracing::error!(error = %self.old_copy(), "the node does not serve its partitions any more");
+        }
+        Err(self.old_copy())
+    }
+
+    pub(crate) fn old_copy(&self) -> Error {
+        Error::OldCopy { path: self.shared().config.data_dir.clone(), node: self.node_id() }
+    }
+
     /// Returns what this member remembers of another one.
     pub(crate) fn recall(&self, member: ReplicaId) -> Memory {
         let metrics = self.shared().raft.metrics();

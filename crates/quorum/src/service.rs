@@ -11,7 +11,7 @@ use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::restored_folder::is_old_copy;
+use crate::restored_folder::{has_data, is_old_copy};
 use crate::state_machine::{Progress, Published, StateMachine};
 use crate::{Config, Error};
 use millstream_metadata::Image;
@@ -85,7 +85,7 @@ impl Service {
 async fn build(
     runtime: &Runtime,
     tasks: &Tasks,
-    config: Config,
+    mut config: Config,
     (mut identity, lock): (FolderIdentity, Arc<dyn DiskFile>),
 ) -> Result<Handle, Error> {
     let dir = config.data_dir.join(FOLDER);
@@ -104,7 +104,8 @@ async fn build(
     let (past_term, log_commands) = (log.voted_term(), log.commands());
     let mut id = ReplicaId { node: identity.node_id, directory: identity.directory };
     let image = published.image.borrow().clone();
-    if is_old_copy(&*config.peers, id, &log, &image).await {
+    if has_lost_metadata(runtime, &config, &log).await? || is_old_copy(&config, id, &log, &image).await {
+        config.form = false;
         identity = renew(&*runtime.disk, &*runtime.random, &config.data_dir, identity).await?;
         id.directory = identity.directory;
     }
@@ -131,13 +132,32 @@ async fn build(
         room,
         hard,
         lost_writes,
+        diverged: false.into(),
         past_term,
         is_active: watch::Sender::new(false),
         sessions: Mutex::default(),
+        called_at: Mutex::new(runtime.clock.elapsed()),
         incoming: Mutex::default(),
         broker_epoch: watch::Sender::new(None),
         lock: Mutex::new(Some(lock)),
     }))
+}
+
+/// Returns whether the node has to copy all metadata from its cluster. An empty cluster in their place would set aside
+/// all partitions.
+async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -> Result<bool, Error> {
+    let path = config.data_dir.clone();
+    if log.hard().get().await.diverged {
+        return Err(Error::OldCopy { path, node: config.node_id });
+    }
+    if log.last_index().is_some() || !has_data(&*runtime.disk, &path).await? {
+        return Ok(false);
+    }
+    if config.seeds.is_empty() {
+        return Err(Error::MetadataMissing { path });
+    }
+    tracing::warn!("the metadata of the data folder are missing; the node returns as a new member and copies them");
+    Ok(true)
 }
 
 /// Returns whether the machine failed while the last process ran. Unsynced writes of all logs are lost then.
@@ -175,6 +195,8 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // A restarted leader needs a new term, so that it does not mistake decisions of the previous process for its
         // own.
         enable_leader_restore: Some(false),
+        // An old copy of a disk that was not noticed at its start would never get the missing entries.
+        allow_log_reversion: Some(true),
         ..openraft::Config::default()
     }
     .validate()

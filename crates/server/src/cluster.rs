@@ -8,7 +8,7 @@ mod links;
 mod ports;
 mod services;
 
-pub use credentials::read_token;
+pub use credentials::{new_token, read_token};
 pub use forwarding::HomeFinder;
 pub use home::{HomeNode, Workers};
 pub use links::Links;

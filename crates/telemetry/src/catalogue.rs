@@ -82,6 +82,8 @@ catalogue! {
     GaugeDef CLEANER_UNCLEANABLE = "kafka_log_logcleanermanager_uncleanable_partitions_count", Count, [], "Logs whose last compaction failed.";
 
     GaugeDef ACTIVE_CONTROLLERS = "kafka_controller_kafkacontroller_activecontrollercount", Count, [], "1 if this node is the active controller, otherwise 0.";
+    GaugeDef ACTIVE_BROKERS = "kafka_controller_kafkacontroller_activebrokercount", Count, [], "Nodes of the cluster that are not fenced.";
+    GaugeDef FENCED_BROKERS = "kafka_controller_kafkacontroller_fencedbrokercount", Count, [], "Nodes of the cluster that are fenced: stopped, silent or starting.";
     GaugeDef GLOBAL_TOPICS = "kafka_controller_kafkacontroller_globaltopiccount", Count, [], "Topics in the cluster.";
     GaugeDef GLOBAL_PARTITIONS = "kafka_controller_kafkacontroller_globalpartitioncount", Count, [], "Partitions in the cluster.";
     GaugeDef OFFLINE_PARTITIONS = "kafka_controller_kafkacontroller_offlinepartitionscount", Count, [], "Partitions in the cluster without a leader.";

@@ -39,6 +39,9 @@ enum Verb {
         /// Read the token from the data folder of a member instead of asking the node.
         #[arg(long, value_name = "FOLDER")]
         data_dir: Option<PathBuf>,
+        /// Create the token of a new cluster, whose nodes all start with the same --join and --join-token.
+        #[arg(long, conflicts_with = "data_dir")]
+        new: bool,
     },
     /// Remove a stopped node from the cluster for good.
     Remove {
@@ -69,11 +72,15 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
     match command.verb {
         Verb::Status { wait: None } => print(node.output, &COLUMNS, &rows(client.get("/v1/cluster").await?)),
         Verb::Status { wait: Some(count) } => print(node.output, &COLUMNS, &wait_until_safe(&client, count).await?),
-        Verb::JoinToken { data_dir: Some(folder) } => {
+        Verb::JoinToken { new: true, .. } => {
+            let token = millstream_server::new_token().map_err(Error::Local)?.text();
+            say(node.output, &token, &json!({"token": token}))
+        }
+        Verb::JoinToken { data_dir: Some(folder), .. } => {
             let token = millstream_server::read_token(&folder).map_err(Error::Local)?.text();
             say(node.output, &token, &json!({"token": token}))
         }
-        Verb::JoinToken { data_dir: None } => {
+        Verb::JoinToken { data_dir: None, .. } => {
             let answer = client.get("/v1/cluster/join-token").await?;
             say(node.output, answer["token"].as_str().unwrap_or_default(), &answer)
         }

@@ -23,7 +23,7 @@ pub struct Serve {
     pub options: NodeOptions,
     #[arg(long, value_name = "HOST:PORT", help = about("cluster.join"))]
     join: Vec<String>,
-    #[arg(long, value_name = "TOKEN", help = about("cluster.join.token"))]
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, help = about("cluster.join.token"))]
     join_token: Option<String>,
     /// The format of log lines on standard error.
     #[arg(long, value_enum, default_value = "text")]

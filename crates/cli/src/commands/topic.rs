@@ -134,7 +134,7 @@ fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
         }
         let partitions = topic["partition_details"].as_array().map_or(&[][..], Vec::as_slice);
         let columns =
-            ["partition", "leader", "leader_epoch", "replicas", "isr", "log_start", "high_watermark", "bytes"];
+            ["partition", "leader", "leader_epoch", "replicas", "isr", "elr", "log_start", "high_watermark", "bytes"];
         print(node.output, &columns, partitions)?;
         for partition in partitions {
             if let Some(problem) = partition["problem"].as_str() {

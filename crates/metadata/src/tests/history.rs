@@ -91,7 +91,7 @@ fn creation(name: impl std::fmt::Display, id: TopicId, layout: Layout) -> Create
 }
 
 fn joining(directory: u128) -> Join {
-    Join { directory: DirectoryId(Uuid::from_u128(directory)), cluster_address: String::new() }
+    Join { directory: DirectoryId(Uuid::from_u128(directory)), cluster_address: String::new(), node: None }
 }
 
 /// Request of the leader of a topic's first partition.

@@ -21,7 +21,7 @@ fn directory(id: i32) -> DirectoryId {
 }
 
 fn joining(id: i32) -> Join {
-    Join { directory: directory(id), cluster_address: format!("node{id}:9093") }
+    Join { directory: directory(id), cluster_address: format!("node{id}:9093"), node: None }
 }
 
 /// Formed cluster in which broker 1 is home and the others have joined.
@@ -113,6 +113,23 @@ fn a_data_folder_gets_the_same_node_id_again() {
     let joined = join(&image, &joining(3));
     assert_eq!(commit(&mut image, joined).node, BrokerId(3), "the id of a removed node is not given away");
     assert!(matches!(join(&Image::default(), &joining(1)), Err(Error::InvalidRequest { .. })));
+}
+
+#[test]
+fn no_id_is_assigned_before_the_first_node_has_registered() {
+    assert!(matches!(join(&cluster(0), &joining(2)), Err(Error::InvalidRequest { .. })));
+}
+
+#[test]
+fn a_requested_node_id_must_be_free() {
+    let mut image = cluster(2);
+    let wanting = |folder, id| Join { node: Some(BrokerId(id)), ..joining(folder) };
+    let joined = join(&image, &wanting(3, 7));
+    assert_eq!(commit(&mut image, joined).node, BrokerId(7));
+    for used in [1, 2, 7] {
+        assert!(join(&image, &wanting(4, used)).unwrap_err().to_string().contains("is used by another node"));
+    }
+    assert!(join(&image, &wanting(3, 8)).unwrap_err().to_string().contains("has joined as node 7"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Differences from Apache Kafka 4.3 with their reasons, the source of `docs/kafka-compatibility.md`.
 
-use super::served::{NODES, STREAMS};
+use super::served::{STREAMS, THROTTLES};
 
 /// A difference in an API that both Kafka and Millstream serve.
 pub struct Difference {
@@ -17,8 +17,9 @@ pub struct Difference {
 pub const LETTERS: &str = "dead-letter queues of share groups (KIP-1191), which a later Kafka version has";
 const STORED: &str = "a classic group is stored once its members have their partitions; Kafka also stores it when the first member joins";
 const CLOSED: &str = "requests are not decoded before the client is authenticated";
+const ALWAYS_ON: &str = "eligible leader replicas and changes of voters are always on";
 pub const ELR: &str =
-    "Kafka sets it for the cluster when eligible leader replicas are on, which a later issue brings with more nodes";
+    "Kafka sets it for the cluster when it turns eligible leader replicas on; here they are always on";
 const NO_NUMBER: &str =
     "without an authorizer every such request is refused; Kafka closes the connection if an enum value is unknown";
 const MADE: &str = "Kafka responds before the topic exists, and the client has to repeat the request";
@@ -37,14 +38,14 @@ pub const DIFFERENCES: &[Difference] = &[
         versions: "3-4",
         field: "*Features[eligible.leader.replicas.version]*",
         what: "not known",
-        why: NODES,
+        why: ALWAYS_ON,
     },
     Difference {
         api: "ApiVersions",
         versions: "3-4",
         field: "*Features[kraft.version]*",
         what: "not known",
-        why: NODES,
+        why: ALWAYS_ON,
     },
     Difference {
         api: "ApiVersions",
@@ -58,14 +59,14 @@ pub const DIFFERENCES: &[Difference] = &[
         versions: "5-7",
         field: "Topics[].Configs[follower.replication.throttled.replicas]",
         what: "no such option",
-        why: NODES,
+        why: THROTTLES,
     },
     Difference {
         api: "CreateTopics",
         versions: "5-7",
         field: "Topics[].Configs[leader.replication.throttled.replicas]",
         what: "no such option",
-        why: NODES,
+        why: THROTTLES,
     },
     Difference {
         api: "CreateTopics",

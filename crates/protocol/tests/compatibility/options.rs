@@ -1,7 +1,7 @@
 //! Differences from Apache Kafka 4.3 in configuration options that a broker returns and accepts.
 
 use super::differences::{Difference, ELR, LETTERS};
-use super::served::{NODES, STREAMS};
+use super::served::{STREAMS, THROTTLES};
 
 const INTERVALS: &str = "a new member gets its partitions immediately instead of with its next heartbeat; set the option if many members join at the same time";
 const OTHER_PROGRAM: &str =
@@ -15,14 +15,14 @@ pub const OPTIONS: &[Difference] = &[
         versions: "all",
         field: "Results[2].Configs[follower.replication.throttled.replicas]",
         what: "no such option",
-        why: NODES,
+        why: THROTTLES,
     },
     Difference {
         api: "DescribeConfigs",
         versions: "all",
         field: "Results[2].Configs[leader.replication.throttled.replicas]",
         what: "no such option",
-        why: NODES,
+        why: THROTTLES,
     },
     Difference {
         api: "DescribeConfigs",
@@ -51,6 +51,13 @@ pub const OPTIONS: &[Difference] = &[
         field: "Results[4].Configs[queued.max.request.bytes]*",
         what: "256 MiB by default",
         why: "Kafka has no default limit, so that clients can exhaust its memory",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
+        field: "Results[4].Configs[broker.session.timeout.ms]*",
+        what: "2 seconds by default",
+        why: "another node takes over sooner; Kafka's default is 9 seconds",
     },
     Difference {
         api: "DescribeConfigs",

@@ -5,8 +5,8 @@ use super::network::{Net, address, kill, settings, start_node};
 use super::{create, life, look, topic, topic_names};
 use crate::{Config, Error, Handle, QuorumState};
 use millstream_metadata::{AUTOMATIC, Image, Join, brokers, topics};
-use millstream_runtime::{Runtime, SimDisk};
-use millstream_types::{BrokerId, DirectoryId};
+use millstream_runtime::{Clock, Runtime, SimDisk};
+use millstream_types::{BrokerId, DirectoryId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,10 +108,10 @@ fn a_new_node_gets_its_id_from_any_member() {
         let cluster = three(&runtime, &disks).await;
         let peers = settings(&cluster.net, 4).peers;
         let directory = DirectoryId(uuid::Uuid::from_u128(9));
-        let request = Join { directory, cluster_address: address(4) };
+        let request = Join { directory, cluster_address: address(4), node: None };
         let mut joined = Vec::new();
         for seeds in [vec![address(9), address(3)], vec![address(1)]] {
-            joined.push(crate::join(&*runtime.clock, &*peers, &seeds, request.clone()).await.unwrap());
+            joined.push(crate::join(&*runtime.clock, &*peers, &seeds, request.clone()).await.unwrap().unwrap());
         }
         assert_eq!(joined[0], joined[1], "the same folder gets the same id");
         assert_eq!(joined[0].node, BrokerId(4));
@@ -119,6 +119,80 @@ fn a_new_node_gets_its_id_from_any_member() {
         let node = start_node(&runtime, &cluster.net, own, &Arc::new(SimDisk::new())).await;
         assert_eq!(node.directory_id(), directory);
         assert_eq!(cluster.nodes[0].state().voters.len(), 3);
+    });
+}
+
+#[test]
+fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
+    let disk = Arc::new(SimDisk::new());
+    life(1, &disk, async |runtime| {
+        let net = Arc::new(Net::default());
+        let first = crate::Service::open(&runtime, settings(&net, 1)).await.unwrap();
+        net.connect(1, &first);
+        let members = std::collections::BTreeMap::from([(first.replica_id(), crate::raft_types::Peer::default())]);
+        first.shared().raft.initialize(members).await.unwrap();
+        let (peers, seeds) = (settings(&net, 2).peers, [address(1)]);
+        let request =
+            Join { directory: DirectoryId(uuid::Uuid::from_u128(9)), cluster_address: address(2), node: None };
+        let (joined, ()) = tokio::join!(crate::join(&*runtime.clock, &*peers, &seeds, request), async {
+            runtime.clock.sleep(Duration::from_secs(2)).await;
+            first.ask(brokers::FormCluster { cluster_id: first.cluster_id() }).await.unwrap();
+            runtime.clock.sleep(Duration::from_secs(2)).await;
+            first.enter().await.unwrap();
+        });
+        assert_eq!(joined.unwrap().unwrap().node, BrokerId(2));
+    });
+}
+
+#[test]
+fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = three(&runtime, &disks).await;
+        let copy = Arc::new(disks[2].after_power_cut(|len| len));
+        cluster.nodes[2].ask(topic("since", 1)).await.unwrap();
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+        kill(&cluster.net, cluster.nodes.pop().unwrap(), &disks[2]).await;
+        *cluster.net.deaf_to.lock() = Some(crate::wire::RECALL);
+        let started = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy);
+        let returned = tokio::time::timeout(Duration::from_secs(60), started).await.unwrap();
+        assert_eq!(topic_names(&returned.image()), ["since"]);
+    });
+}
+
+/// Clock whose time of day is off by a number of minutes.
+struct WrongClock(Arc<dyn Clock>, i64);
+
+#[async_trait::async_trait]
+impl Clock for WrongClock {
+    fn now(&self) -> TimestampMs {
+        TimestampMs(self.0.now().0 + self.1 * 60_000)
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.0.sleep(duration).await;
+    }
+}
+
+#[test]
+fn clocks_that_are_minutes_off_fence_only_a_silent_broker() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = Cluster { net: Arc::default(), nodes: Vec::new() };
+        for ((node, minutes), disk) in (1..).zip([0, -10, 10]).zip(&disks) {
+            let own = Runtime { clock: Arc::new(WrongClock(runtime.clock.clone(), minutes)), ..runtime.clone() };
+            cluster.nodes.push(start_node(&own, &cluster.net, settings(&cluster.net, node), disk).await);
+        }
+        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+        let before = cluster.nodes[0].state().log_end;
+        runtime.clock.sleep(Duration::from_secs(20)).await;
+        assert_eq!(cluster.nodes[0].state().log_end, before);
+        cluster.net.isolate(3);
+        until(&runtime, &cluster.nodes[0], |image| !image.is_alive(BrokerId(3))).await;
     });
 }
 

@@ -82,6 +82,7 @@ impl QuorumCluster {
                 leader_epoch: state.leader_epoch.0,
                 replicas: state.replicas.iter().map(|id| id.0).collect(),
                 isr: state.isr.iter().map(|id| id.0).collect(),
+                elr: state.elr.iter().map(|id| id.0).collect(),
                 log_start: bounds.map(|bounds| bounds.log_start.0),
                 high_watermark: bounds.map(|bounds| bounds.high_watermark.0),
                 bytes: handle.map(|handle| handle.size()),
@@ -191,7 +192,7 @@ impl Cluster for QuorumCluster {
     }
 
     fn brokers(&self) -> Vec<BrokerRow> {
-        nodes::rows(&self.log.quorum.image(), &self.log.quorum.state())
+        nodes::rows(&self.log.quorum)
     }
 
     async fn remove_node(&self, node: i32) -> Result<(), Error> {

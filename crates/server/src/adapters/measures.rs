@@ -41,6 +41,8 @@ impl NodeMeasures {
         self.set(&catalogue::EXPORTER_BROKERS, image.brokers().count());
         let partitions = || image.topics().flat_map(|topic| topic.partitions.iter());
         let counts = [
+            (&catalogue::ACTIVE_BROKERS, image.brokers().filter(|broker| !broker.fenced).count()),
+            (&catalogue::FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count()),
             (&catalogue::GLOBAL_TOPICS, image.topic_count()),
             (&catalogue::GLOBAL_PARTITIONS, partitions().count()),
             (&catalogue::OFFLINE_PARTITIONS, partitions().filter(|one| one.leader == BrokerId::NONE).count()),

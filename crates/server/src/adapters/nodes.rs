@@ -2,12 +2,19 @@
 
 use millstream_admin::BrokerRow;
 use millstream_metadata::{CLUSTER_LISTENER, Image, Partition};
-use millstream_quorum::QuorumState;
+use millstream_quorum::{Handle as Quorum, QuorumState};
 use millstream_types::{BrokerId, TopicConfig};
 
+const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
+
 /// Describes every registered node.
-pub fn rows(image: &Image, quorum: &QuorumState) -> Vec<BrokerRow> {
-    image.brokers().map(|broker| row(image, quorum, broker)).collect()
+pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
+    let (image, state) = (quorum.image(), quorum.state());
+    let mut rows: Vec<BrokerRow> = image.brokers().map(|broker| row(&image, &state, broker)).collect();
+    if !quorum.reaches_majority() {
+        rows.iter_mut().for_each(|row| NO_MAJORITY.clone_into(&mut row.at_risk));
+    }
+    rows
 }
 
 fn row(image: &Image, quorum: &QuorumState, broker: &millstream_metadata::Broker) -> BrokerRow {

@@ -9,16 +9,17 @@
 
 use crate::Error;
 use bytes::Bytes;
-use millstream_peer::Token;
-use millstream_runtime::Disk;
-use millstream_types::DirectoryId;
+use millstream_peer::{Secret, Token};
+use millstream_runtime::{Disk, OpenMode};
+use millstream_types::{ClusterId, DirectoryId};
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::fs::Permissions;
+use std::fs::File;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::str::FromStr;
+use uuid::Uuid;
 
 const FILE: &str = "cluster.properties";
 const VERSION: &str = "1";
@@ -48,8 +49,17 @@ impl Credentials {
         let path = data_dir.join(FILE);
         let written = async {
             disk.create_dir_durable(data_dir).await?;
-            disk.write_atomic(&path, Bytes::from(self.text())).await?;
-            std::fs::set_permissions(&path, Permissions::from_mode(0o600))
+            // The file is private from its creation: a descriptor that was opened earlier would survive a change of mode.
+            let temporary = path.with_extension("properties.tmp");
+            if disk.exists(&temporary).await? {
+                disk.remove_file(&temporary).await?;
+            }
+            File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+            let file = disk.open(&temporary, OpenMode::Append).await?;
+            file.append(&[Bytes::from(self.text())]).await?;
+            file.sync().await?;
+            disk.rename(&temporary, &path).await?;
+            disk.sync_dir(data_dir).await
         };
         written.await.map_err(|error| Error::Part { what: "cluster", reason: format!("{}: {error}", path.display()) })
     }
@@ -88,6 +98,14 @@ fn value<T: FromStr>(values: &BTreeMap<&str, &str>, name: &str) -> Result<Option
     parsed.transpose().map_err(|_| format!("{name} is malformed; delete the file to get new credentials"))
 }
 
+/// Creates the token of a cluster that does not exist yet.
+///
+/// # Errors
+/// The operating system has no random numbers.
+pub fn new_token() -> Result<Token, String> {
+    Ok(Token { cluster: ClusterId(Uuid::new_v4()), secret: Secret::generate()? })
+}
+
 /// Reads the cluster's token from the data folder of a member.
 ///
 /// # Errors
@@ -103,10 +121,8 @@ pub fn read_token(data_dir: &Path) -> Result<Token, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_peer::Secret;
     use millstream_runtime::RealDisk;
-    use millstream_types::ClusterId;
-    use uuid::Uuid;
+    use std::os::unix::fs::PermissionsExt;
 
     #[tokio::test]
     async fn credentials_survive_a_restart_and_are_private() {
@@ -124,6 +140,15 @@ mod tests {
         assert_eq!(read_token(&data), Ok(token));
         let mode = std::fs::metadata(data.join(FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_write_leaves_only_a_private_file() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join(FILE)).unwrap();
+        Credentials::default().write(&RealDisk::new(), folder.path()).await.unwrap_err();
+        let left = std::fs::metadata(folder.path().join("cluster.properties.tmp")).unwrap();
+        assert_eq!(left.permissions().mode() & 0o777, 0o600);
     }
 
     #[test]

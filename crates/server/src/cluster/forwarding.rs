@@ -42,7 +42,13 @@ impl Home for HomeFinder {
             if home == self.quorum.node_id() {
                 return Ok(None);
             }
-            let reason = match self.connect_to(&image, home).await {
+            let mut images = self.quorum.watch();
+            // A node that stands still accepts the connection but does not answer.
+            let connected = tokio::select! {
+                connected = self.connect_to(&image, home) => connected,
+                true = async { images.wait_for(|image| image.home() != home).await.is_ok() } => continue,
+            };
+            let reason = match connected {
                 Ok(connection) => return Ok(Some(connection)),
                 Err(reason) => reason,
             };

@@ -12,25 +12,22 @@ use std::time::Duration;
 const CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// Asks the configured members for a node id, and waits until one of them answers. Afterwards the client's identity has
-/// the node id and the credentials of the cluster.
+/// the node id and the credentials of the cluster. Returns `false` if this node has to form the cluster instead.
 pub async fn join(
     runtime: &Runtime,
     settings: &Settings,
     client: &Client,
     (directory, cluster_address): (DirectoryId, String),
-) -> Result<(), Error> {
-    let (request, peers) = (Join { directory, cluster_address }, RemotePeers(client.clone()));
-    let joined = millstream_quorum::join(&*runtime.clock, &peers, &settings.cluster.join, request).await?;
-    if settings.is_node_id_given && joined.node != settings.node_id {
-        let reason = format!(
-            "node id {} is used by another node; the cluster gave this one id {}: start it without --node-id, or with that id",
-            settings.node_id, joined.node
-        );
-        return Err(failed(reason));
-    }
+) -> Result<bool, Error> {
+    let request = Join { directory, cluster_address, node: settings.is_node_id_given.then_some(settings.node_id) };
+    let peers = RemotePeers(client.clone());
+    let Some(joined) = millstream_quorum::join(&*runtime.clock, &peers, &settings.cluster.join, request).await? else {
+        tracing::info!("no node of cluster.join belongs to a cluster; this node is the first of them and forms one");
+        return Ok(false);
+    };
     client.identity().joined(joined.node);
     tracing::info!(node = %joined.node, "joined the cluster");
-    Ok(())
+    Ok(true)
 }
 
 /// Checks that a node with data belongs to the cluster of the configured members. Members that do not answer are not an

@@ -59,9 +59,17 @@ impl Links {
             let directory = *credentials.directory.get_or_insert_with(|| DirectoryId(random_id(runtime)));
             // Saved before the cluster knows the id, so that a repeated start gets the same node id.
             credentials.write(disk, &settings.data_dir).await?;
-            joining::join(runtime, settings, &client, (directory, address)).await?;
+            if !joining::join(runtime, settings, &client, (directory, address)).await? {
+                let token = own_token(runtime, settings, None, &stored)?;
+                credentials = Credentials { token: Some(token.clone()), directory: None, ..credentials };
+                credentials.write(disk, &settings.data_dir).await?;
+                identity.formed(settings.node_id, token);
+            }
         } else if found.is_some() {
             joining::check_member(settings, &client).await?;
+        } else {
+            // An earlier start may have tried to join. This one forms a cluster.
+            credentials.directory = None;
         }
         let token = identity.token().ok_or_else(|| Error::Part {
             what: "cluster",

@@ -188,6 +188,7 @@ async fn enter(
     config.directory = links.directory;
     config.form = links.directory.is_none();
     config.seeds.clone_from(&settings.cluster.join);
+    config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
     let quorum = QuorumService::open(runtime, config).await?;
     // The quorum holds the lock of the data folder now.

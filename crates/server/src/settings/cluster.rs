@@ -3,8 +3,9 @@
 use super::{SettingsError, Values, listeners};
 use millstream_peer::Token;
 use std::net::SocketAddr;
+use std::time::Duration;
 
-/// Options whose names start with `cluster.`.
+/// Options of a node as a member of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSettings {
     /// Address to bind for the other nodes.
@@ -16,6 +17,8 @@ pub struct ClusterSettings {
     /// Members to join, as `HOST:PORT` of their cluster listeners.
     pub join: Vec<String>,
     pub token: Option<Token>,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout: Duration,
 }
 
 pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError> {
@@ -34,6 +37,7 @@ pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError
         advertised,
         join,
         token,
+        session_timeout: Duration::from_millis(values.number("broker.session.timeout.ms")?),
     })
 }
 

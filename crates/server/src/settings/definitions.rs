@@ -26,6 +26,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
     )
     .falls_back(),
     ConfigDef::new(
+        "broker.session.timeout.ms",
+        Int,
+        "2000",
+        "Milliseconds without a heartbeat after which the controller fences a node and moves its partitions. A higher value tolerates longer pauses and delays the failover from a lost machine; an ended process is noticed earlier. Set it on all nodes.",
+    )
+    .min(1000),
+    ConfigDef::new(
         "cluster.advertised.listener",
         Text,
         "",
@@ -35,7 +42,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.join",
         List,
         "",
-        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it.",
+        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it. If all nodes start empty with the same list, the first one in it forms the cluster.",
     ),
     ConfigDef::new(
         "cluster.join.token",

@@ -74,12 +74,13 @@ system_tables! {
         leader_epoch: i32,
         replicas: Vec<i32>,
         isr: Vec<i32>,
+        elr: Vec<i32>,
         log_start: Option<i64>,
         high_watermark: Option<i64>,
         local_bytes: Option<u64>,
         remote_bytes: u64,
     }
-    /// Replicas of the partitions.
+    /// Replicas of the partitions. The lag is NULL for a leader, and for a follower that has not fetched from it yet.
     Replicas "replicas" ReplicaRow {
         topic: String,
         partition: i32,
@@ -87,6 +88,9 @@ system_tables! {
         is_leader: bool,
         in_sync: bool,
         alive: bool,
+        lag_records: Option<i64>,
+        lag_bytes: Option<u64>,
+        lag_seconds: Option<f64>,
     }
     /// Nodes of the cluster.
     Nodes "nodes" NodeRow {

@@ -15,7 +15,7 @@ use millstream_sql::system_rows::{
 };
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error, Host, secret};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -91,6 +91,7 @@ impl System {
                     leader_epoch: detail.leader_epoch,
                     replicas: ids(&state.replicas),
                     isr: ids(&state.isr),
+                    elr: ids(&state.elr),
                     log_start: detail.log_start,
                     high_watermark: detail.high_watermark,
                     local_bytes: detail.bytes,
@@ -106,7 +107,10 @@ impl System {
         let mut rows = Vec::new();
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
+                let handle = self.log.partitions.get(TopicPartition::new(topic.id, index));
+                let followers = handle.map(|handle| handle.followers()).unwrap_or_default();
                 rows.extend(partition.replicas.iter().map(|node| {
+                    let follower = followers.iter().find(|one| one.broker == *node && one.log_end != Offset::NONE);
                     Row::from(ReplicaRow {
                         topic: topic.name.to_string(),
                         partition: index.0,
@@ -114,6 +118,9 @@ impl System {
                         is_leader: partition.leader == *node,
                         in_sync: partition.isr.contains(node),
                         alive: image.is_alive(*node),
+                        lag_records: follower.map(|follower| follower.lag_records),
+                        lag_bytes: follower.map(|follower| follower.lag_bytes),
+                        lag_seconds: follower.and_then(|follower| follower.lag).map(|lag| lag.as_secs_f64()),
                     })
                 }));
             }
