@@ -3,10 +3,10 @@
 use crate::Handle;
 use crate::forward::Forwarded;
 use crate::heartbeat::BrokerHeartbeat;
-use crate::raft_types::{Snapshot, TypeConfig};
+use crate::raft_types::{Snapshot, TypeConfig, Vote};
 use crate::wire::{self, Part, decode_append, decode_part, for_member, from_json, to_json};
 use bytes::{Bytes, BytesMut};
-use openraft::raft::SnapshotResponse;
+use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;
 
 /// Receiving side of [`crate::Peers`].
@@ -31,12 +31,12 @@ impl Inbound {
         match api {
             wire::APPEND => {
                 let request = decode_append(&body)?;
-                self.0.check_leader(request.vote.leader_id.voted_for).await.map_err(|error| error.to_string())?;
+                self.check(request.vote).await?;
                 *self.0.shared().called_at.lock() = self.0.shared().runtime.clock.elapsed();
                 answer(raft.append_entries(request).await)
             }
-            wire::VOTE => answer(raft.vote(from_json(&body)?).await),
-            wire::PRE_VOTE => answer(raft.pre_vote(from_json(&body)?).await),
+            wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
+            wire::PRE_VOTE => answer(raft.pre_vote(self.vote_request(&body).await?).await),
             wire::TRANSFER => answer(raft.handle_transfer_leader(from_json(&body)?).await),
             wire::SNAPSHOT => self.snapshot_part(&body).await,
             wire::FORWARD => {
@@ -53,10 +53,19 @@ impl Inbound {
         }
     }
 
+    async fn check(&self, vote: Vote) -> Result<(), String> {
+        self.0.check_caller(vote.leader_id.voted_for).await.map_err(|error| error.to_string())
+    }
+
+    async fn vote_request(&self, body: &Bytes) -> Result<VoteRequest<TypeConfig>, String> {
+        let request: VoteRequest<TypeConfig> = from_json(body)?;
+        self.check(request.vote).await.map(|()| request)
+    }
+
     /// Keeps a part of a snapshot, and installs the snapshot when it is complete.
     async fn snapshot_part(&self, body: &Bytes) -> Result<Bytes, String> {
         let (part, content) = decode_part(body)?;
-        self.0.check_leader(part.vote.leader_id.voted_for).await.map_err(|error| error.to_string())?;
+        self.check(part.vote).await?;
         let Some(snapshot) = self.collect(&part, &content)? else {
             return answer(Ok::<_, String>(None::<SnapshotResponse<TypeConfig>>));
         };

@@ -115,15 +115,15 @@ async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit
 }
 
 impl Handle {
-    /// Checks the leader that sends entries. The only voter of a cluster knows every node that ever joined it, so an
-    /// unknown leader proves that this disk shows the past. The broker then gives up its partitions for good.
-    pub(crate) async fn check_leader(&self, leader: ReplicaId) -> Result<(), Error> {
+    /// Checks a leader or candidate that calls. The only voter of a cluster knows every node that ever joined it, so an
+    /// unknown caller proves that this disk shows the past. The broker then gives up its partitions for good.
+    pub(crate) async fn check_caller(&self, caller: ReplicaId) -> Result<(), Error> {
         let (shared, image) = (self.shared(), self.image());
-        let is_known = image.broker(leader.node).is_some() || image.nodes().contains_key(&leader.node);
+        let is_known = image.broker(caller.node).is_some() || image.nodes().contains_key(&caller.node);
         if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
             return Ok(());
         }
-        // The image is complete only after the registration. The leader calls again.
+        // The image is complete only after the registration. The call is repeated.
         if self.broker_epoch().is_some() && !shared.diverged.load(Ordering::Acquire) {
             let stored = shared.hard.update(|stored| stored.diverged = true).await;
             stored.while_at("write", &shared.config.data_dir)?;
