@@ -32,6 +32,11 @@ fn json_lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
+/// Returns an address that stays free while its node is down, because other tests listen on 127.0.0.1.
+fn reserved_address() -> std::net::SocketAddr {
+    std::net::TcpListener::bind("127.0.0.38:0").unwrap().local_addr().unwrap()
+}
+
 /// Numbers of the records in `topic` as a read-committed consumer sees them.
 fn numbers(bootstrap: &str, topic: &str) -> Vec<u64> {
     let words = ["read", bootstrap, topic, "read_committed", &PARTITIONS.to_string()];
@@ -116,9 +121,8 @@ fn a_node_that_can_not_join_says_why() {
 fn a_node_with_data_grows_to_three_under_load_and_is_killed() {
     let mut cluster = Cluster { nodes: vec![Node::start(&[])] };
     cluster.nodes[0].ok(&["topic", "create", "input", "--partitions", &PARTITIONS.to_string()]);
-    // A client refreshes its metadata only every five minutes, so it needs the address of a future node. Other tests do
-    // not listen on this loopback address.
-    let second = std::net::TcpListener::bind("127.0.0.38:0").unwrap().local_addr().unwrap();
+    // A client refreshes its metadata only every five minutes, so it needs the address of a future node.
+    let second = reserved_address();
     let mut driver = Driver::start(&format!("{},{second}", cluster.bootstrap()), "input", PARTITIONS);
     driver.goes_on();
     let join = format!("cluster.join={}", cluster.nodes[0].cluster);

@@ -49,6 +49,7 @@ pub(crate) enum Reply {
 }
 
 /// The controller as known to this node.
+#[derive(PartialEq, Eq)]
 enum ControllerLocation {
     Here,
     At(String),
@@ -100,24 +101,33 @@ impl Handle {
         // `as_leader` reads these metrics. The library updates the server metrics before them, so a wait for those could miss
         // the election.
         let mut leaders = shared.raft.metrics();
+        let is_member = leaders.borrow_watched().membership_config.membership().nodes().next().is_some();
+        let patience = if is_member || attempt > 0 { LOOK_AROUND } else { Duration::ZERO };
+        // The metrics change at every tick of the library, which must not restart this timer.
+        let mut waited = shared.runtime.clock.sleep(patience);
+        let doubted = self.known_place().filter(|place| attempt % 4 == 3 && *place != ControllerLocation::Here);
         loop {
             self.health()?;
-            let is_member = leaders.borrow_watched().membership_config.membership().nodes().next().is_some();
-            match self.known_place() {
-                Some(place) if attempt % 4 < 3 || matches!(place, ControllerLocation::Here) => return Ok(place),
-                _ => {}
+            if let Some(place) = self.known_place().filter(|place| Some(place) != doubted.as_ref()) {
+                return Ok(place);
             }
-            let others = self.other_addresses();
-            let patience = if is_member || attempt > 0 { LOOK_AROUND } else { Duration::ZERO };
             tokio::select! {
                 biased;
-                changed = leaders.changed() => changed.map_err(|_| self.stopped())?,
-                () = shared.runtime.clock.sleep(patience), if !others.is_empty() => {
-                    let drawn = usize::try_from(shared.runtime.random.next_u64() % others.len() as u64);
-                    return Ok(ControllerLocation::At(others[drawn.unwrap_or(0)].clone()));
+                () = &mut waited => {}
+                changed = leaders.changed() => {
+                    changed.map_err(|_| self.stopped())?;
+                    continue;
                 }
-                () = shared.runtime.clock.sleep(RETRY), if others.is_empty() => {}
             }
+            let mut others = self.other_addresses();
+            if !others.is_empty() {
+                let drawn = usize::try_from(shared.runtime.random.next_u64() % others.len() as u64);
+                return Ok(ControllerLocation::At(others.swap_remove(drawn.unwrap_or(0))));
+            }
+            if let Some(place) = self.known_place() {
+                return Ok(place);
+            }
+            waited = shared.runtime.clock.sleep(RETRY);
         }
     }
 
@@ -126,7 +136,8 @@ impl Handle {
             Ok(_) => return Some(ControllerLocation::Here),
             Err(other) => other,
         };
-        let leader = other.leader_id.filter(|id| *id != self.replica_id())?;
+        // A restored data folder may name this node as the leader, under its former directory id.
+        let leader = other.leader_id.filter(|id| id.node != self.node_id())?;
         address_of(&self.image(), leader, &other.leader_node.unwrap_or_default()).map(ControllerLocation::At)
     }
 

@@ -261,7 +261,7 @@ impl Handle {
     }
 
     /// Lets another voter lead, so that the cluster need not notice the end of this node first.
-    async fn hand_over(&self) {
+    pub async fn hand_over(&self) {
         let shared = &*self.0;
         let mut leaders = shared.raft.server_metrics();
         let next = {

@@ -91,7 +91,9 @@ impl Handle {
                     return Ok(());
                 }
                 // The same incarnation can register again, so an unknown outcome does no harm.
-                Err(Error::NoLeader { .. } | Error::Unknown) if waits => self.report_waiting(),
+                Err(Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown) if waits => {
+                    self.report_waiting()
+                }
                 Err(Error::Refused(Refusal::DuplicateBroker { .. } | Refusal::DirectoryChanged { .. }))
                     if clock.elapsed() < patience =>
                 {

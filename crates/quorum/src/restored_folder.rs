@@ -128,8 +128,9 @@ impl Handle {
             let stored = shared.hard.update(|stored| stored.diverged = true).await;
             stored.while_at("write", &shared.config.data_dir)?;
             self.heartbeat(true).await?;
-            shared.diverged.store(true, Ordering::Release);
-            tracing::error!(error = %self.old_copy(), "the node does not serve its partitions any more");
+            if !shared.diverged.swap(true, Ordering::AcqRel) {
+                tracing::error!(error = %self.old_copy(), "the node does not serve its partitions any more");
+            }
         }
         Err(self.old_copy())
     }

@@ -1,6 +1,6 @@
 //! Nodes that return with a restored or incomplete data folder, and what an operator sees while nodes are missing.
 
-use crate::{PATIENCE, json_lines, refusal};
+use crate::{PATIENCE, json_lines, refusal, reserved_address};
 use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use serde_json::json;
 use std::process::Command;
@@ -17,7 +17,8 @@ fn until_records(node: &Node, count: usize) {
 }
 
 fn node_with_a_record(settings: &[&str]) -> Cluster {
-    let node = Node::start(settings);
+    let listener = format!("cluster.listener={}", reserved_address());
+    let node = Node::start(&[settings, &[listener.as_str()]].concat());
     node.ok(&["topic", "create", "numbers", "--partitions", "1"]);
     produce(&node, "1\n");
     Cluster { nodes: vec![node] }
