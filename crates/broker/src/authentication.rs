@@ -2,7 +2,7 @@
 
 mod users;
 
-pub use users::read_users;
+pub use users::{StaticUsers, read_users};
 
 use crate::Error;
 use crate::service::Broker;
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
-use users::{StaticUsers, random};
+use users::random;
 
 /// SASL settings: the listeners that require authentication, and users in addition to those in the metadata.
 #[derive(Clone, Default)]

@@ -25,7 +25,7 @@ mod shares;
 mod topics;
 mod transactions;
 
-pub use authentication::{Sasl, read_users};
+pub use authentication::{Sasl, StaticUsers, read_users};
 pub use config::{Config, NodeOption};
 pub use error::Error;
 pub use replication::LeaderClient;

@@ -51,7 +51,7 @@ pub fn run(bytes: &[u8]) {
         let text = String::from_utf8_lossy(said);
         let request = match kind {
             0 => {
-                let mechanism = Mechanism::ALL.get(number / 2 % 4).map_or(&*text, |mechanism| mechanism.name());
+                let mechanism = Mechanism::ALL.get(number / 2 % 5).map_or(&*text, |mechanism| mechanism.name());
                 let version = i16::try_from(number % 2).unwrap_or_default();
                 Request::Handshake { version, mechanism, nonce: NONCE.to_owned() }
             }

@@ -3,7 +3,7 @@
 //! [`commands!`] is the table of all decisions. Requests and answers travel only between nodes and are never stored.
 
 use crate::{
-    Decision, Error, Image, brokers, client_metrics, configs, deployments, isr, join, leaders, partitions,
+    Decision, Error, Image, access, brokers, client_metrics, configs, deployments, isr, join, leaders, partitions,
     producer_ids, quotas, replication, schemas, scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
@@ -118,6 +118,12 @@ commands! {
     AlterCredentials: scram::AlterCredentials => Vec<scram::Outcome> = |image, it| {
         scram::alter(image, &it.deletions, &it.upsertions)
     };
+    CreateAcls: access::CreateAcls => Vec<Result<(), Error>> = access::commands::create_acls;
+    DeleteAcls: access::DeleteAcls => Vec<Vec<access::Acl>> = access::commands::delete_acls;
+    SetRole: access::SetRole => () = access::commands::set_role;
+    CreateToken: access::CreateToken => () = access::commands::create_token;
+    DeleteToken: access::DeleteToken => bool = |image, it| Ok(access::commands::delete_token(image, it));
+    DeleteUser: access::DeleteUser => bool = |image, it| Ok(access::commands::delete_user(image, it));
     AllocateProducerIds: producer_ids::AllocateBlock => Range<i64> = |image, it| {
         producer_ids::allocate_block(image, it.broker, it.epoch)
     };

@@ -4,6 +4,7 @@
 mod replay;
 mod snapshot;
 
+use crate::access::AccessState;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, SchemaReference, SchemaType};
 use crate::{Error, Map};
@@ -39,6 +40,7 @@ pub struct Image {
     client_metrics: Map<Arc<str>, Arc<BTreeMap<String, String>>>,
     client_quotas: Map<Entity, Arc<BTreeMap<String, f64>>>,
     scram_credentials: Map<(String, Scram), Arc<Credential>>,
+    access: AccessState,
     topics: Map<TopicId, Arc<Topic>>,
     names: Map<Arc<str>, TopicId>,
     /// Topics by name with '.' replaced by '_'. Such a name must be unique.
@@ -69,6 +71,7 @@ impl Default for Image {
             client_metrics: Map::default(),
             client_quotas: Map::default(),
             scram_credentials: Map::default(),
+            access: AccessState::default(),
             topics: Map::default(),
             names: Map::default(),
             collisions: Map::default(),
@@ -321,6 +324,12 @@ impl Image {
     #[must_use]
     pub const fn scram_credentials(&self) -> &Map<(String, Scram), Arc<Credential>> {
         &self.scram_credentials
+    }
+
+    /// ACLs, roles and tokens.
+    #[must_use]
+    pub const fn access(&self) -> &AccessState {
+        &self.access
     }
 
     /// Options that this node was started with, by broker option name.

@@ -7,6 +7,7 @@
 //! This crate contains only pure functions: no I/O, no clock and no random numbers. Random ids and the random start of
 //! replica placement are arguments.
 
+pub mod access;
 pub mod brokers;
 pub mod client_metrics;
 mod command;

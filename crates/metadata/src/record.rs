@@ -5,6 +5,7 @@
 //! Unknown tags and fields are errors.
 
 use crate::Error;
+use crate::access::{Acl, Role, Token};
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
@@ -90,6 +91,21 @@ pub enum Record {
     /// Removes a user's SCRAM credential.
     #[serde(rename = "remove-user-scram-credential.1")]
     RemoveUserScramCredential { user: String, mechanism: Scram },
+    /// From now on every node enforces permissions, whatever its options are.
+    #[serde(rename = "enforce-permissions.1")]
+    EnforcePermissions {},
+    #[serde(rename = "acl.1")]
+    Acl(Acl),
+    #[serde(rename = "remove-acl.1")]
+    RemoveAcl(Acl),
+    /// Sets or unsets a user's role.
+    #[serde(rename = "role.1")]
+    Role { user: String, role: Option<Role> },
+    /// A new API token or session.
+    #[serde(rename = "token.1")]
+    Token(Token),
+    #[serde(rename = "remove-token.1")]
+    RemoveToken { sha256: String },
     /// Deletes a topic with its partitions and options.
     #[serde(rename = "remove-topic.1")]
     RemoveTopic { topic: TopicId },

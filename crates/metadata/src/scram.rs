@@ -1,5 +1,6 @@
 //! SCRAM credentials of users by Kafka's rules (KIP-554).
 
+use crate::access::commands::revocations;
 use crate::record::ScramCredentialRecord;
 use crate::{Decision, Error, Image, Record};
 use millstream_sasl::{Credential, Scram};
@@ -60,7 +61,8 @@ pub fn alter(image: &Image, deletions: &[Deletion], upsertions: &[Upsertion]) ->
             })
             .or_insert(outcome);
     }
-    let records = outcomes.values().filter_map(|outcome| outcome.as_ref().ok().cloned()).collect();
+    let changes = || outcomes.values().flatten();
+    let records = changes().cloned().chain(changes().flat_map(|change| revocations(image, change))).collect();
     let answer = outcomes.into_iter().map(|(user, outcome)| (user.to_owned(), outcome.map(|_| ())));
     Ok(Decision::new(records, answer.collect()))
 }

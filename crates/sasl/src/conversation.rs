@@ -199,10 +199,11 @@ impl Conversation {
                     self.fail(mechanism, error)
                 }
                 Some(_) | None => {
-                    let ends_ms = rules.session_ms.map(|lasts| now_ms.saturating_add(lasts));
+                    let session_ms = rules.session_ms.into_iter().chain(exchange.lifetime_ms).min();
+                    let ends_ms = session_ms.map(|lasts| now_ms.saturating_add(lasts));
                     self.session = Some(Session { user: user.into(), mechanism, ends_ms });
                     self.stage = Stage::Idle;
-                    Verdict::Authenticated { token, session_ms: rules.session_ms.unwrap_or(0) }
+                    Verdict::Authenticated { token, session_ms: session_ms.unwrap_or(0) }
                 }
             },
             Err(error) => self.fail(mechanism, error),

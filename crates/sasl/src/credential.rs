@@ -55,6 +55,12 @@ impl Credential {
         Self { salt, iterations: Self::ITERATIONS_MIN, stored_key: Vec::new(), server_key: Vec::new() }
     }
 
+    /// Returns whether the credential was derived from this password. This takes milliseconds.
+    #[must_use]
+    pub fn has_password(&self, scram: Scram, password: &str) -> bool {
+        Self::of_password(scram, password, self.salt.clone(), self.iterations).stored_key.ct_eq(&self.stored_key).into()
+    }
+
     /// Verifies the client's proof for the authentication messages, and returns the server's signature of them.
     pub(crate) fn check(&self, scram: Scram, conversation: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
         let mut client_key = scram.hmac(&self.stored_key, conversation);

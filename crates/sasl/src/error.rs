@@ -31,6 +31,9 @@ pub enum Error {
     /// SCRAM proof of an unknown user or a wrong password.
     #[error("unknown user, or the proof does not match the password")]
     WrongProof,
+    /// OAUTHBEARER with a token that is not valid.
+    #[error(transparent)]
+    Bearer(crate::jwt::Error),
     /// The client sent more tokens than the mechanism has.
     #[error("an extra token arrived after the last one")]
     Over,
@@ -65,6 +68,7 @@ impl Error {
             | Self::ForAnother
             | Self::AnotherUser { .. }
             | Self::AnotherMechanism { .. } => self.to_string(),
+            Self::Bearer(_) => crate::oauth::INVALID_TOKEN.to_owned(),
             Self::Token { .. } | Self::Nonce | Self::WrongProof | Self::Over => {
                 let during = if again { "re-authentication" } else { "authentication" };
                 let name = mechanism.name();

@@ -1,7 +1,7 @@
 //! Token exchange of one authentication, from the first token to the user name or an error.
 
 use crate::message::{Final, First};
-use crate::{Credential, Error, Mechanism, Scram};
+use crate::{Bearer, Credential, Error, Mechanism, Scram, jwt, oauth};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -12,6 +12,14 @@ pub trait Users {
 
     /// Returns whether the user has this password. The duration must be the same for an unknown user.
     fn has_password(&self, user: &str, password: &str) -> bool;
+
+    /// Returns the owner of a bearer token.
+    ///
+    /// # Errors
+    /// The token is not valid. Without an identity provider no token is.
+    fn bearer(&self, _token: &str) -> Result<Bearer, jwt::Error> {
+        Err(jwt::Error::UnknownKey)
+    }
 }
 
 /// Result of a token.
@@ -32,6 +40,8 @@ pub enum Step {
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
+    /// Time until the accepted bearer token expires.
+    pub(crate) lifetime_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -42,6 +52,8 @@ enum State {
     },
     /// The SCRAM challenge was sent.
     Challenged(Challenged),
+    /// The refusal of a bearer token was sent.
+    Refused(Error),
     Over,
 }
 
@@ -64,7 +76,7 @@ impl Exchange {
     /// Starts an exchange. `nonce` must be unpredictable and consist of printable ASCII without commas.
     #[must_use]
     pub const fn new(mechanism: Mechanism, nonce: String) -> Self {
-        Self { mechanism, state: State::Begun { nonce } }
+        Self { mechanism, state: State::Begun { nonce }, lifetime_ms: None }
     }
 
     #[must_use]
@@ -85,7 +97,24 @@ impl Exchange {
                 Ok(Step::Challenge(challenge))
             }
             (_, State::Challenged(challenged)) => challenged.finish(token),
+            (Mechanism::OAuthBearer, State::Begun { .. }) => self.bearer(token, users),
+            (_, State::Refused(error)) => Err(error),
             (_, State::Over) => Err(Error::Over),
+        }
+    }
+
+    fn bearer(&mut self, message: &[u8], users: &impl Users) -> Result<Step, Error> {
+        match oauth::authenticate(message, users) {
+            Ok(Bearer { user, lifetime_ms }) => {
+                // A session of 0 ms would tell the client that it never ends.
+                self.lifetime_ms = Some(lifetime_ms.max(1));
+                Ok(Step::Done { user, token: Vec::new() })
+            }
+            Err(error @ Error::Bearer(_)) => {
+                self.state = State::Refused(error);
+                Ok(Step::Challenge(oauth::INVALID_TOKEN.into()))
+            }
+            Err(error) => Err(error),
         }
     }
 }

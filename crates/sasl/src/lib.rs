@@ -1,5 +1,5 @@
-//! Server side of SASL PLAIN (RFC 4616) and SCRAM (RFC 5802, RFC 7677), and of Kafka's requests for them, as pure
-//! decisions.
+//! Server side of SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and OAUTHBEARER (RFC 7628), and of Kafka's
+//! requests for them, as pure decisions.
 //!
 //! ```text
 //! Conversation --SaslHandshake--> Exchange --tokens--> user, until the session expires (KIP-368)
@@ -11,11 +11,14 @@ mod conversation;
 mod credential;
 mod error;
 mod exchange;
+pub mod jwt;
 mod mechanism;
 mod message;
+mod oauth;
 
 pub use conversation::{Conversation, Request, Rules, Verdict};
 pub use credential::Credential;
 pub use error::Error;
 pub use exchange::{Exchange, Step, Users};
 pub use mechanism::{Mechanism, Scram};
+pub use oauth::Bearer;

@@ -10,10 +10,12 @@ pub enum Mechanism {
     Plain,
     /// The client proves that it knows the password.
     Scram(Scram),
+    /// The client sends a token of an identity provider.
+    OAuthBearer,
 }
 
 impl Mechanism {
-    pub const ALL: [Self; 3] = [Self::Plain, Self::Scram(Scram::Sha256), Self::Scram(Scram::Sha512)];
+    pub const ALL: [Self; 4] = [Self::Plain, Self::Scram(Scram::Sha256), Self::Scram(Scram::Sha512), Self::OAuthBearer];
 
     /// Returns the mechanism with that registered name.
     #[must_use]
@@ -27,6 +29,7 @@ impl Mechanism {
         match self {
             Self::Plain => "PLAIN",
             Self::Scram(scram) => scram.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 }
@@ -85,7 +88,8 @@ impl Scram {
     }
 
     /// RFC 5802's `Hi`: the hash of a password with a salt and a number of iterations.
-    pub(crate) fn salted_password(self, password: &str, salt: &[u8], iterations: std::num::NonZeroU32) -> Vec<u8> {
+    #[must_use]
+    pub fn salted_password(self, password: &str, salt: &[u8], iterations: std::num::NonZeroU32) -> Vec<u8> {
         let (algorithm, len) = match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),

@@ -20,6 +20,9 @@ struct User {
 
 impl StaticUsers {
     /// Derives verifiers for these names and passwords.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
     pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
         let secret = random::<32>()?;
         let mut known = BTreeMap::new();
@@ -37,6 +40,7 @@ impl StaticUsers {
     }
 
     /// Returns the SCRAM credential of a user.
+    #[must_use]
     pub fn credential(&self, scram: Scram, user: &str) -> Credential {
         let known = self.users.get(user).into_iter().flat_map(|user| &user.credentials);
         let found = known.clone().find(|(other, _)| *other == scram).map(|(_, credential)| credential.clone());
@@ -44,6 +48,7 @@ impl StaticUsers {
     }
 
     /// Returns whether the user has this password. The duration reveals neither the user's existence nor the password.
+    #[must_use]
     pub fn has_password(&self, user: &str, password: &str) -> bool {
         let key = key(&self.secret, user);
         // An unknown user is compared with a value that no password produces.

@@ -24,6 +24,7 @@ impl Image {
             .chain(self.client_metrics_records())
             .chain(self.quota_records())
             .chain(self.scram_records())
+            .chain(self.access.records())
             .chain(self.topic_records())
             .chain(self.deployment_records())
             .chain(self.schema_records())

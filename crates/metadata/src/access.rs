@@ -1,0 +1,30 @@
+//! Permissions: Kafka's ACLs, roles and API tokens, and the authorizer that all listeners share.
+//!
+//! ```text
+//! Authorizer (options of the node) + Image (ACLs, roles) + Caller --> Permissions --check--> Ok | Denied --> AuditLog
+//! ```
+
+mod acl;
+mod audit;
+mod authorizer;
+pub(crate) mod commands;
+mod permissions;
+mod state;
+mod terms;
+
+pub use acl::{Acl, AclFilter, Resource};
+pub use audit::{AuditEvent, AuditLog, Outcome};
+pub use authorizer::{Authorizer, Policy};
+pub use commands::{CreateAcls, CreateToken, DeleteAcls, DeleteToken, DeleteUser, SetRole};
+pub use permissions::{Caller, Denied, Permissions};
+pub use state::{AccessState, Token};
+pub use terms::{Operation, PatternType, Permission, ResourceType, Role};
+
+/// User of a client that has not logged in.
+pub const ANONYMOUS: &str = "ANONYMOUS";
+/// Topic of the audit log.
+pub const AUDIT_TOPIC: &str = "__millstream_audit";
+/// Name of the only resource of the type cluster.
+pub const CLUSTER_NAME: &str = "kafka-cluster";
+/// Stands for all resource names, users or hosts.
+pub const WILDCARD: &str = "*";

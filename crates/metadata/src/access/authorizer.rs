@@ -1,0 +1,99 @@
+//! The authorizer of a node: decides whether permissions are enforced, and which role a user has.
+
+use super::{ANONYMOUS, AuditLog, Caller, Permissions, Role, WILDCARD};
+use crate::{Error, Image};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+/// Options of a node that concern permissions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// Set by `authorizer.class.name`.
+    pub has_authorizer: bool,
+    /// `super.users`, without the prefix `User:`.
+    pub super_users: BTreeSet<String>,
+    /// Users of `sasl.users` and `sasl.users.file`.
+    pub initial_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_without_acl: bool,
+}
+
+impl Policy {
+    fn is_explicit(&self) -> bool {
+        self.has_authorizer || !self.super_users.is_empty()
+    }
+}
+
+/// Source of the permissions of callers. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Authorizer {
+    pub(super) policy: Arc<Policy>,
+    pub(super) audit: Option<Arc<dyn AuditLog>>,
+}
+
+impl Authorizer {
+    #[must_use]
+    pub fn new(policy: Policy, audit: Option<Arc<dyn AuditLog>>) -> Self {
+        Self { policy: Arc::new(policy), audit }
+    }
+
+    /// Returns whether users are limited to their roles and ACLs.
+    #[must_use]
+    pub fn is_enforced(&self, image: &Image) -> bool {
+        self.policy.is_explicit() || image.access().is_enforced
+    }
+
+    /// Returns whether the node accepts roles and ACLs, and writes the audit log.
+    #[must_use]
+    pub fn is_available(&self, image: &Image) -> bool {
+        self.is_enforced(image) || !self.policy.initial_users.is_empty()
+    }
+
+    /// Checks that the node accepts roles and ACLs.
+    ///
+    /// # Errors
+    /// The node has no administrator, so the first role or ACL would lock everyone out.
+    pub fn require_available(&self, image: &Image) -> Result<(), Error> {
+        if self.is_available(image) {
+            return Ok(());
+        }
+        let reason = "No Authorizer is configured. Roles and ACLs need an administrator: start the node with a user \
+                      in sasl.users.file, or with super.users=User:NAME";
+        Err(Error::InvalidRequest { reason: reason.to_owned() })
+    }
+
+    /// Returns the role that applies to a user.
+    #[must_use]
+    pub fn role(&self, image: &Image, user: &str) -> Option<Role> {
+        if self.is_unlimited(image, user) {
+            return Some(Role::Admin);
+        }
+        let is_first_admin = !self.policy.is_explicit() && self.policy.initial_users.contains(user);
+        let default = || image.access().role(WILDCARD).filter(|_| user != ANONYMOUS);
+        image.access().role(user).or(is_first_admin.then_some(Role::Admin)).or_else(default)
+    }
+
+    /// Returns the permissions of a caller in this image. They do not follow later changes.
+    #[must_use]
+    pub fn permissions(&self, image: &Image, caller: Caller) -> Permissions {
+        Permissions {
+            authorizer: self.clone(),
+            state: image.access().clone(),
+            is_unlimited: self.is_unlimited(image, &caller.user),
+            is_audited: self.is_available(image),
+            role: self.role(image, &caller.user),
+            caller,
+        }
+    }
+
+    fn is_unlimited(&self, image: &Image, user: &str) -> bool {
+        !self.is_enforced(image) || self.policy.super_users.contains(user)
+    }
+}
+
+impl fmt::Debug for Authorizer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authorizer").field("policy", &self.policy).finish_non_exhaustive()
+    }
+}

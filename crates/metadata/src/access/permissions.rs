@@ -1,0 +1,135 @@
+//! Decides what one caller may do, by the rules of Kafka's StandardAuthorizer and by roles.
+
+use super::{
+    AUDIT_TOPIC, AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType, Permission, Resource,
+    ResourceType, Role, WILDCARD,
+};
+use std::fmt;
+use std::net::IpAddr;
+
+/// Origin of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Caller {
+    /// User name without the prefix `User:`.
+    pub user: String,
+    pub host: IpAddr,
+    /// `kafka`, `http` or `postgres`.
+    pub protocol: &'static str,
+}
+
+/// Refusal of an operation.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("user {user:?} lacks the permission {operation} on {kind} {name:?}: {}", self.advice())]
+pub struct Denied {
+    pub user: String,
+    pub operation: Operation,
+    pub kind: ResourceType,
+    pub name: String,
+}
+
+impl Denied {
+    fn advice(&self) -> &'static str {
+        match changes_audit_log(self.operation, Resource { kind: self.kind, name: &self.name }) {
+            true => "only the node changes the audit log",
+            false => "ask an administrator for a role or an ACL that allows it",
+        }
+    }
+}
+
+/// Permissions of one caller at one moment.
+#[derive(Clone)]
+pub struct Permissions {
+    pub(super) authorizer: Authorizer,
+    pub(super) state: AccessState,
+    pub(super) caller: Caller,
+    pub(super) role: Option<Role>,
+    /// Set for a super user, and for everyone while permissions are not enforced.
+    pub(super) is_unlimited: bool,
+    pub(super) is_audited: bool,
+}
+
+impl Permissions {
+    #[must_use]
+    pub const fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Returns whether the operation is allowed. A refusal is not audited, so this suits the filtering of listings.
+    #[must_use]
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        if changes_audit_log(operation, resource) {
+            return false;
+        }
+        if self.is_unlimited {
+            return true;
+        }
+        let (mut has_acls, mut is_allowed) = (false, false);
+        for acl in self.state.acls_of(resource) {
+            has_acls = true;
+            match acl.permission {
+                _ if !acl.applies(&self.caller, operation) => {}
+                Permission::Deny => return false,
+                Permission::Allow => is_allowed = true,
+            }
+        }
+        let is_open = !has_acls && self.authorizer.policy.allows_without_acl;
+        is_allowed || self.role.map_or(is_open, |role| role.allows(operation, resource))
+    }
+
+    /// Checks an operation and audits a refusal.
+    ///
+    /// # Errors
+    /// The caller lacks the permission.
+    pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denied> {
+        if self.allows(operation, resource) {
+            return Ok(());
+        }
+        self.audit(Outcome::Denied, operation.name(), &resource.to_string());
+        Err(Denied { user: self.caller.user.clone(), operation, kind: resource.kind, name: resource.name.to_owned() })
+    }
+
+    /// Returns whether the operation is allowed on at least one possible resource of a type (KIP-679).
+    #[must_use]
+    pub fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        // No ACL has an empty name, so this covers roles, wildcards and the default.
+        if self.allows(operation, Resource { kind, name: "" }) {
+            return true;
+        }
+        let applies = |acl: &Acl, permission| acl.permission == permission && acl.applies(&self.caller, operation);
+        let mut allowing = self.state.acls().filter(|acl| acl.resource_type == kind && applies(acl, Permission::Allow));
+        allowing.any(|allow| {
+            // The denial of one name leaves the other names of an allowed prefix.
+            let is_as_wide = |deny: &Acl| {
+                allow.pattern_type == PatternType::Literal
+                    || deny.pattern_type == PatternType::Prefixed
+                    || deny.name == WILDCARD
+            };
+            let mut others = self.state.acls_of(Resource { kind, name: &allow.name });
+            !others.any(|acl| applies(acl, Permission::Deny) && is_as_wide(acl))
+        })
+    }
+
+    /// Returns whether the caller may alter the cluster, and so grant itself any other permission.
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        self.allows(Operation::Alter, Resource::CLUSTER)
+    }
+
+    /// Adds an event to the audit log. The texts must not contain secrets.
+    pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
+        if let Some(log) = self.authorizer.audit.as_ref().filter(|_| self.is_audited) {
+            log.record(AuditEvent { caller: &self.caller, outcome, action, resource });
+        }
+    }
+}
+
+impl fmt::Debug for Permissions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Permissions").field("caller", &self.caller).field("role", &self.role).finish_non_exhaustive()
+    }
+}
+
+fn changes_audit_log(operation: Operation, resource: Resource<'_>) -> bool {
+    resource == Resource::topic(AUDIT_TOPIC)
+        && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
+}

@@ -1,0 +1,127 @@
+//! The part of the image that holds ACLs, roles and tokens.
+
+use super::{Acl, PatternType, Resource, ResourceType, Role, WILDCARD};
+use crate::{Map, Record};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// API token or session of a user. Stored: never rename its fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Token {
+    /// Name, unique in the cluster.
+    pub name: String,
+    pub user: String,
+    /// SHA-256 of the secret in lower-case hex. The secret itself is not stored.
+    pub sha256: String,
+    pub created_ms: i64,
+    pub expires_ms: Option<i64>,
+    /// Set for a login to the console. It ends when the user's password changes.
+    pub is_session: bool,
+}
+
+impl Token {
+    #[must_use]
+    pub fn is_expired(&self, now_ms: i64) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+    }
+}
+
+/// Sets of ACLs by resource name or prefix.
+type ByName = Map<Arc<str>, Map<Arc<Acl>, ()>>;
+
+/// ACLs, roles and tokens. Cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct AccessState {
+    /// Set with the first ACL or role and never cleared, so that deleting the last one does not open the cluster.
+    pub(crate) is_enforced: bool,
+    acls: Map<(ResourceType, PatternType), ByName>,
+    roles: Map<Arc<str>, Role>,
+    /// Tokens by the hash of their secret.
+    tokens: Map<Arc<str>, Arc<Token>>,
+}
+
+impl AccessState {
+    /// All ACLs in their sort order.
+    pub fn acls(&self) -> impl Iterator<Item = &Acl> {
+        self.acls.values().flat_map(Map::values).flat_map(Map::keys).map(|acl| &**acl)
+    }
+
+    /// Stored roles, sorted by user.
+    pub fn roles(&self) -> impl Iterator<Item = (&str, Role)> {
+        self.roles.iter().map(|(user, role)| (&**user, *role))
+    }
+
+    /// Stored role of a user.
+    #[must_use]
+    pub fn role(&self, user: &str) -> Option<Role> {
+        self.roles.get(user).copied()
+    }
+
+    /// All tokens, including expired ones that are not removed yet.
+    pub fn tokens(&self) -> impl Iterator<Item = &Token> {
+        self.tokens.values().map(|token| &**token)
+    }
+
+    /// Returns the token whose secret has this hash, unless it has expired.
+    #[must_use]
+    pub fn token(&self, sha256: &str, now_ms: i64) -> Option<&Token> {
+        self.tokens.get(sha256).map(|token| &**token).filter(|token| !token.is_expired(now_ms))
+    }
+
+    /// ACLs of all principals that apply to a resource. Costs one lookup per character of its name.
+    pub(super) fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
+        let Resource { kind, name } = resource;
+        let literal = self.acls.get(&(kind, PatternType::Literal)).into_iter();
+        let literal = literal.flat_map(move |by_name| [by_name.get(name), by_name.get(WILDCARD)]).flatten();
+        let prefixed = self.acls.get(&(kind, PatternType::Prefixed)).into_iter();
+        let prefixed =
+            prefixed.flat_map(move |by_name| (1..=name.len()).filter_map(move |len| by_name.get(name.get(..len)?)));
+        literal.chain(prefixed).flat_map(Map::keys).map(|acl| &**acl)
+    }
+
+    pub(super) fn contains(&self, acl: &Acl) -> bool {
+        let by_name = self.acls.get(&(acl.resource_type, acl.pattern_type));
+        by_name.and_then(|by_name| by_name.get(&*acl.name)).is_some_and(|acls| acls.contains_key(acl))
+    }
+
+    /// Adds or removes an ACL. Empty maps are dropped, so that equal states compare equal.
+    pub(crate) fn set_acl(&mut self, acl: &Acl, is_present: bool) {
+        let key = (acl.resource_type, acl.pattern_type);
+        let mut by_name = self.acls.remove(&key).unwrap_or_default();
+        let mut acls = by_name.remove(&*acl.name).unwrap_or_default();
+        match is_present {
+            true => acls.insert(Arc::new(acl.clone()), ()),
+            false => acls.remove(acl),
+        };
+        if !acls.is_empty() {
+            by_name.insert(acl.name.as_str().into(), acls);
+        }
+        if !by_name.is_empty() {
+            self.acls.insert(key, by_name);
+        }
+    }
+
+    pub(crate) fn set_role(&mut self, user: &str, role: Option<Role>) {
+        match role {
+            Some(role) => self.roles.insert(user.into(), role),
+            None => self.roles.remove(user),
+        };
+    }
+
+    pub(crate) fn add_token(&mut self, token: &Token) {
+        self.tokens.insert(token.sha256.as_str().into(), Arc::new(token.clone()));
+    }
+
+    pub(crate) fn remove_token(&mut self, sha256: &str) {
+        self.tokens.remove(sha256);
+    }
+
+    /// Records that create this state from an empty one.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
+        let enforced = self.is_enforced.then_some(Record::EnforcePermissions {});
+        let roles = self.roles().map(|(user, role)| Record::Role { user: user.to_owned(), role: Some(role) });
+        let (acls, tokens) = (self.acls().cloned().map(Record::Acl), self.tokens().cloned().map(Record::Token));
+        enforced.into_iter().chain(acls).chain(roles).chain(tokens)
+    }
+}
