@@ -10,9 +10,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, FutureExt};
 use kafka_protocol::messages::{ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse};
 use millstream_metadata::Image;
+use millstream_metadata::access::{ANONYMOUS, Outcome};
 use millstream_net::{Answer, ConnectionContext, Part};
 use millstream_protocol::{ApiKey, Request, RequestKind, ResponseError, StrBytes};
-use millstream_sasl::{Conversation, Credential, Request as SaslRequest, Rules, Scram, Users, Verdict};
+use millstream_runtime::Clock;
+use millstream_sasl::jwt::{self, Verifier};
+use millstream_sasl::{Bearer, Conversation, Credential, Request as SaslRequest, Rules, Scram, Users, Verdict};
 use millstream_telemetry::catalogue::AUTHENTICATIONS;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -40,6 +43,7 @@ impl fmt::Debug for Sasl {
 pub(crate) struct Authentication {
     listeners: BTreeMap<String, Rules>,
     known: StaticUsers,
+    tokens: Option<Arc<dyn Verifier>>,
     conversations: Mutex<HashMap<u64, Arc<Mutex<Conversation>>>>,
 }
 
@@ -61,6 +65,8 @@ enum ResponseEncoding<'a> {
 /// Credential lookup in one metadata image.
 struct Lookup<'a> {
     known: &'a StaticUsers,
+    tokens: Option<&'a dyn Verifier>,
+    clock: &'a dyn Clock,
     image: Arc<Image>,
 }
 
@@ -73,13 +79,24 @@ impl Users for Lookup<'_> {
     fn has_password(&self, user: &str, password: &str) -> bool {
         self.known.has_password(user, password)
     }
+
+    fn bearer(&self, token: &str) -> Result<Bearer, jwt::Error> {
+        let claims = self.tokens.ok_or(jwt::Error::UnknownKey)?.verify(token)?;
+        let lifetime_ms = u64::try_from(claims.expires_ms.saturating_sub(self.clock.now().0)).unwrap_or(0);
+        Ok(Bearer { user: claims.user, lifetime_ms })
+    }
 }
 
 impl Authentication {
-    pub(crate) fn new(sasl: Sasl) -> Result<Self, Error> {
+    pub(crate) fn new(sasl: Sasl, tokens: Option<Arc<dyn Verifier>>) -> Result<Self, Error> {
         // Deriving credentials takes milliseconds, so it is skipped if no listener requires authentication.
         let users = if sasl.listeners.is_empty() { Vec::new() } else { sasl.users };
-        Ok(Self { listeners: sasl.listeners, known: StaticUsers::new(&users)?, conversations: Mutex::default() })
+        Ok(Self {
+            listeners: sasl.listeners,
+            known: StaticUsers::new(&users)?,
+            tokens,
+            conversations: Mutex::default(),
+        })
     }
 
     pub(crate) fn forget(&self, connection: u64) {
@@ -148,8 +165,17 @@ impl Broker {
             return Verdict::Close(format!("the listener {} has no authentication rules", connection.listener));
         };
         let now_ms = u64::try_from(self.runtime.clock.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let users = Lookup { known: &self.authentication.known, image: self.image() };
+        let Authentication { known, tokens, .. } = &self.authentication;
+        let users = Lookup { known, tokens: tokens.as_deref(), clock: &*self.runtime.clock, image: self.image() };
         let verdict = conversation.lock().take(asked, now_ms, rules, &users);
+        if let Verdict::Failed { error, .. } = &verdict {
+            let resource = format!("listener:{} {error}", connection.listener);
+            self.permissions(&users.image, connection, ANONYMOUS).audit(
+                Outcome::LoginFailed,
+                "SaslAuthenticate",
+                &resource,
+            );
+        }
         let outcome = match &verdict {
             Verdict::Authenticated { .. } => "success",
             Verdict::Failed { .. } | Verdict::NotOffered(_) => "failed",

@@ -1,6 +1,7 @@
 //! Mapping from errors to Kafka error codes. Every `match` is exhaustive without `_`, so that a new error needs an
 //! explicit code.
 
+use millstream_metadata::access::{Denied, ResourceType};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::ErrorKind;
 
@@ -42,6 +43,9 @@ const fn standard(code: ResponseError) -> Option<&'static str> {
         ResponseError::UnknownTopicOrPartition => "This server does not host this topic-partition.",
         ResponseError::UnknownTopicId => "This server does not host this topic ID.",
         ResponseError::GroupIdNotFound => "The group id does not exist.",
+        ResponseError::TopicAuthorizationFailed => "Topic authorization failed.",
+        ResponseError::GroupAuthorizationFailed => "Group authorization failed.",
+        ResponseError::ClusterAuthorizationFailed => "Cluster authorization failed.",
         ResponseError::NonEmptyGroup => "The group is not empty.",
         ResponseError::UnknownMemberId => "The coordinator is not aware of this member.",
         ResponseError::ElectionNotNeeded => "Leader election not needed for topic partition.",
@@ -51,6 +55,19 @@ const fn standard(code: ResponseError) -> Option<&'static str> {
         ResponseError::ThrottlingQuotaExceeded => "The throttling quota has been exceeded.",
         _ => return None,
     })
+}
+
+impl From<Denied> for Failure {
+    fn from(denied: Denied) -> Self {
+        let code = match denied.kind {
+            ResourceType::Topic => ResponseError::TopicAuthorizationFailed,
+            ResourceType::Group => ResponseError::GroupAuthorizationFailed,
+            ResourceType::Cluster => ResponseError::ClusterAuthorizationFailed,
+            ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+            ResourceType::DelegationToken | ResourceType::User => ResponseError::DelegationTokenAuthorizationFailed,
+        };
+        Self::new(code, denied.to_string())
+    }
 }
 
 impl From<millstream_record::Error> for Failure {

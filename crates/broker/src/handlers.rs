@@ -1,6 +1,6 @@
 //! Request handlers, one file per API or pair of related APIs.
 
-pub(crate) mod acls;
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
@@ -55,8 +55,8 @@ mod share_group_describe;
 mod share_group_heartbeat;
 mod share_states;
 mod sync_group;
-mod txn_offset_commit;
+pub(crate) mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
 mod user_scram_credentials;
-mod write_txn_markers;
+pub(crate) mod write_txn_markers;

@@ -7,6 +7,7 @@
 //! `codes.rs` alone maps errors to Kafka error codes.
 
 mod authentication;
+mod authorization;
 mod client_metrics;
 mod codes;
 mod config;
@@ -16,7 +17,6 @@ mod error;
 mod fetch;
 mod handlers;
 mod meters;
-mod operations;
 mod quotas;
 mod replication;
 mod running;

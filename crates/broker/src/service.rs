@@ -2,24 +2,27 @@
 
 use crate::Error;
 use crate::authentication::{Admission, Authentication};
+use crate::authorization::{self, Access};
 use crate::client_metrics::instances::Instances;
 use crate::config::{Config, Settings};
 use crate::fetch::answer::Assembly;
 use crate::fetch::followers::FollowerSessions;
 use crate::fetch::session::Sessions;
 use crate::handlers::produce::Produced;
-use crate::handlers::{acls, delegation_tokens, sasl};
+use crate::handlers::{delegation_tokens, sasl};
 use crate::meters::Meters;
 use crate::quotas::{Client, Mutations, Quotas, Used};
 use crate::shares::{Registry, RegistryPorts, ShareAssembly, ShareSessions, watch_locks};
 use async_trait::async_trait;
 use millstream_coordinator::Handle as Coordinator;
+use millstream_metadata::access::Authorizer;
 use millstream_metadata::{CLUSTER_LISTENER, Image};
 use millstream_net::{Answer, ConnectionContext, Frame, Handler, Part};
 use millstream_partition::Partitions;
 use millstream_protocol::{RequestKind, ResponseKind};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
+use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -37,6 +40,9 @@ pub struct Deps {
     pub partitions: Partitions,
     /// Group and transaction coordinator of this broker.
     pub coordinator: Coordinator,
+    pub authorizer: Authorizer,
+    /// Validates the tokens of OAUTHBEARER.
+    pub tokens: Option<Arc<dyn Verifier>>,
 }
 
 /// Handles Kafka requests. Clones share their state; each listener has one.
@@ -57,6 +63,7 @@ pub(crate) struct Broker {
     pub(crate) shares: Arc<Registry>,
     pub(crate) quotas: Quotas,
     pub(crate) authentication: Authentication,
+    pub(crate) authorizer: Authorizer,
     pub(crate) client_instances: Mutex<Instances>,
     /// Client software by connection, for clients that sent it.
     pub(crate) software: Mutex<HashMap<u64, Software>>,
@@ -81,6 +88,7 @@ pub(crate) struct Call<'a> {
     pub(crate) client_id: &'a str,
     /// Authenticated user.
     pub(crate) user: &'a str,
+    pub(crate) access: &'a Access,
     /// IP address of the client.
     pub(crate) peer: IpAddr,
     /// Set if the connection starts its next request as soon as this one waits.
@@ -137,8 +145,8 @@ impl Service {
     /// An option is unknown or out of range.
     pub fn new(config: Config, deps: Deps) -> Result<Self, Error> {
         let settings = Settings::new(&config)?;
-        let authentication = Authentication::new(config.sasl)?;
-        let Deps { runtime, metrics, quorum, partitions, coordinator } = deps;
+        let Deps { runtime, metrics, quorum, partitions, coordinator, authorizer, tokens } = deps;
+        let authentication = Authentication::new(config.sasl, tokens)?;
         let sessions = Mutex::new(Sessions::new(settings.fetch_session_slots));
         let share_sessions = Arc::new(Mutex::new(ShareSessions::new(settings.share_sessions)));
         let shares = Registry::new(RegistryPorts {
@@ -166,6 +174,7 @@ impl Service {
             shares,
             quotas,
             authentication,
+            authorizer,
             client_instances: Mutex::default(),
             software: Mutex::default(),
             meters,
@@ -206,7 +215,10 @@ impl Handler for Service {
         let client_id = request.client_id.as_deref().unwrap_or_default();
         let client = Client { user, id: client_id };
         let mutations = Mutations::new(&broker.quotas, client, &*broker.runtime.clock);
+        let image = broker.image();
+        let access = broker.access(&image, connection, user, request.api);
         let call = Call {
+            access: &access,
             version: request.version,
             correlation_id: request.correlation_id,
             listener: &connection.listener,
@@ -218,7 +230,7 @@ impl Handler for Service {
             connection: connection.id,
             mutations: &mutations,
         };
-        let (mut reply, throttle) = broker.throttled(&call, request.body, bytes).await;
+        let (mut reply, throttle) = broker.throttled(&call, &image, request.body, bytes).await;
         if !throttle.is_zero() {
             broker.quotas.mute(connection.id, broker.runtime.clock.elapsed() + throttle);
             reply.tell_throttle(throttle);
@@ -290,12 +302,11 @@ impl Broker {
     }
 
     /// Handles a request and returns the throttle time with the response.
-    async fn throttled(&self, call: &Call<'_>, body: RequestKind, bytes: usize) -> (Reply, Duration) {
-        let image = self.image();
+    async fn throttled(&self, call: &Call<'_>, image: &Image, body: RequestKind, bytes: usize) -> (Reply, Duration) {
         // Other brokers are no clients.
         match image.client_quotas().is_empty() || call.listener == CLUSTER_LISTENER {
             true => (self.dispatch(call, body).await, Duration::ZERO),
-            false => Box::pin(self.charged(call, &image, body, bytes)).await,
+            false => Box::pin(self.charged(call, image, body, bytes)).await,
         }
     }
 
@@ -349,13 +360,16 @@ impl Broker {
     #[expect(clippy::too_many_lines, reason = "a table with one line per API")]
     async fn dispatch_any(&self, call: &Call<'_>, body: RequestKind) -> Reply {
         use RequestKind as R;
+        if let Some(response) = authorization::refusal(call, &body) {
+            return Reply::Kind(response);
+        }
         match body {
             R::Produce(request) => Reply::produced(self.produce(call, request).await),
             R::Fetch(request) => Reply::Fetched(Box::pin(self.fetch(call, request)).await),
             R::ApiVersions(request) => self.api_versions(call, &request).into(),
             R::Metadata(request) => self.metadata(call, request).await.into(),
             R::ListOffsets(request) => self.list_offsets(call, request).await.into(),
-            R::OffsetForLeaderEpoch(request) => self.offset_for_leader_epoch(request).into(),
+            R::OffsetForLeaderEpoch(request) => self.offset_for_leader_epoch(call, request).into(),
             R::FindCoordinator(request) => self.find_coordinator(call, request).await.into(),
             R::JoinGroup(request) => self.join_group(call, request).await.into(),
             R::SyncGroup(request) => self.sync_group(call, request).await.into(),
@@ -365,44 +379,44 @@ impl Broker {
             R::LeaveGroup(request) => self.leave_group(call, request).await.into(),
             R::OffsetCommit(request) => self.offset_commit(call, request).await.into(),
             R::OffsetFetch(request) => self.offset_fetch(call, request).into(),
-            R::OffsetDelete(request) => self.offset_delete(request).await.into(),
+            R::OffsetDelete(request) => self.offset_delete(call, request).await.into(),
             R::DescribeGroups(request) => self.describe_groups(call, request).into(),
-            R::ListGroups(request) => self.list_groups(&request).into(),
-            R::DeleteGroups(request) => self.delete_groups(request).await.into(),
+            R::ListGroups(request) => self.list_groups(call, &request).into(),
+            R::DeleteGroups(request) => self.delete_groups(call, request).await.into(),
             R::InitProducerId(request) => self.init_producer_id(call, request).await.into(),
             R::AddPartitionsToTxn(request) => self.add_partitions_to_txn(call, request).await.into(),
             R::AddOffsetsToTxn(request) => self.add_offsets_to_txn(call, request).await.into(),
             R::TxnOffsetCommit(request) => self.txn_offset_commit(call, request).await.into(),
             R::EndTxn(request) => self.end_txn(call, request).await.into(),
-            R::DescribeTransactions(request) => self.describe_transactions(request).into(),
-            R::ListTransactions(request) => self.list_transactions(request).into(),
-            R::DescribeProducers(request) => self.describe_producers(request).into(),
-            R::WriteTxnMarkers(request) => self.write_txn_markers(request).await.into(),
+            R::DescribeTransactions(request) => self.describe_transactions(call, request).into(),
+            R::ListTransactions(request) => self.list_transactions(call, request).into(),
+            R::DescribeProducers(request) => self.describe_producers(call, request).into(),
+            R::WriteTxnMarkers(request) => self.write_txn_markers(call, request).await.into(),
             R::CreateTopics(request) => self.create_topics(call, request).await.into(),
             R::DeleteTopics(request) => self.delete_topics(call, request).await.into(),
             R::CreatePartitions(request) => self.create_partitions(call, request).await.into(),
-            R::DeleteRecords(request) => self.delete_records(request).await.into(),
-            R::DescribeConfigs(request) => self.describe_configs(request).into(),
-            R::AlterConfigs(request) => self.alter_configs(request).await.into(),
-            R::IncrementalAlterConfigs(request) => self.incremental_alter_configs(request).await.into(),
+            R::DeleteRecords(request) => self.delete_records(call, request).await.into(),
+            R::DescribeConfigs(request) => self.describe_configs(call, request).into(),
+            R::AlterConfigs(request) => self.alter_configs(call, request).await.into(),
+            R::IncrementalAlterConfigs(request) => self.incremental_alter_configs(call, request).await.into(),
             R::DescribeCluster(request) => self.describe_cluster(call, &request).into(),
             R::DescribeLogDirs(request) => self.describe_log_dirs(request).await.into(),
-            R::AlterReplicaLogDirs(request) => self.alter_replica_log_dirs(request).into(),
-            R::ElectLeaders(request) => self.elect_leaders(request).await.into(),
+            R::AlterReplicaLogDirs(request) => self.alter_replica_log_dirs(call, request).into(),
+            R::ElectLeaders(request) => self.elect_leaders(call, request).await.into(),
             R::AlterPartitionReassignments(request) => self.alter_partition_reassignments(request).into(),
             R::ListPartitionReassignments(request) => self.list_partition_reassignments(&request).into(),
-            R::DescribeClientQuotas(request) => self.describe_client_quotas(request).into(),
-            R::AlterClientQuotas(request) => self.alter_client_quotas(request).await.into(),
+            R::DescribeClientQuotas(request) => self.describe_client_quotas(call, request).into(),
+            R::AlterClientQuotas(request) => self.alter_client_quotas(call, request).await.into(),
             R::DescribeQuorum(request) => self.describe_quorum(call, request).await.into(),
             R::UpdateFeatures(request) => self.update_features(call, request).into(),
-            R::UnregisterBroker(request) => self.unregister_broker(request).await.into(),
+            R::UnregisterBroker(request) => self.unregister_broker(call, request).await.into(),
             R::GetTelemetrySubscriptions(request) => self.get_telemetry_subscriptions(call, &request).into(),
             R::PushTelemetry(request) => self.push_telemetry(call, &request).into(),
             R::ListConfigResources(request) => self.list_config_resources(call, &request).into(),
             R::DescribeTopicPartitions(request) => self.describe_topic_partitions(call, request).into(),
-            R::DescribeAcls(_) => acls::describe_acls().into(),
-            R::CreateAcls(request) => acls::create_acls(&request).into(),
-            R::DeleteAcls(request) => acls::delete_acls(&request).into(),
+            R::DescribeAcls(request) => self.describe_acls(call, request).into(),
+            R::CreateAcls(request) => self.create_acls(call, request).await.into(),
+            R::DeleteAcls(request) => self.delete_acls(call, request).await.into(),
             R::CreateDelegationToken(request) => delegation_tokens::create_delegation_token(call, request).into(),
             R::RenewDelegationToken(_) => delegation_tokens::renew_delegation_token(call).into(),
             R::ExpireDelegationToken(_) => delegation_tokens::expire_delegation_token(call).into(),
@@ -410,19 +424,21 @@ impl Broker {
             R::SaslHandshake(_) => sasl::handshake_needless().into(),
             R::SaslAuthenticate(_) => sasl::authenticate_needless().into(),
             R::DescribeUserScramCredentials(request) => self.describe_user_scram_credentials(request).into(),
-            R::AlterUserScramCredentials(request) => self.alter_user_scram_credentials(request).await.into(),
+            R::AlterUserScramCredentials(request) => self.alter_user_scram_credentials(call, request).await.into(),
             R::ShareFetch(request) => Reply::Shared(self.share_fetch(call, request).await),
             R::ShareAcknowledge(request) => self.share_acknowledge(call, request).await.into(),
-            R::InitializeShareGroupState(request) => self.initialize_share_states(request).await.into(),
-            R::ReadShareGroupState(request) => self.read_share_states(request).await.into(),
-            R::WriteShareGroupState(request) => self.write_share_states(request).await.into(),
-            R::DeleteShareGroupState(request) => self.delete_share_states(request).await.into(),
-            R::ReadShareGroupStateSummary(request) => self.share_state_summaries(request).await.into(),
+            R::InitializeShareGroupState(request) => self.initialize_share_states(call, request).await.into(),
+            R::ReadShareGroupState(request) => self.read_share_states(call, request).await.into(),
+            R::WriteShareGroupState(request) => self.write_share_states(call, request).await.into(),
+            R::DeleteShareGroupState(request) => self.delete_share_states(call, request).await.into(),
+            R::ReadShareGroupStateSummary(request) => self.share_state_summaries(call, request).await.into(),
             R::ShareGroupHeartbeat(request) => self.share_group_heartbeat(call, request).await.into(),
-            R::ShareGroupDescribe(request) => self.share_group_describe(request).into(),
-            R::DescribeShareGroupOffsets(request) => self.describe_share_group_offsets(request.message).await.into(),
-            R::AlterShareGroupOffsets(request) => self.alter_share_group_offsets(request).await.into(),
-            R::DeleteShareGroupOffsets(request) => self.delete_share_group_offsets(request).await.into(),
+            R::ShareGroupDescribe(request) => self.share_group_describe(call, request).into(),
+            R::DescribeShareGroupOffsets(request) => {
+                self.describe_share_group_offsets(call, request.message).await.into()
+            }
+            R::AlterShareGroupOffsets(request) => self.alter_share_group_offsets(call, request).await.into(),
+            R::DeleteShareGroupOffsets(request) => self.delete_share_group_offsets(call, request).await.into(),
         }
     }
 }

@@ -3,6 +3,7 @@
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use millstream_metadata::access::Resource;
 use millstream_metadata::topics::{Create, Created, Layout};
 use millstream_metadata::{Command, Image, Topic};
 use millstream_partition::PartitionHandle;
@@ -100,7 +101,11 @@ impl Broker {
             let created = create.decide(image).ok()?.answer;
             usize::try_from(created.partitions).ok()
         })?;
+        let name = (!create.validate_only).then(|| create.name.clone());
         let created = self.quorum.ask(create).await?;
+        if let Some(name) = name {
+            call.access.changed(Resource::topic(&name));
+        }
         let first = TopicPartition::new(created.id, PartitionIndex(0));
         let image = self.image();
         if image.partition(first).is_some_and(|partition| partition.leader == self.settings.node) {

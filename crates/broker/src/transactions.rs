@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::ProducerId as WireProducer;
 use kafka_protocol::messages::produce_request::TopicProduceData;
 use millstream_coordinator::{Error, Transactor};
+use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Topic};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
@@ -121,6 +122,9 @@ impl Broker {
                 false => topics::named(image, &topic.name),
             };
             let Ok(found) = found else { continue };
+            if !call.access.allows(Operation::Write, Resource::topic(&found.name)) {
+                continue;
+            }
             for partition in &topic.partition_data {
                 let Some(first) = partition.records.as_ref().and_then(transactional) else { continue };
                 let Ok(handle) = self.partition_of(found, partition.index) else { continue };

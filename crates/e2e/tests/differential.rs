@@ -35,6 +35,8 @@ fn answers_differ_from_apache_kafkas_only_where_the_document_says_so() {
         "listeners=PLAINTEXT://127.0.0.1:0,DOOR://127.0.0.1:0",
         "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,DOOR:SASL_PLAINTEXT",
         &users_file,
+        // Kafka has no audit topic.
+        "audit.log.enable=false",
     ];
     let mut node = Node::start(&[&SETTINGS[..], &DOOR_SETTINGS, &listeners].concat());
     let document =

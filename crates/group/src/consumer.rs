@@ -69,6 +69,8 @@ pub(crate) struct Consumer {
     seen_version: Option<u64>,
     /// Set while topic patterns are being matched.
     resolving: bool,
+    /// Topics that the sender of the last heartbeat may see. As in Kafka, they limit the group's next match.
+    visible: Option<regex::TopicFilter>,
     /// Time and cluster version of the last pattern match, if it changed nothing and was therefore not stored.
     resolved: Option<(TimestampMs, u64)>,
     /// Pending work on the state of a share group's partitions.
@@ -91,6 +93,7 @@ impl Consumer {
             is_upgraded: false,
             seen_version: None,
             resolving: false,
+            visible: None,
             resolved: None,
             work: Work::default(),
         }

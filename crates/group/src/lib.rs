@@ -28,7 +28,7 @@ pub use consumer::assignor::{Assignor, Question, Subscriber};
 pub use consumer::member::{
     ClassicMember, Current, JOIN_EPOCH, LEAVE_EPOCH, MemberMetadata, MemberState, Owned, Partitions, STATIC_LEAVE_EPOCH,
 };
-pub use consumer::regex::{Matched, Resolve, resolve};
+pub use consumer::regex::{Matched, Resolve, TopicFilter, resolve};
 pub use consumer::stored::{ConsumerChange, GroupEpoch, Resolved, ShareTopics, SharedTopic, TargetEpoch};
 pub use effects::{Effects, Producer, Reply, Write, WriteError};
 pub use error::Error;

@@ -40,6 +40,8 @@ pub enum Step {
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
+    /// User that the protocol has named before the exchange.
+    user: Option<String>,
     /// Time until the accepted bearer token expires.
     pub(crate) lifetime_ms: Option<u64>,
 }
@@ -76,7 +78,14 @@ impl Exchange {
     /// Starts an exchange. `nonce` must be unpredictable and consist of printable ASCII without commas.
     #[must_use]
     pub const fn new(mechanism: Mechanism, nonce: String) -> Self {
-        Self { mechanism, state: State::Begun { nonce }, lifetime_ms: None }
+        Self { mechanism, state: State::Begun { nonce }, user: None, lifetime_ms: None }
+    }
+
+    /// Starts a SCRAM exchange as PostgreSQL runs it: the name in the first message is ignored, and the client may
+    /// announce that it supports channel binding.
+    #[must_use]
+    pub fn of_user(scram: Scram, nonce: String, user: String) -> Self {
+        Self { user: Some(user), ..Self::new(Mechanism::Scram(scram), nonce) }
     }
 
     #[must_use]
@@ -92,7 +101,8 @@ impl Exchange {
         match (self.mechanism, std::mem::replace(&mut self.state, State::Over)) {
             (Mechanism::Plain, State::Begun { .. }) => plain(token, users),
             (Mechanism::Scram(scram), State::Begun { nonce }) => {
-                let (challenge, challenged) = first(scram, token, &nonce, users)?;
+                let message = First::parse(scram, token, self.user.as_deref())?;
+                let (challenge, challenged) = first(scram, message, &nonce, users)?;
                 self.state = State::Challenged(challenged);
                 Ok(Step::Challenge(challenge))
             }
@@ -142,8 +152,7 @@ fn plain(token: &[u8], users: &impl Users) -> Result<Step, Error> {
     Ok(Step::Done { user: user.to_owned(), token: Vec::new() })
 }
 
-fn first(scram: Scram, token: &[u8], nonce: &str, users: &impl Users) -> Result<(Vec<u8>, Challenged), Error> {
-    let first = First::parse(scram, token)?;
+fn first(scram: Scram, first: First<'_>, nonce: &str, users: &impl Users) -> Result<(Vec<u8>, Challenged), Error> {
     if first.authorization.as_ref().is_some_and(|other| !other.is_empty() && *other != first.user) {
         return Err(Error::ForAnother);
     }

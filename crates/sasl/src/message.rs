@@ -34,7 +34,8 @@ pub struct Final<'a> {
 }
 
 impl<'a> First<'a> {
-    pub fn parse(scram: Scram, token: &'a [u8]) -> Result<Self, Error> {
+    /// Parses the message. `known` is a user that the protocol has named before, see [`crate::Exchange::of_user`].
+    pub fn parse(scram: Scram, token: &'a [u8], known: Option<&str>) -> Result<Self, Error> {
         let wrong = |what| Error::Token { mechanism: Mechanism::Scram(scram), what };
         let text = std::str::from_utf8(token).map_err(|_| wrong("it is not UTF-8"))?;
         let mut parts = text.splitn(3, ',');
@@ -43,7 +44,7 @@ impl<'a> First<'a> {
         };
         // Kafka accepts no other value either. That includes `y`, from clients that support channel binding but believe
         // that the server does not.
-        if binding != "n" {
+        if binding != "n" && (binding != "y" || known.is_none()) {
             return Err(wrong("channel binding is not supported: expected n"));
         }
         let authorization = match authorization.strip_prefix("a=") {
@@ -55,10 +56,15 @@ impl<'a> First<'a> {
             None => return Err(wrong("expected a=NAME or nothing between the first two commas")),
         };
         let mut attributes = bare.split(',');
-        let user = attributes.next().and_then(|user| user.strip_prefix("n=")).filter(|user| !user.is_empty());
+        let user = attributes
+            .next()
+            .and_then(|user| user.strip_prefix("n="))
+            .filter(|user| !user.is_empty() || known.is_some());
         let user = user.ok_or_else(|| wrong("expected n=USER"))?;
-        let user =
-            unescape(user).ok_or_else(|| wrong("the name has an invalid escape: expected =2C or =3D after each ="))?;
+        let user = known
+            .map(str::to_owned)
+            .or_else(|| unescape(user))
+            .ok_or_else(|| wrong("the name has an invalid escape: expected =2C or =3D after each ="))?;
         let nonce = attributes.next().and_then(|nonce| nonce.strip_prefix("r=")).filter(|nonce| is_nonce(nonce));
         let nonce = nonce.ok_or_else(|| wrong("expected r=NONCE, of printable ASCII"))?;
         // Delegation tokens are not supported. Accepting the extension would authenticate the client as its token id
@@ -112,7 +118,7 @@ mod tests {
 
     #[test]
     fn first_messages_are_parsed() {
-        let first = First::parse(Scram::Sha256, b"n,a=b=3Dc,n=b=3Dc=2Cd,r=abc,color=red").unwrap();
+        let first = First::parse(Scram::Sha256, b"n,a=b=3Dc,n=b=3Dc=2Cd,r=abc,color=red", None).unwrap();
         assert_eq!(first.header, "n,a=b=3Dc,");
         assert_eq!(first.bare, "n=b=3Dc=2Cd,r=abc,color=red");
         assert_eq!((first.authorization.as_deref(), first.user.as_str(), first.nonce), (Some("b=c"), "b=c,d", "abc"));
@@ -138,7 +144,7 @@ mod tests {
             b"n,,n=user,r=\x07",
             b"\xff\xfe",
         ] {
-            let error = First::parse(Scram::Sha512, token).unwrap_err();
+            let error = First::parse(Scram::Sha512, token, None).unwrap_err();
             assert!(error.to_string().starts_with("a SCRAM-SHA-512 token can't be read: "), "{error}");
         }
         for token in [&b""[..], b"c=biws", b"c=biws,r=a", b"c=biws,r=a,p=!", b"r=a,c=biws,p=AA==", b"c=?,r=a,p=AA=="] {

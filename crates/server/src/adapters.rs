@@ -1,5 +1,6 @@
 //! Adapters between the services: each file implements a port of one service with another service.
 
+pub mod bearer_tokens;
 pub mod cluster;
 pub mod controller;
 pub mod deployments;

@@ -9,7 +9,7 @@ mod ports;
 mod services;
 
 pub use credentials::read_token;
-pub use forwarding::HomeFinder;
+pub use forwarding::{HomeFinder, cluster_address};
 pub use home::{HomeNode, Workers};
 pub use links::Links;
 pub use ports::cluster_ports;

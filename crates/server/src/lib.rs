@@ -2,6 +2,7 @@
 //! no decisions.
 
 mod adapters;
+mod audit;
 mod cluster;
 mod error;
 mod kinds;

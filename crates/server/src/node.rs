@@ -133,6 +133,7 @@ impl Node {
         if !self.home.stop().await {
             tracing::warn!("some tasks did not finish their batch in time; they repeat it at the next start");
         }
+        self.core.flush_audit().await;
         self.runtime.tasks.stop();
         let closed = self.core.close().await;
         self.runtime.tasks.stop_and_wait(TASKS_LIMIT).await;

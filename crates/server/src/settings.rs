@@ -1,6 +1,7 @@
 //! Settings of a node. A flag overrides a `MILLSTREAM_*` variable, which overrides the TOML file, which overrides the
 //! default. Each option is defined once.
 
+mod access;
 mod cluster;
 mod definitions;
 mod folders;
@@ -11,6 +12,7 @@ mod users;
 
 pub(crate) use folders::absolute;
 
+pub use access::{AccessSettings, AuditRetention, ProviderSettings};
 pub use cluster::ClusterSettings;
 pub use definitions::all_definitions;
 pub use listeners::KafkaListener;
@@ -71,6 +73,8 @@ pub struct Settings {
     pub cluster: ClusterSettings,
     /// Kafka's `broker.rack`.
     pub rack: Option<String>,
+    /// Permissions, audit log and bearer tokens.
+    pub access: AccessSettings,
     /// Kafka listeners.
     pub listeners: Vec<KafkaListener>,
     /// Users in addition to those in the metadata.
@@ -177,6 +181,7 @@ impl Settings {
             node_id: BrokerId(values.number("node.id")?),
             is_node_id_given: values.1.contains("node.id"),
             cluster: cluster::read(values)?,
+            access: access::read(values, &listeners)?,
             rack: Some(values.text("broker.rack").to_owned()).filter(|rack| !rack.is_empty()),
             listeners,
             users: users::read(values)?,

@@ -13,6 +13,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 use millstream_coordinator::{Error, Transactor};
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_txn::{Partition, Version};
 use std::collections::BTreeSet;
@@ -37,8 +38,14 @@ impl Broker {
                 .with_producer_id(request.v3_and_below_producer_id)
                 .with_producer_epoch(request.v3_and_below_producer_epoch)
                 .with_topics(request.v3_and_below_topics);
-            let results = self.add_to_one(call, &transaction, Version::Classic).await;
+            let results = match call.access.transactional_id(Operation::Write, &transaction.transactional_id) {
+                Ok(()) => self.add_to_one(call, &transaction, Version::Classic).await,
+                Err(failure) => results(&transaction.topics, |_, _| failure.code.code()),
+            };
             return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
+        }
+        if let Err(failure) = call.access.cluster(Operation::ClusterAction) {
+            return AddPartitionsToTxnResponse::default().with_error_code(failure.code.code());
         }
         let mut seen: BTreeSet<&TransactionalId> = BTreeSet::new();
         if !request.transactions.iter().all(|transaction| seen.insert(&transaction.transactional_id)) {
@@ -84,6 +91,9 @@ impl Broker {
         let refusal = |topic: &AddPartitionsToTxnTopic, index: i32| match () {
             // Only brokers write to internal topics. Kafka reports an authorization error to clients.
             () if call.version < BATCHED && topics::is_internal(&topic.name) => {
+                Some(ResponseError::TopicAuthorizationFailed)
+            }
+            () if call.version < BATCHED && call.access.topic(Operation::Write, &topic.name).is_err() => {
                 Some(ResponseError::TopicAuthorizationFailed)
             }
             () if !topics::has_partition(&image, &topic.name, index) => Some(ResponseError::UnknownTopicOrPartition),

@@ -3,7 +3,7 @@
 use crate::client_metrics::subscription::check_patterns;
 use crate::codes::Failure;
 use crate::handlers::describe_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use kafka_protocol::messages::alter_configs_response::{
     AlterConfigsResourceResponse as Replaced, AlterConfigsResponse,
@@ -14,6 +14,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse as Altered, IncrementalAlterConfigsResponse,
 };
+use millstream_metadata::access::Operation::AlterConfigs;
 use millstream_metadata::client_metrics::{self, AlterSubscription, MATCH};
 use millstream_metadata::configs::{
     Alter, IncrementalAlter, Operation, Replace, Resource, check_is_for_one, check_lists,
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl Broker {
     pub(crate) async fn incremental_alter_configs(
         &self,
+        call: &Call<'_>,
         request: IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
         let mut seen = BTreeSet::new();
@@ -40,7 +42,7 @@ impl Broker {
             checked.push(if is_twice {
                 Err(Failure::new(ResponseError::InvalidRequest, "each resource must appear at most once"))
             } else {
-                self.check_resource(resource).await
+                self.check_resource(call, resource).await
             });
         }
         // Like Kafka, an invalid operation fails every resource that Kafka's controller would handle.
@@ -59,6 +61,9 @@ impl Broker {
                     Err(failure) => Err(failure),
                 },
             };
+            if done.is_ok() && !request.validate_only {
+                call.access.changed_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
+            }
             let response = Altered::default().with_resource_type(kind).with_resource_name(name);
             responses.push(match done {
                 Ok(()) => response,
@@ -70,7 +75,7 @@ impl Broker {
 
     /// Runs the checks that a Kafka broker makes before it forwards to the controller: all checks of its own options,
     /// and few of other resources.
-    async fn check_resource(&self, resource: &AlterConfigsResource) -> Result<(), Failure> {
+    async fn check_resource(&self, call: &Call<'_>, resource: &AlterConfigsResource) -> Result<(), Failure> {
         let (kind, name, configs) = (resource.resource_type, &resource.resource_name, &resource.configs);
         let mut seen = BTreeSet::new();
         if let Some(twice) = configs.iter().find(|config| !seen.insert(&config.name)) {
@@ -81,6 +86,8 @@ impl Broker {
         {
             return Err(no_value(&config.name));
         }
+        // This precedes the validation of values, which reads the files that they name.
+        call.access.configs(AlterConfigs, kind, name)?;
         match kind {
             TOPIC | CLIENT_METRICS | GROUP => Ok(()),
             BROKER_LOGGER => self.check_is_me(name),
@@ -108,12 +115,23 @@ impl Broker {
         Ok(configs.iter().try_for_each(|config| check_is_for_one(&broker, &config.name))?)
     }
 
-    pub(crate) async fn alter_configs(&self, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    pub(crate) async fn alter_configs(&self, call: &Call<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
         let mut responses = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
             let (kind, name) = (resource.resource_type, resource.resource_name);
             let options = resource.configs.iter().map(|config| (config.name.clone(), config.value.clone()));
-            let done = self.replace(kind, &name, options.collect(), request.validate_only).await;
+            let done = match resource.configs.iter().find(|config| config.value.is_none()) {
+                Some(config) => Err(no_value(&config.name)),
+                None if kind == BROKER_LOGGER => Err(no_options(kind)),
+                None => call.access.configs(AlterConfigs, kind, &name),
+            };
+            let done = match done {
+                Ok(()) => self.replace(kind, &name, options.collect(), request.validate_only).await,
+                refused => refused,
+            };
+            if done.is_ok() && !request.validate_only {
+                call.access.changed_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
+            }
             let response = Replaced::default().with_resource_type(kind).with_resource_name(name);
             responses.push(match done {
                 Ok(()) => response,

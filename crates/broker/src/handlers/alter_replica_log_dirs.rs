@@ -1,7 +1,7 @@
 //! AlterReplicaLogDirs: moves replicas between the data directories of this broker.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
@@ -18,7 +18,11 @@ const MOVING_LEN: usize = 1 + 1 + 32 + 7;
 
 impl Broker {
     /// Starts the moves and responds without waiting for their end.
-    pub(crate) fn alter_replica_log_dirs(&self, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+    pub(crate) fn alter_replica_log_dirs(
+        &self,
+        call: &Call<'_>,
+        request: AlterReplicaLogDirsRequest,
+    ) -> AlterReplicaLogDirsResponse {
         // If a request moves a replica to several directories, the last one wins.
         let mut codes: BTreeMap<TopicName, BTreeMap<i32, i16>> = BTreeMap::new();
         for dir in request.dirs {
@@ -26,7 +30,7 @@ impl Broker {
             for topic in dir.topics {
                 for index in topic.partitions {
                     let code =
-                        self.send_to(&topic.name, index, path).map_or_else(|failure| failure.code.code(), |()| 0);
+                        self.send_to(call, &topic.name, index, path).map_or_else(|failure| failure.code.code(), |()| 0);
                     codes.entry(topic.name.clone()).or_default().insert(index, code);
                 }
             }
@@ -40,7 +44,7 @@ impl Broker {
         AlterReplicaLogDirsResponse::default().with_results(results.collect())
     }
 
-    fn send_to(&self, topic: &str, index: i32, path: &Path) -> Result<(), Failure> {
+    fn send_to(&self, call: &Call<'_>, topic: &str, index: i32, path: &Path) -> Result<(), Failure> {
         if topic.len() + index.to_string().len() + MOVING_LEN > NAME_LEN_MAX {
             let message = format!("the name of {topic:?} is too long for the name of the folder that a move creates");
             return Err(Failure::new(ResponseError::InvalidTopicException, message));
@@ -57,6 +61,7 @@ impl Broker {
             return Err(Failure::new(ResponseError::KafkaStorageError, cause));
         }
         self.partitions.move_replica(&replica, path);
+        call.access.changed(format_args!("topic:{topic} partition {index} to {}", path.display()));
         Ok(())
     }
 }

@@ -1,22 +1,32 @@
 //! AlterShareGroupOffsets (KIP-932): sets the start offsets of a share group without members.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
+use kafka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use millstream_group::{AlterShares, AlteredTopic};
+use millstream_metadata::access::{Operation, Resource};
 use millstream_types::TopicId;
 
 impl Broker {
     /// Responds after the offsets are stored.
     pub(crate) async fn alter_share_group_offsets(
         &self,
+        call: &Call<'_>,
         request: AlterShareGroupOffsetsRequest,
     ) -> AlterShareGroupOffsetsResponse {
-        let topics = request.topics.into_iter().map(|topic| {
+        let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+        for topic in request.topics {
+            match call.access.topic(Operation::Read, &topic.topic_name) {
+                Ok(()) => allowed.push(topic),
+                Err(failure) => denied.push(refused(topic, failure)),
+            }
+        }
+        let topics = allowed.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|one| (one.partition_index, one.start_offset));
             (topic.topic_name.to_string(), partitions.collect())
         });
@@ -25,7 +35,9 @@ impl Broker {
         self.shares.close_group(&request.group_id);
         match altered {
             Ok(topics) => {
-                AlterShareGroupOffsetsResponse::default().with_responses(topics.into_iter().map(answered).collect())
+                call.access.changed(Resource::group(&request.group_id));
+                AlterShareGroupOffsetsResponse::default()
+                    .with_responses(topics.into_iter().map(answered).chain(denied).collect())
             }
             Err(error) => {
                 let failure = Failure::from(error);
@@ -35,6 +47,16 @@ impl Broker {
             }
         }
     }
+}
+
+fn refused(topic: AlterShareGroupOffsetsRequestTopic, failure: Failure) -> AlterShareGroupOffsetsResponseTopic {
+    let failed = AlterShareGroupOffsetsResponsePartition::default()
+        .with_error_code(failure.code.code())
+        .with_error_message(failure.text());
+    let partitions = topic.partitions.iter().map(|one| failed.clone().with_partition_index(one.partition_index));
+    AlterShareGroupOffsetsResponseTopic::default()
+        .with_topic_name(topic.topic_name)
+        .with_partitions(partitions.collect())
 }
 
 fn answered(topic: AlteredTopic) -> AlterShareGroupOffsetsResponseTopic {

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::alter_client_quotas_request::EntryData as AcquireRequest;
 use kafka_protocol::messages::alter_client_quotas_response::{EntityData as Altered, EntryData as Done};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
@@ -9,6 +9,7 @@ use kafka_protocol::messages::describe_client_quotas_response::{EntityData, Entr
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
+use millstream_metadata::access::Operation;
 use millstream_metadata::quotas::{AlterQuotas, Entity, EntityKind};
 use millstream_protocol::{ResponseError, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +27,12 @@ enum Match {
 }
 
 impl Broker {
-    pub(crate) fn describe_client_quotas(&self, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
-        let wanted = match filter(&request.components) {
+    pub(crate) fn describe_client_quotas(
+        &self,
+        call: &Call<'_>,
+        request: DescribeClientQuotasRequest,
+    ) -> DescribeClientQuotasResponse {
+        let wanted = match call.access.cluster(Operation::DescribeConfigs).and_then(|()| filter(&request.components)) {
             Ok(wanted) => wanted,
             Err(failure) => {
                 return DescribeClientQuotasResponse::default()
@@ -52,7 +57,11 @@ impl Broker {
     }
 
     /// Applies each entity's changes as a separate decision.
-    pub(crate) async fn alter_client_quotas(&self, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
+    pub(crate) async fn alter_client_quotas(
+        &self,
+        call: &Call<'_>,
+        request: AlterClientQuotasRequest,
+    ) -> AlterClientQuotasResponse {
         let twice = named_twice(&request.entries);
         let mut answered = BTreeSet::new();
         let mut entries = Vec::with_capacity(request.entries.len());
@@ -65,6 +74,11 @@ impl Broker {
                 true => Err(Failure::new(ResponseError::InvalidRequest, "the entity appears twice in one request")),
                 false => self.alter_client_quota(&parts, &wish, request.validate_only).await,
             };
+            if done.is_ok() && !request.validate_only {
+                let names =
+                    parts.iter().map(|(kind, name)| format!("{kind}:{}", name.as_deref().unwrap_or("<default>")));
+                call.access.changed(names.collect::<Vec<_>>().join(" "));
+            }
             let entity = parts.into_iter().map(|(kind, name)| {
                 let name = name.map(StrBytes::from_string);
                 Altered::default().with_entity_type(StrBytes::from_string(kind)).with_entity_name(name)

@@ -1,7 +1,6 @@
 //! ConsumerGroupDescribe (KIP-848).
 
 use crate::codes::Failure;
-use crate::operations;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
@@ -11,6 +10,7 @@ use kafka_protocol::messages::consumer_group_describe_response::{
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::{ConsumerDescription, DescribedConsumer, Partitions};
 use millstream_metadata::Image;
+use millstream_metadata::access::{Operation, Resource};
 
 /// First version with the member type, classic or consumer.
 const TELLS_TYPE: i16 = 1;
@@ -26,22 +26,35 @@ impl Broker {
     ) -> ConsumerGroupDescribeResponse {
         let image = self.image();
         let groups = request.group_ids.into_iter().map(|id| {
-            let mut group = match self.coordinator.describe_consumer(&id) {
+            let mut group = match visible(call, &image, &id, || Ok(self.coordinator.describe_consumer(&id)?)) {
                 Ok(description) => described(description, &image, call.version),
-                Err(error) => {
-                    let failure = Failure::from(error);
+                Err(failure) => {
                     DescribedGroup::default().with_error_code(failure.code.code()).with_error_message(failure.text())
                 }
             };
             group.group_id = id;
             // A missing group has no authorized operations.
             if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = operations::GROUP;
+                group.authorized_operations = call.access.operations(Resource::group(&group.group_id));
             }
             group
         });
         ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
     }
+}
+
+/// Returns the description of a group if the client may describe the group and all its assigned topics.
+pub(super) fn visible(
+    call: &Call<'_>,
+    image: &Image,
+    group: &str,
+    describe: impl FnOnce() -> Result<ConsumerDescription, Failure>,
+) -> Result<ConsumerDescription, Failure> {
+    call.access.group(Operation::Describe, group)?;
+    let description = describe()?;
+    let topics = description.members.iter().flat_map(|member| member.assignment.keys().chain(member.target.keys()));
+    call.access.assigned(image, topics)?;
+    Ok(description)
 }
 
 fn described(description: ConsumerDescription, image: &Image, version: i16) -> DescribedGroup {

@@ -39,6 +39,7 @@ impl Broker {
             client_host: format!("/{}", call.peer),
             makes_ids: call.version >= MAKES_IDS,
             random: 0,
+            visible: call.access.visible_topics(),
         };
         match self.coordinator.consumer_heartbeat(heartbeat).await {
             Ok(beaten) => accepted(beaten),

@@ -5,6 +5,7 @@ use crate::service::{Broker, Call};
 use kafka_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use kafka_protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
 use millstream_metadata::Image;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::partitions::{Grow, added};
 use millstream_metadata::topics::TopicRef;
 use millstream_protocol::ResponseError;
@@ -41,6 +42,7 @@ impl Broker {
     }
 
     async fn grow(&self, call: &Call<'_>, topic: CreatePartitionsTopic, validate_only: bool) -> Result<(), Failure> {
+        call.access.topic(Operation::Alter, &topic.name)?;
         crate::topics::check_not_own(&topic.name)?;
         let assignments = topic.assignments.map(|assignments| {
             let brokers =
@@ -58,6 +60,9 @@ impl Broker {
         let count = |image: &Image| usize::try_from(added(image, &request).ok()?).ok();
         call.mutations.charge(&self.image(), call.version >= STRICT, count)?;
         self.quorum.ask(request).await?;
+        if !validate_only {
+            call.access.changed(Resource::topic(&topic.name));
+        }
         Ok(())
     }
 }

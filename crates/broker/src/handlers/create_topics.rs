@@ -8,6 +8,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreateTopi
 use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
+use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::topics::{Create, Created, Layout, check_new};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::BrokerId;
@@ -49,6 +50,10 @@ impl Broker {
         topic: CreatableTopic,
         validate_only: bool,
     ) -> Result<CreatableTopicResult, Failure> {
+        // The reserved name is invalid for everyone.
+        if topic.name.as_str() != millstream_metadata::topics::METADATA_TOPIC {
+            call.access.creation(&topic.name)?;
+        }
         crate::topics::check_not_own(&topic.name)?;
         let configs = options(&topic);
         let layout = match self.layout(&topic) {
@@ -64,6 +69,10 @@ impl Broker {
         let create = Create { name: topic.name.to_string(), id: self.new_topic_id(), layout, configs, validate_only };
         let Created { id, partitions, replication_factor } =
             self.create_topic(call, create, call.version >= STRICT).await?;
+        if !call.access.allows(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
+            let result = CreatableTopicResult::default().with_name(topic.name).with_topic_id(id.0);
+            return Ok(result.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code()));
+        }
         let views = config_views::of_topic(&self.image(), &overrides);
         Ok(CreatableTopicResult::default()
             .with_name(topic.name)

@@ -5,6 +5,7 @@ use kafka_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenResponse,
     ExpireDelegationTokenResponse, RenewDelegationTokenResponse,
 };
+use millstream_metadata::access::{Operation, Resource, ResourceType};
 use millstream_protocol::{ResponseError, StrBytes};
 
 /// Principal name of unauthenticated clients.
@@ -32,7 +33,17 @@ pub fn create_delegation_token(
     call: &Call<'_>,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
+    let asks = (StrBytes::from_static_str(USER), StrBytes::from(call.user.to_owned()));
+    let owner = request.owner_principal_name.filter(|name| !name.is_empty());
+    let (kind, name) =
+        owner.map_or_else(|| asks.clone(), |name| (request.owner_principal_type.unwrap_or_default(), name));
+    let owner = Resource { kind: ResourceType::User, name: &format!("{kind}:{name}") };
+    let may_create =
+        || (&kind, &name) == (&asks.0, &asks.1) || call.access.check(Operation::CreateTokens, owner).is_ok();
     let refusal = match refusal(call) {
+        ResponseError::DelegationTokenAuthDisabled if !may_create() => {
+            ResponseError::DelegationTokenAuthorizationFailed
+        }
         ResponseError::DelegationTokenAuthDisabled
             if request.renewers.iter().any(|renewer| renewer.principal_type.as_str() != USER) =>
         {
@@ -40,10 +51,6 @@ pub fn create_delegation_token(
         }
         refusal => refusal,
     };
-    let asks = (StrBytes::from_static_str(USER), StrBytes::from(call.user.to_owned()));
-    let owner = request.owner_principal_name.filter(|name| !name.is_empty());
-    let (kind, name) =
-        owner.map_or_else(|| asks.clone(), |name| (request.owner_principal_type.unwrap_or_default(), name));
     let response = CreateDelegationTokenResponse::default()
         .with_error_code(refusal.code())
         .with_principal_type(kind)

@@ -1,12 +1,13 @@
 //! DeleteRecords: advances the log start offset of partitions.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use futures::future::join_all;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_types::Offset;
 use std::time::Duration;
@@ -15,14 +16,15 @@ use std::time::Duration;
 const NONE: i64 = -1;
 
 impl Broker {
-    pub(crate) async fn delete_records(&self, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    pub(crate) async fn delete_records(&self, call: &Call<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
         let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let name = &topic.name;
             let partitions = topic.partitions.iter().map(|partition| async move {
                 let result = DeleteRecordsPartitionResult::default().with_partition_index(partition.partition_index);
-                match self.delete_before((name, partition.partition_index), Offset(partition.offset), limit).await {
+                match self.delete_before(call, (name, partition.partition_index), Offset(partition.offset), limit).await
+                {
                     Ok(start) => result.with_low_watermark(start.0),
                     Err(failure) => result.with_low_watermark(NONE).with_error_code(failure.code.code()),
                 }
@@ -39,10 +41,12 @@ impl Broker {
     /// Returns the low watermark: the lowest log start offset of all running replicas.
     async fn delete_before(
         &self,
+        call: &Call<'_>,
         (topic, partition): (&str, i32),
         before: Offset,
         limit: Duration,
     ) -> Result<Offset, Failure> {
+        call.access.topic(Operation::Delete, topic)?;
         let handle = self.partition(topic, partition)?;
         crate::topics::check_not_own(topic)?;
         if crate::topics::is_internal(topic) {
@@ -50,6 +54,7 @@ impl Broker {
             return Err(Failure::new(ResponseError::InvalidTopicException, message));
         }
         let start = handle.delete_records(before).await?;
+        call.access.changed(format_args!("topic:{topic} partition {partition} before {start}"));
         Ok(handle.deleted_everywhere(start, limit).await?)
     }
 }

@@ -1,27 +1,42 @@
 //! DeleteShareGroupOffsets (KIP-932): deletes a share group's offsets of some topics. The group must have no members.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
 use kafka_protocol::messages::delete_share_group_offsets_response::{
     DeleteShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponseTopic,
 };
 use millstream_group::DeletedTopic;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_types::TopicId;
 
 impl Broker {
     /// Responds after the deletion is stored.
     pub(crate) async fn delete_share_group_offsets(
         &self,
+        call: &Call<'_>,
         request: DeleteShareGroupOffsetsRequest,
     ) -> DeleteShareGroupOffsetsResponse {
-        let topics = request.topics.into_iter().map(|topic| topic.topic_name.to_string()).collect();
+        let (mut topics, mut denied) = (Vec::new(), Vec::new());
+        for topic in request.topics {
+            match call.access.topic(Operation::Read, &topic.topic_name) {
+                Ok(()) => topics.push(topic.topic_name.to_string()),
+                Err(failure) => denied.push(
+                    DeleteShareGroupOffsetsResponseTopic::default()
+                        .with_topic_name(topic.topic_name)
+                        .with_error_code(failure.code.code())
+                        .with_error_message(failure.text()),
+                ),
+            }
+        }
         let deleted = self.coordinator.delete_share_offsets(&request.group_id, Some(topics)).await;
         self.shares.close_group(&request.group_id);
         match deleted {
             Ok(topics) => {
-                DeleteShareGroupOffsetsResponse::default().with_responses(topics.into_iter().map(answered).collect())
+                call.access.changed(Resource::group(&request.group_id));
+                DeleteShareGroupOffsetsResponse::default()
+                    .with_responses(topics.into_iter().map(answered).chain(denied).collect())
             }
             Err(error) => {
                 let failure = Failure::from(error);

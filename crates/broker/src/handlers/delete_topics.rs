@@ -8,6 +8,7 @@ use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use millstream_metadata::Image;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::topics::{Delete, TopicRef, find};
 use millstream_protocol::ResponseError;
 use millstream_types::TopicId;
@@ -25,6 +26,10 @@ impl Broker {
             let asked = DeletableTopicResult::default().with_name(topic.name.clone()).with_topic_id(topic.topic_id);
             responses.push(match self.delete_one(call, topic).await {
                 Ok((id, name)) => asked.with_name(Some(name)).with_topic_id(id.0),
+                Err(failure) if failure.code == ResponseError::TopicAuthorizationFailed && asked.name.is_none() => {
+                    let name = self.visible_name(call, TopicId(asked.topic_id));
+                    asked.with_name(name).with_error_code(failure.code.code()).with_error_message(failure.text())
+                }
                 Err(failure) => asked.with_error_code(failure.code.code()).with_error_message(failure.text()),
             });
         }
@@ -43,6 +48,7 @@ impl Broker {
                 return Err(Failure::new(ResponseError::InvalidRequest, "name the topic or give its id, not both"));
             }
             Some(name) => {
+                self.check_deletion(call, &name)?;
                 check_not_own(&name)?;
                 TopicRef::Name(name.to_string())
             }
@@ -50,6 +56,9 @@ impl Broker {
                 return Err(Failure::new(ResponseError::InvalidRequest, "name the topic or give its id"));
             }
             None => {
+                if !call.access.allows(Operation::Delete, Resource::CLUSTER) {
+                    call.access.of_id(Operation::Delete, &self.image(), id)?;
+                }
                 self.image().topic(id).map_or(Ok(()), |topic| check_not_own(&topic.name))?;
                 TopicRef::Id(id)
             }
@@ -57,6 +66,21 @@ impl Broker {
         let count = |image: &Image| Some(find(image, &topic).ok()?.partitions.len());
         call.mutations.charge(&self.image(), call.version >= STRICT, count)?;
         let deleted = self.quorum.ask(Delete { topic }).await?;
+        call.access.changed(Resource::topic(&deleted.name));
         Ok((deleted.id, TopicName(StrBytes::from_string(deleted.name))))
+    }
+
+    /// Checks the permission to delete by name. A client that may describe the topic learns that it is missing.
+    fn check_deletion(&self, call: &Call<'_>, name: &str) -> Result<(), Failure> {
+        if call.access.allows(Operation::Delete, Resource::CLUSTER) {
+            return Ok(());
+        }
+        call.access.named(Operation::Describe, &self.image(), name)?;
+        call.access.topic(Operation::Delete, name)
+    }
+
+    fn visible_name(&self, call: &Call<'_>, id: TopicId) -> Option<TopicName> {
+        let name = self.image().topic(id)?.name.to_string();
+        call.access.sees(Resource::topic(&name)).then(|| TopicName(name.into()))
     }
 }

@@ -1,11 +1,11 @@
 //! DescribeCluster: the brokers of the cluster.
 
 use crate::endpoints;
-use crate::operations;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::BrokerId as WireBroker;
 use kafka_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use kafka_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use millstream_metadata::access::Resource;
 use millstream_protocol::ResponseError;
 
 /// Kafka's number for the endpoint type "brokers".
@@ -48,7 +48,7 @@ impl Broker {
             .with_controller_id(WireBroker(self.settings.node.0))
             .with_brokers(brokers.collect());
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = operations::CLUSTER;
+            response.cluster_authorized_operations = call.access.operations(Resource::CLUSTER);
         }
         response
     }

@@ -2,12 +2,13 @@
 
 use crate::codes::Failure;
 use crate::config_views::{self, View};
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use crate::topics;
 use kafka_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use millstream_metadata::access::Operation;
 use millstream_protocol::{ResponseError, StrBytes};
 
 /// Resource types in Kafka's protocol.
@@ -19,7 +20,7 @@ pub(crate) const GROUP: i8 = 32;
 const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 impl Broker {
-    pub(crate) fn describe_configs(&self, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+    pub(crate) fn describe_configs(&self, call: &Call<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
         if request.resources.iter().any(|resource| !KINDS.contains(&resource.resource_type)) {
             return refused(request);
         }
@@ -28,12 +29,14 @@ impl Broker {
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
-            let told = match resource.resource_type {
+            let allowed =
+                call.access.configs(Operation::DescribeConfigs, resource.resource_type, &resource.resource_name);
+            let told = allowed.and_then(|()| match resource.resource_type {
                 BROKER_LOGGER => self.loggers(&resource.resource_name),
                 _ => self
                     .views(&resource)
                     .map(|views| views.into_iter().map(|view| describe(view, synonyms, docs)).collect::<Vec<_>>()),
-            };
+            });
             match told {
                 Ok(mut configs) => {
                     configs.retain(|config| is_wanted(&resource, config));

@@ -1,7 +1,6 @@
 //! DescribeGroups.
 
 use crate::codes::Failure;
-use crate::operations;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use kafka_protocol::messages::describe_groups_response::{
@@ -9,6 +8,7 @@ use kafka_protocol::messages::describe_groups_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::{DescribedMember, Description};
+use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::ResponseError;
 
 /// First version with an error for a missing group (KIP-1043). Earlier versions describe it as dead.
@@ -18,13 +18,14 @@ const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 impl Broker {
     pub(crate) fn describe_groups(&self, call: &Call<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
         let groups = request.groups.into_iter().map(|id| {
-            let mut group = match self.coordinator.describe(&id) {
+            let allowed = call.access.group(Operation::Describe, &id);
+            let mut group = match allowed.and_then(|()| Ok(self.coordinator.describe(&id)?)) {
                 Ok(description) => described(description),
-                Err(error) => failed(call, error.into()),
+                Err(failure) => failed(call, failure),
             };
             group.group_id = id;
             if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = operations::GROUP;
+                group.authorized_operations = call.access.operations(Resource::group(&group.group_id));
             }
             group
         });

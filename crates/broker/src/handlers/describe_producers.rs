@@ -1,26 +1,32 @@
 //! DescribeProducers: active producers of a partition and their open transactions.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, ProducerId as WireProducer};
+use millstream_metadata::access::Operation;
 use millstream_txn::SnapshotEntry;
 
 impl Broker {
-    pub(crate) fn describe_producers(&self, request: DescribeProducersRequest) -> DescribeProducersResponse {
+    pub(crate) fn describe_producers(
+        &self,
+        call: &Call<'_>,
+        request: DescribeProducersRequest,
+    ) -> DescribeProducersResponse {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partition_indexes.iter().map(|index| self.producers_of(&topic.name, *index));
+            let partitions = topic.partition_indexes.iter().map(|index| self.producers_of(call, &topic.name, *index));
             let partitions = partitions.collect();
             TopicResponse::default().with_name(topic.name).with_partitions(partitions)
         });
         DescribeProducersResponse::default().with_topics(topics.collect())
     }
 
-    fn producers_of(&self, topic: &str, index: i32) -> PartitionResponse {
+    fn producers_of(&self, call: &Call<'_>, topic: &str, index: i32) -> PartitionResponse {
         let response = PartitionResponse::default().with_partition_index(index);
         let found = millstream_metadata::topics::check_name(topic).map_err(Failure::from);
+        let found = found.and_then(|()| call.access.topic(Operation::Read, topic));
         match found.and_then(|()| self.partition(topic, index)) {
             Ok(handle) => response.with_active_producers(handle.active_producers().iter().map(described).collect()),
             Err(failure) => response.with_error_code(failure.code.code()).with_error_message(failure.text()),

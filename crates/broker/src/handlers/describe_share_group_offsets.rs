@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets (KIP-932): start offsets and lag of a share group.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
@@ -12,6 +12,7 @@ use kafka_protocol::messages::describe_share_group_offsets_response::{
 };
 use millstream_group::share::{ShareKey, Summary, UNKNOWN};
 use millstream_metadata::Image;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::messages::DescribeShareGroupOffsetsResponse;
 use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ type RequestedTopics = Vec<(String, Option<TopicId>, Vec<i32>)>;
 impl Broker {
     pub(crate) async fn describe_share_group_offsets(
         &self,
+        call: &Call<'_>,
         request: DescribeShareGroupOffsetsRequest,
     ) -> DescribeShareGroupOffsetsResponse {
         let mut lags = Vec::new();
@@ -29,7 +31,7 @@ impl Broker {
         for group in request.groups {
             let id = group.group_id.clone();
             let before = lags.len();
-            let answer = match self.share_offsets(group, &mut lags).await {
+            let answer = match self.share_offsets(call, group, &mut lags).await {
                 Ok(topics) => Group::default().with_topics(topics),
                 Err(failure) => {
                     lags.truncate(before);
@@ -43,18 +45,26 @@ impl Broker {
 
     async fn share_offsets(
         &self,
+        call: &Call<'_>,
         group: DescribeShareGroupOffsetsRequestGroup,
         lags: &mut Vec<i64>,
     ) -> Result<Vec<Topic>, Failure> {
+        call.access.group(Operation::Describe, &group.group_id)?;
+        let is_listing = group.topics.is_none();
         let image = self.image();
         let id: Arc<str> = Arc::from(group.group_id.as_str());
         let mut topics = Vec::new();
         for (name, topic, partitions) in self.asked_shares(group, &image)? {
+            if is_listing && !call.access.sees(Resource::topic(&name)) {
+                continue;
+            }
+            let denied = call.access.topic(Operation::Describe, &name).err();
+            let topic = topic.filter(|_| denied.is_none());
             let mut answers = Vec::with_capacity(partitions.len());
             for partition in partitions {
                 let (answer, lag) = match topic {
                     Some(topic) => self.share_offset(ShareKey { group: id.clone(), topic, partition }).await,
-                    None => (nothing(partition), UNKNOWN),
+                    None => (denied.clone().map_or_else(|| nothing(partition), |it| refused(partition, it)), UNKNOWN),
                 };
                 answers.push(answer);
                 lags.push(lag);

@@ -1,7 +1,6 @@
 //! DescribeTopicPartitions: topics with their partitions, in pages (KIP-966).
 
 use crate::codes::Failure;
-use crate::operations;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -9,6 +8,7 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use kafka_protocol::messages::{
     BrokerId as WireBroker, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
+use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Partition, Topic};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::{BrokerId, TopicPartition};
@@ -34,11 +34,23 @@ impl Broker {
             }
             names = names.split_off(first);
         }
+        let mut denied = Vec::new();
+        if all {
+            names.retain(|name| call.access.sees(Resource::topic(name)));
+        } else {
+            denied.extend(names.extract_if(.., |name| call.access.topic(Operation::Describe, name).is_err()));
+        }
         let start = cursor.filter(|(name, _)| names.first() == Some(name)).map_or(0, |(_, partition)| partition);
         let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
         let mut page =
             Page { broker: self, image: &image, listener: call.listener, left: limit, topics: Vec::new(), next: None };
         page.fill(names, start, all);
+        for topic in &mut page.topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            topic.topic_authorized_operations = call.access.operations(Resource::topic(name));
+        }
+        let code = ResponseError::TopicAuthorizationFailed;
+        page.topics.extend(denied.iter().map(|name| failed(name, code).with_is_internal(false)));
         DescribeTopicPartitionsResponse::default().with_topics(page.topics).with_next_cursor(page.next)
     }
 }
@@ -90,8 +102,7 @@ impl Page<'_> {
                 .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
                 .with_topic_id(topic.id.0)
                 .with_is_internal(crate::topics::is_internal(&topic.name))
-                .with_partitions(told)
-                .with_topic_authorized_operations(operations::TOPIC),
+                .with_partitions(told),
         );
         next
     }
@@ -130,7 +141,7 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
         Err(error) => Failure::from(error).code,
         Ok(()) => ResponseError::UnknownTopicOrPartition,
     };
-    failed(name, code).with_is_internal(false).with_topic_authorized_operations(operations::TOPIC)
+    failed(name, code).with_is_internal(false)
 }
 
 /// Response to an invalid cursor. The protocol has no top-level error code, so every topic gets the error.

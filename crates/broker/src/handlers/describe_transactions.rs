@@ -1,33 +1,41 @@
 //! DescribeTransactions.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
 };
 use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId as WireProducer, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_txn::Transaction;
 use std::collections::BTreeMap;
 
 impl Broker {
-    pub(crate) fn describe_transactions(&self, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
-        let describe = |id: TransactionalId| match self.coordinator.describe_transaction(&id) {
-            Ok(transaction) => described(id, &transaction),
-            Err(error) => {
-                TransactionState::default().with_transactional_id(id).with_error_code(Failure::from(error).code.code())
-            }
+    pub(crate) fn describe_transactions(
+        &self,
+        call: &Call<'_>,
+        request: DescribeTransactionsRequest,
+    ) -> DescribeTransactionsResponse {
+        let find = |id: &str| -> Result<_, Failure> {
+            call.access.transactional_id(Operation::Describe, id)?;
+            Ok(self.coordinator.describe_transaction(id)?)
+        };
+        let describe = |id: TransactionalId| match find(&id) {
+            Ok(transaction) => described(call, id, &transaction),
+            Err(failure) => TransactionState::default().with_transactional_id(id).with_error_code(failure.code.code()),
         };
         let states = request.transactional_ids.into_iter().map(describe).collect();
         DescribeTransactionsResponse::default().with_transaction_states(states)
     }
 }
 
-fn described(id: TransactionalId, transaction: &Transaction) -> TransactionState {
+fn described(call: &Call<'_>, id: TransactionalId, transaction: &Transaction) -> TransactionState {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in &transaction.partitions {
         topics.entry(&partition.topic).or_default().push(partition.index);
     }
+    topics.retain(|topic, _| call.access.sees(Resource::topic(topic)));
     let topics = topics.into_iter().map(|(topic, partitions)| {
         let name = TopicName(StrBytes::from_string(topic.to_owned()));
         TopicData::default().with_topic(name).with_partitions(partitions)

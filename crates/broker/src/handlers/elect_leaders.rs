@@ -1,7 +1,7 @@
 //! ElectLeaders: elects the preferred leader of partitions, or any remaining replica.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use millstream_metadata::leaders::{Elect, preferred};
@@ -15,7 +15,7 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 impl Broker {
-    pub(crate) async fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    pub(crate) async fn elect_leaders(&self, call: &Call<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
         let kind = request.election_type;
         let is_known = kind == PREFERRED || kind == UNCLEAN;
         // An empty list elects nothing, even with an unknown election type.
@@ -23,14 +23,14 @@ impl Broker {
         let code = if is_known || !asks { 0 } else { ResponseError::InvalidRequest.code() };
         let answer = ElectLeadersResponse::default().with_error_code(code);
         let Some(topics) = request.topic_partitions else {
-            let results = if is_known { self.elect_everywhere(kind).await } else { Vec::new() };
+            let results = if is_known { self.elect_everywhere(call, kind).await } else { Vec::new() };
             return answer.with_replica_election_results(results);
         };
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             let mut tried = Vec::with_capacity(topic.partitions.len());
             for index in topic.partitions {
-                tried.push(result(index, self.elect(&topic.topic, index, kind).await));
+                tried.push(result(index, self.elect(call, &topic.topic, index, kind).await));
             }
             results.push(ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(tried));
         }
@@ -38,12 +38,12 @@ impl Broker {
     }
 
     /// Runs the election for all topics. Partitions that need no election are left out of the response.
-    async fn elect_everywhere(&self, kind: i8) -> Vec<ReplicaElectionResult> {
+    async fn elect_everywhere(&self, call: &Call<'_>, kind: i8) -> Vec<ReplicaElectionResult> {
         let mut results = Vec::new();
         for topic in self.image().topics() {
             let mut tried = Vec::new();
             for (index, _) in topic.partitions() {
-                match self.elect(&topic.name, index.0, kind).await {
+                match self.elect(call, &topic.name, index.0, kind).await {
                     Err(failure) if failure.code == ResponseError::ElectionNotNeeded => {}
                     done => tried.push(result(index.0, done)),
                 }
@@ -54,7 +54,7 @@ impl Broker {
         results
     }
 
-    async fn elect(&self, topic: &str, index: i32, kind: i8) -> Result<(), Failure> {
+    async fn elect(&self, call: &Call<'_>, topic: &str, index: i32, kind: i8) -> Result<(), Failure> {
         if kind != PREFERRED && kind != UNCLEAN {
             let message = format!("unknown election type {kind}; expected {PREFERRED} preferred or {UNCLEAN} unclean");
             return Err(Failure::new(ResponseError::InvalidRequest, message));
@@ -70,7 +70,9 @@ impl Broker {
         self.quorum.ask(request).await.map_err(|error| match error {
             QuorumError::Refused(_) => not_available(kind),
             other => other.into(),
-        })
+        })?;
+        call.access.changed(format_args!("topic:{topic} partition {index}"));
+        Ok(())
     }
 }
 

@@ -17,7 +17,8 @@ use crate::service::{Broker, Call};
 use crate::topics;
 use futures::future::select_all;
 use kafka_protocol::messages::fetch_request::FetchRequest;
-use millstream_metadata::CLUSTER_LISTENER;
+use millstream_metadata::access::{Operation, Resource};
+use millstream_metadata::{CLUSTER_LISTENER, Image, Topic};
 use millstream_partition::{Isolation, PartitionHandle};
 use millstream_protocol::{FetchAnswer, NodeEndpoint, PartitionAnswer, ResponseError, TopicAnswer};
 use millstream_telemetry::catalogue::{FETCH_SESSION_EVICTIONS, FETCH_SESSIONS};
@@ -63,6 +64,25 @@ fn refused(call: &Call<'_>, request: &FetchRequest, code: i16) -> Assembly {
     assembly
 }
 
+/// Returns a topic that the client may fetch. Every fetch of a session checks again, so a revocation applies at once.
+fn readable<'a>(
+    call: &Call<'_>,
+    image: &'a Image,
+    key: &TopicKey,
+    is_replica: bool,
+) -> Result<&'a Arc<Topic>, Failure> {
+    if is_replica {
+        let code = ResponseError::TopicAuthorizationFailed;
+        call.access.cluster(Operation::ClusterAction).map_err(|failure| Failure { code, ..failure })?;
+    }
+    match key {
+        TopicKey::Id(id) if is_replica => topics::of_id(image, *id),
+        TopicKey::Name(name) if is_replica => topics::named(image, name),
+        TopicKey::Id(id) => call.access.of_id(Operation::Read, image, *id),
+        TopicKey::Name(name) => call.access.named(Operation::Read, image, name),
+    }
+}
+
 impl Broker {
     pub(crate) async fn fetch(&self, call: &Call<'_>, request: FetchRequest) -> Assembly {
         if call.listener == CLUSTER_LISTENER && follower(&request).is_some() {
@@ -82,7 +102,7 @@ impl Broker {
                 return Assembly::new(answer, isolation);
             }
         };
-        let targets = self.targets(&asked, &context);
+        let targets = self.targets(call, &asked, &context);
         let found = self.gather(&asked, &targets, isolation).await;
         let mut assembly =
             Assembly::new(FetchAnswer { session_id: context.session, ..FetchAnswer::default() }, isolation);
@@ -111,6 +131,7 @@ impl Broker {
                 true => image.topic(TopicId(topic.topic_id)),
                 false => image.topic_named(&topic.topic),
             };
+            let found = found.filter(|topic| call.access.allows(Operation::Read, Resource::topic(&topic.name)));
             let is_there = |index| found.is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some());
             topic.partitions.iter().any(|partition| is_there(partition.partition))
         })
@@ -148,7 +169,7 @@ impl Broker {
         context
     }
 
-    fn targets(&self, asked: &FetchLimits, context: &Context) -> Vec<Target> {
+    fn targets(&self, call: &Call<'_>, asked: &FetchLimits, context: &Context) -> Vec<Target> {
         let image = self.image();
         let mut last: Option<(TopicKey, _)> = None;
         let mut targets = Vec::with_capacity(context.partitions.len());
@@ -156,10 +177,7 @@ impl Broker {
             let topic = match &last {
                 Some((known, topic)) if *known == key.0 => topic,
                 _ => {
-                    let topic = match &key.0 {
-                        TopicKey::Id(id) => topics::of_id(&image, *id),
-                        TopicKey::Name(name) => topics::named(&image, name),
-                    };
+                    let topic = readable(call, &image, &key.0, asked.replica.is_some());
                     &last.insert((key.0.clone(), topic)).1
                 }
             };

@@ -8,6 +8,7 @@ use kafka_protocol::messages::{BrokerId as WireBroker, FindCoordinatorRequest};
 use kafka_protocol::protocol::StrBytes;
 use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_group::share::{NoShareKey, ShareKey};
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_types::BrokerId;
 
@@ -46,6 +47,13 @@ impl Broker {
     }
 
     async fn coordinator_of(&self, call: &Call<'_>, kind: i8, key: &str) -> Result<CoordinatorEndpoint, Failure> {
+        match kind {
+            GROUP => call.access.group(Operation::Describe, key)?,
+            TRANSACTION => call.access.transactional_id(Operation::Describe, key)?,
+            SHARE if call.version >= KNOWS_SHARES => call.access.cluster(Operation::ClusterAction)?,
+            // The other kinds are invalid.
+            _ => {}
+        }
         let unavailable = |message: String| Failure::new(ResponseError::CoordinatorNotAvailable, message);
         let (topic, partition) = match kind {
             GROUP => (OFFSETS_TOPIC, self.coordinator.partition_of(key).await?),

@@ -4,6 +4,7 @@ use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use crate::transactions::told;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId as WireProducer};
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_txn::Identity;
 use millstream_types::{ProducerEpoch, ProducerId};
@@ -18,7 +19,7 @@ impl Broker {
         request: InitProducerIdRequest,
     ) -> InitProducerIdResponse {
         let transactional_id = request.transactional_id.as_ref().map(|id| id.as_str());
-        let (code, Identity { producer, epoch }) = match self.init(&request).await {
+        let (code, Identity { producer, epoch }) = match self.init(call, &request).await {
             Ok(identity) => (0, identity),
             Err(failure) => {
                 // The response has no error message field, so the message goes to the log.
@@ -32,7 +33,11 @@ impl Broker {
             .with_producer_epoch(epoch.0)
     }
 
-    async fn init(&self, request: &InitProducerIdRequest) -> Result<Identity, Failure> {
+    async fn init(&self, call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Identity, Failure> {
+        match &request.transactional_id {
+            Some(id) => call.access.transactional_id(Operation::Write, id)?,
+            None => call.access.idempotence()?,
+        }
         let expected =
             Identity { producer: ProducerId(request.producer_id.0), epoch: ProducerEpoch(request.producer_epoch) };
         let (has_id, has_epoch) = (expected.producer != ProducerId::NONE, expected.epoch != ProducerEpoch::NONE);

@@ -1,22 +1,26 @@
 //! ListGroups.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::list_groups_request::ListGroupsRequest;
 use kafka_protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::ListFilter;
+use millstream_metadata::access::Resource;
 
 impl Broker {
-    pub(crate) fn list_groups(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
+    pub(crate) fn list_groups(&self, call: &Call<'_>, request: &ListGroupsRequest) -> ListGroupsResponse {
         let filter = ListFilter {
             states: request.states_filter.iter().map(ToString::to_string).collect(),
             types: request.types_filter.iter().map(ToString::to_string).collect(),
         };
         match self.coordinator.list(&filter) {
             Err(error) => ListGroupsResponse::default().with_error_code(Failure::from(error).code.code()),
-            Ok(listed) => {
+            Ok(mut listed) => {
+                if !call.access.sees(Resource::CLUSTER) {
+                    listed.retain(|group| call.access.sees(Resource::group(&group.group)));
+                }
                 let groups = listed.into_iter().map(|group| {
                     ListedGroup::default()
                         .with_group_id(GroupId(group.group.into()))

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use millstream_metadata::access::Operation;
 use millstream_partition::{Isolation, OffsetAt, TimeQuery};
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -33,6 +34,15 @@ impl Broker {
         let mut told = BTreeSet::new();
         for topic in request.message.topics {
             let name = &topic.name;
+            if isolation.is_ok()
+                && let Err(failure) = call.access.topic(Operation::Describe, name)
+            {
+                let denied =
+                    topic.partitions.iter().map(|one| answer(call.version, one.partition_index, Err(failure.clone())));
+                topics
+                    .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(denied.collect()));
+                continue;
+            }
             let is_again = |index| twice.contains(&(name.clone(), index));
             let (isolation, told) = (&isolation, &mut told);
             let answers: Vec<_> = topic

@@ -1,16 +1,21 @@
 //! ListTransactions: the transactions that this broker coordinates.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 use kafka_protocol::messages::{ListTransactionsRequest, ProducerId as WireProducer, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use millstream_metadata::access::Resource;
 use millstream_protocol::ResponseError;
 use millstream_txn::{ListFilter, TransactionState as State};
 use millstream_types::ProducerId;
 
 impl Broker {
-    pub(crate) fn list_transactions(&self, request: ListTransactionsRequest) -> ListTransactionsResponse {
+    pub(crate) fn list_transactions(
+        &self,
+        call: &Call<'_>,
+        request: ListTransactionsRequest,
+    ) -> ListTransactionsResponse {
         let response = ListTransactionsResponse::default();
         let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
         let compiled = pattern.as_deref().and_then(millstream_re2::compile);
@@ -31,7 +36,8 @@ impl Broker {
         }
         match self.coordinator.list_transactions(&filter) {
             Err(error) => response.with_error_code(Failure::from(error).code.code()),
-            Ok(found) => {
+            Ok(mut found) => {
+                found.retain(|(id, _)| call.access.sees(Resource::transactional_id(id)));
                 let passes = |id: &str| compiled.as_ref().is_none_or(|pattern| pattern.is_match(id));
                 let states = found.into_iter().filter(|(id, _)| passes(id)).map(|(id, transaction)| {
                     TransactionState::default()

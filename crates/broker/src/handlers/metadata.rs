@@ -2,7 +2,6 @@
 
 use crate::codes::Failure;
 use crate::endpoints;
-use crate::operations;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use kafka_protocol::messages::metadata_response::{
@@ -10,6 +9,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId as WireBroker, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Topic};
 use millstream_protocol::ResponseError;
 use millstream_types::{BrokerId, TopicId, TopicPartition};
@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 /// support it.
 const TOPICS_BY_ID: i16 = 12;
 const HAS_IDS: i16 = 10;
+const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
 impl Broker {
     pub(crate) async fn metadata(&self, call: &Call<'_>, request: MetadataRequest) -> MetadataResponse {
@@ -31,16 +32,20 @@ impl Broker {
             return refused(wanted.unwrap_or_default(), code);
         }
         let topics = match wanted {
-            None => self.image().topics().map(|topic| self.describe(&self.image(), call, topic)).collect(),
+            None => {
+                let image = self.image();
+                let visible = image.topics().filter(|topic| call.access.sees(Resource::topic(&topic.name)));
+                visible.map(|topic| self.describe(&image, call, topic)).collect()
+            }
             Some(wanted) => self.wanted(call, wanted, request.allow_auto_topic_creation).await,
         };
-        let topics =
-            topics.into_iter().map(|topic: MetadataResponseTopic| match request.include_topic_authorized_operations {
-                true if topic.error_code != ResponseError::UnknownTopicId.code() => {
-                    topic.with_topic_authorized_operations(operations::TOPIC)
-                }
-                _ => topic,
-            });
+        let topics = topics.into_iter().map(|topic: MetadataResponseTopic| match &topic.name {
+            Some(name) if request.include_topic_authorized_operations && topic.error_code != DENIED.code() => {
+                let operations = call.access.operations(Resource::topic(name));
+                topic.with_topic_authorized_operations(operations)
+            }
+            _ => topic,
+        });
         let image = self.image();
         let mut response = MetadataResponse::default()
             .with_brokers(brokers(&image, call))
@@ -48,7 +53,7 @@ impl Broker {
             .with_controller_id(WireBroker(self.settings.node.0))
             .with_topics(topics.collect());
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = operations::CLUSTER;
+            response.cluster_authorized_operations = call.access.operations(Resource::CLUSTER);
         }
         response
     }
@@ -79,9 +84,9 @@ impl Broker {
 
     fn by_id(&self, call: &Call<'_>, id: TopicId) -> MetadataResponseTopic {
         let image = self.image();
-        match image.topic(id) {
-            Some(topic) => self.describe(&image, call, topic),
-            None => failed(None, id, ResponseError::UnknownTopicId),
+        match call.access.of_id(Operation::Describe, &image, id) {
+            Ok(topic) => self.describe(&image, call, topic),
+            Err(failure) => failed(None, id, failure.code),
         }
     }
 
@@ -111,11 +116,15 @@ impl Broker {
     }
 
     async fn by_name(&self, call: &Call<'_>, name: TopicName, create: bool) -> MetadataResponseTopic {
+        if call.access.topic(Operation::Describe, &name).is_err() {
+            return failed(Some(name), TopicId::ZERO, DENIED).with_is_internal(false);
+        }
         let image = self.image();
         if let Some(topic) = image.topic_named(&name) {
             return self.describe(&image, call, topic);
         }
         let code = match millstream_metadata::topics::check_name(&name) {
+            _ if create && self.settings.auto_create_topics && call.access.creation(&name).is_err() => DENIED,
             Err(error) => Failure::from(error).code,
             Ok(()) if create && self.settings.auto_create_topics => match self.auto_create(call, &name).await {
                 Ok(()) => ResponseError::LeaderNotAvailable,

@@ -10,6 +10,7 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::{ByTopic, CommitRequest, OffsetCommit};
 use millstream_metadata::Image;
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::OffsetCommitRequest;
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -31,21 +32,22 @@ impl Broker {
         let OffsetCommitRequest { message: request, topic_ids } = request;
         let image = self.image();
         let mut answers = Answers::default();
+        let allowed = call.access.group(Operation::Read, &request.group_id);
         let ids = topic_ids.into_iter().map(TopicId).chain(std::iter::repeat(TopicId::ZERO));
         let mut topics = Vec::with_capacity(request.topics.len());
         for (topic, id) in request.topics.iter().zip(ids) {
-            let by_id = call.version >= TOPICS_BY_ID;
-            let known = if by_id { image.topic(id) } else { image.topic_named(&topic.name) };
+            let known = allowed.clone().and_then(|()| match call.version >= TOPICS_BY_ID {
+                true => call.access.of_id(Operation::Read, &image, id),
+                false => call.access.named(Operation::Read, &image, &topic.name),
+            });
             match known {
                 // A missing topic appears in the response even if the request lists no partitions for it.
-                None => {
-                    let unknown =
-                        if by_id { ResponseError::UnknownTopicId } else { ResponseError::UnknownTopicOrPartition };
+                Err(failure) => {
                     let place = answers.topic(topic, id);
-                    answers.all(place, topic, unknown);
+                    answers.all(place, topic, failure.code);
                 }
-                Some(_) if topic.partitions.is_empty() => {}
-                Some(known) => {
+                Ok(_) if topic.partitions.is_empty() => {}
+                Ok(known) => {
                     let place = answers.place_or_topic(topic, known.id);
                     let index = |sent: &OffsetCommitRequestPartition| PartitionIndex(sent.partition_index);
                     let (here, elsewhere): (Vec<_>, Vec<_>) =

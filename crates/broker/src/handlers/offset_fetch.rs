@@ -10,6 +10,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{GroupId, TopicName};
 use millstream_group::{ByTopic, FetchRequest, FetchedOffset};
 use millstream_metadata::Image;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::OffsetFetchRequest;
 use millstream_types::{LeaderEpoch, Offset, TopicId};
@@ -37,7 +38,7 @@ impl Broker {
                     require_stable: request.require_stable,
                 };
                 let Some(topics) = group.topics else {
-                    return by_id(&image, self.group_offsets(group.group_id, &fetch));
+                    return by_id(&image, self.group_offsets(call, group.group_id, fetch));
                 };
                 let (known, unknown) = match call.version >= TOPICS_BY_ID {
                     true => named(&image, topics, &ids),
@@ -47,7 +48,7 @@ impl Broker {
                 let asked =
                     asked.map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes });
                 fetch.topics = Some(asked.collect());
-                let mut found = by_id(&image, self.group_offsets(group.group_id, &fetch));
+                let mut found = by_id(&image, self.group_offsets(call, group.group_id, fetch));
                 if found.error_code == 0 {
                     found.topics.extend(unknown);
                 }
@@ -67,12 +68,11 @@ impl Broker {
             topics: topics.clone(),
             require_stable: request.require_stable,
         };
-        match self.coordinator.fetch(&fetch) {
-            Ok(found) => {
-                OffsetFetchResponse::default().with_topics(found.into_iter().map(|topic| single(topic, 0)).collect())
-            }
-            Err(error) => {
-                let code = Failure::from(error).code.code();
+        match self.visible_offsets(call, fetch) {
+            Ok(found) => OffsetFetchResponse::default()
+                .with_topics(found.into_iter().map(|(topic, code)| single(topic, code)).collect()),
+            Err(failure) => {
+                let code = failure.code.code();
                 let response = OffsetFetchResponse::default().with_error_code(code);
                 if call.version >= TELLS_GROUP_ERROR {
                     return response;
@@ -83,12 +83,30 @@ impl Broker {
         }
     }
 
-    fn group_offsets(&self, id: GroupId, fetch: &FetchRequest) -> OffsetFetchResponseGroup {
+    fn group_offsets(&self, call: &Call<'_>, id: GroupId, fetch: FetchRequest) -> OffsetFetchResponseGroup {
         let response = OffsetFetchResponseGroup::default().with_group_id(id);
-        match self.coordinator.fetch(fetch) {
-            Ok(found) => response.with_topics(found.into_iter().map(one_of_many).collect()),
-            Err(error) => response.with_error_code(Failure::from(error).code.code()),
+        match self.visible_offsets(call, fetch) {
+            Ok(found) => {
+                response.with_topics(found.into_iter().map(|(topic, code)| one_of_many(topic, code)).collect())
+            }
+            Err(failure) => response.with_error_code(failure.code.code()),
         }
+    }
+
+    /// Returns offsets with an error code per topic. Hidden topics are left out, unless the request names them.
+    fn visible_offsets(
+        &self,
+        call: &Call<'_>,
+        mut fetch: FetchRequest,
+    ) -> Result<Vec<(ByTopic<FetchedOffset>, i16)>, Failure> {
+        call.access.group(Operation::Describe, &fetch.group)?;
+        let is_denied = |topic: &mut ByTopic<i32>| call.access.topic(Operation::Describe, &topic.topic).is_err();
+        let denied = fetch.topics.iter_mut().flat_map(|topics| topics.extract_if(.., is_denied));
+        let denied: Vec<_> =
+            denied.map(|topic| (nothing(topic), ResponseError::TopicAuthorizationFailed.code())).collect();
+        let found = self.coordinator.fetch(&fetch)?.into_iter();
+        let visible = found.filter(|topic| call.access.sees(Resource::topic(&topic.topic)));
+        Ok(visible.map(|topic| (topic, 0)).chain(denied).collect())
     }
 }
 
@@ -104,11 +122,7 @@ fn named(
             Some(found) => known.push(topic.with_name(TopicName(found.name.to_string().into()))),
             None => {
                 let none = nothing(ByTopic { topic: String::new(), partitions: topic.partition_indexes });
-                let mut answer = one_of_many(none).with_topic_id(*id);
-                for partition in &mut answer.partitions {
-                    partition.error_code = ResponseError::UnknownTopicId.code();
-                }
-                unknown.push(answer);
+                unknown.push(one_of_many(none, ResponseError::UnknownTopicId.code()).with_topic_id(*id));
             }
         }
     }
@@ -148,13 +162,13 @@ fn single(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopic 
     OffsetFetchResponseTopic::default().with_name(TopicName(topic.topic.into())).with_partitions(partitions)
 }
 
-fn one_of_many(topic: ByTopic<FetchedOffset>) -> OffsetFetchResponseTopics {
+fn one_of_many(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopics {
     let partitions = topic.partitions.into_iter().map(|found| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(found.partition)
             .with_committed_offset(found.offset.0)
             .with_committed_leader_epoch(found.leader_epoch.0)
-            .with_error_code(if found.is_unstable { UNSTABLE } else { 0 })
+            .with_error_code(if found.is_unstable { UNSTABLE } else { code })
             .with_metadata(Some(found.metadata.into()))
     });
     let partitions = partitions.collect();

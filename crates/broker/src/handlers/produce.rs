@@ -20,6 +20,7 @@ use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
     TopicProduceResponse,
 };
+use millstream_metadata::access::Operation;
 use millstream_metadata::{Image, Topic};
 use millstream_partition::{AppendOptions, Appended, Appending, Origin, PartitionHandle};
 use millstream_protocol::ResponseError;
@@ -90,7 +91,7 @@ impl Broker {
         let mut request = request;
         request.topic_data.retain(|topic| !topic.partition_data.is_empty());
         let options = options(request.acks, request.timeout_ms);
-        if let Some(failure) = refusal(&request) {
+        if let Some(failure) = refusal(call, &request) {
             return refused(&request, &failure);
         }
         let joined = match &request.transactional_id {
@@ -130,8 +131,8 @@ impl Broker {
         how: AppendParameters<'_>,
     ) -> BegunTopic {
         let topic = match call.version >= TOPICS_BY_ID {
-            true => topics::of_id(image, TopicId(data.topic_id)),
-            false => topics::named(image, &data.name),
+            true => call.access.of_id(Operation::Write, image, TopicId(data.topic_id)),
+            false => call.access.named(Operation::Write, image, &data.name),
         };
         let partitions = data.partition_data.into_iter().map(|partition| {
             let index = partition.index;
@@ -275,17 +276,20 @@ fn has_transactional(topic: &TopicProduceData) -> bool {
 
 /// Returns the error that fails the whole request: malformed batches, or transactional records without a transactional
 /// id.
-fn refusal(request: &ProduceRequest) -> Option<Failure> {
+fn refusal(call: &Call<'_>, request: &ProduceRequest) -> Option<Failure> {
     let mut records =
         request.topic_data.iter().flat_map(|topic| &topic.partition_data).filter_map(|one| one.records.as_ref());
     if let Some(problem) = records.find_map(|records| unreadable(records)) {
         return Some(Failure::new(ResponseError::CorruptMessage, problem));
     }
-    let lacks_id = request.transactional_id.is_none() && request.topic_data.iter().any(has_transactional);
-    lacks_id.then(|| {
+    if !request.topic_data.iter().any(has_transactional) {
+        return None;
+    }
+    let Some(id) = &request.transactional_id else {
         let message = "the request has transactional records, but no transactional id; set it";
-        Failure::new(ResponseError::TransactionalIdAuthorizationFailed, message)
-    })
+        return Some(Failure::new(ResponseError::TransactionalIdAuthorizationFailed, message));
+    };
+    call.access.transactional_id(Operation::Write, id).err()
 }
 
 /// Returns an error if the header of the first batch is invalid in every record format.

@@ -11,6 +11,7 @@ use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use millstream_group::share::{Acknowledgement, ShareKey};
+use millstream_metadata::access::Operation;
 use millstream_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::TopicId;
@@ -73,9 +74,10 @@ impl Member {
     ///
     /// # Errors
     /// The group or member id is missing or invalid.
-    pub(crate) fn of(group: Option<&str>, member: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn of(call: &Call<'_>, group: Option<&str>, member: Option<&str>) -> Result<Self, Failure> {
         let invalid = |what: &str| Failure::new(ResponseError::InvalidRequest, what.to_owned());
         let group = group.ok_or_else(|| invalid("a share group needs a name: set group.id"))?;
+        call.access.group(Operation::Read, group)?;
         let member = member.filter(|member| !member.is_empty() && member.len() <= MEMBER_ID_MAX);
         let member = member.ok_or_else(|| invalid("the id of a share group's member must have 1 to 36 characters"))?;
         Ok(Self { group: Arc::from(group), id: Arc::from(member) })
@@ -122,10 +124,11 @@ impl Broker {
             let message = kafka_protocol::messages::ShareAcknowledgeResponse::default().with_error_code(code);
             ShareAcknowledgeResponse::from(message.with_error_message(failure.text()))
         };
-        let member = match Member::of(request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
-            Ok(member) => member,
-            Err(failure) => return refused(failure),
-        };
+        let member =
+            match Member::of(call, request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
+                Ok(member) => member,
+                Err(failure) => return refused(failure),
+            };
         let epoch = request.share_session_epoch;
         if let Err(error) = self.share_sessions.lock().acknowledge(&member, epoch) {
             return refused(session_refused(error, &member, epoch));
@@ -133,7 +136,7 @@ impl Broker {
         let options = self.shares.options(&member.group);
         let renews = request.is_renew_ack && options.renews;
         let said = PartitionAcknowledgements::of_acknowledge(&request);
-        let acknowledged = self.acknowledged(&member, said, renews).await;
+        let acknowledged = self.acknowledged(call, &member, said, renews).await;
         if epoch == FINAL_EPOCH {
             self.end_share_session(&member).await;
         }
@@ -145,12 +148,13 @@ impl Broker {
     /// Applies all acknowledgements, and returns after they are stored.
     pub(crate) async fn acknowledged(
         &self,
+        call: &Call<'_>,
         member: &Member,
         said: PartitionAcknowledgements,
         renews: bool,
     ) -> BTreeMap<Partition, Result<(), Failure>> {
         let understood = |(partition, batches): (Partition, Vec<AcknowledgementBatch>)| {
-            let heard = self.understood(partition, &batches, renews);
+            let heard = self.understood(call, partition, &batches, renews);
             (partition, heard)
         };
         let heard: Vec<_> = said.0.into_iter().map(understood).collect();
@@ -184,6 +188,7 @@ impl Broker {
     /// Parses the acknowledgements of an existing partition.
     fn understood(
         &self,
+        call: &Call<'_>,
         partition: Partition,
         batches: &[AcknowledgementBatch],
         renews: bool,
@@ -191,7 +196,7 @@ impl Broker {
         let image = self.image();
         topics::of_id(&image, partition.0)?;
         let said = Acknowledgement::parse(batches, renews)?;
-        self.shared_log(&image, partition).map(|_| said)
+        self.shared_log(call, &image, partition).map(|_| said)
     }
 
     fn acknowledge(

@@ -10,10 +10,10 @@ use crate::shares::{
     AcquireLimits, AcquireResult, FINAL_EPOCH, Member, Opened, Partition, SessionContext, SessionRequest,
     ShareAssembly, ShareOptions, endpoint, leader,
 };
-use crate::topics;
 use futures::future::select_all;
 use millstream_group::share::ShareKey;
 use millstream_metadata::Image;
+use millstream_metadata::access::Operation;
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::ShareFetchRequest;
@@ -72,10 +72,11 @@ impl ShareFetchLimits {
 
 impl Broker {
     pub(crate) async fn share_fetch(&self, call: &Call<'_>, request: ShareFetchRequest) -> ShareAssembly {
-        let member = match Member::of(request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
-            Ok(member) => member,
-            Err(failure) => return ShareAssembly::refused(failure),
-        };
+        let member =
+            match Member::of(call, request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
+                Ok(member) => member,
+                Err(failure) => return ShareAssembly::refused(failure),
+            };
         let asked = ShareFetchLimits::new(&request, self.fetch_max_bytes(call));
         let options = self.shares.options(&member.group);
         let said = PartitionAcknowledgements::of_fetch(&request);
@@ -91,8 +92,8 @@ impl Broker {
             }
         };
         let (mut acknowledged, found) = tokio::join!(
-            self.acknowledged(&member, said, renews),
-            self.share_gather(&asked, &context, &member, &options)
+            self.acknowledged(call, &member, said, renews),
+            self.share_gather(call, &asked, &context, (&member, &options))
         );
         if context.ends {
             self.end_share_session(&member).await;
@@ -121,17 +122,22 @@ impl Broker {
     }
 
     /// Returns the log of an existing partition.
-    pub(crate) fn shared_log(&self, image: &Image, partition: Partition) -> Result<PartitionHandle, Failure> {
-        topics::of_id(image, partition.0).and_then(|topic| self.partition_of(topic, partition.1))
+    pub(crate) fn shared_log(
+        &self,
+        call: &Call<'_>,
+        image: &Image,
+        partition: Partition,
+    ) -> Result<PartitionHandle, Failure> {
+        call.access.of_id(Operation::Read, image, partition.0).and_then(|topic| self.partition_of(topic, partition.1))
     }
 
     /// Returns the partitions that are open or failed, and those that must be opened first.
-    fn share_targets(&self, context: &SessionContext, member: &Member) -> (Vec<Target>, Vec<Closed>) {
+    fn share_targets(&self, call: &Call<'_>, context: &SessionContext, member: &Member) -> (Vec<Target>, Vec<Closed>) {
         let image = self.image();
         let (mut targets, mut closed) = (Vec::with_capacity(context.partitions.len()), Vec::new());
         for (at, partition) in context.partitions.iter().copied().enumerate() {
             let key = member.key_of(partition);
-            let log = self.shared_log(&image, partition);
+            let log = self.shared_log(call, &image, partition);
             match log.map(|log| (self.shares.get(&key).filter(|opened| opened.is_of(&log)), log)) {
                 Ok((Some(opened), _)) => targets.push(Target { at, partition, opened: Ok(opened) }),
                 Ok((None, log)) => closed.push(Closed { at, partition, key, log }),
@@ -159,22 +165,22 @@ impl Broker {
     /// Acquires records until there are some or the wait time is over.
     async fn share_gather(
         &self,
+        call: &Call<'_>,
         asked: &ShareFetchLimits,
         context: &SessionContext,
-        member: &Member,
-        options: &ShareOptions,
+        (member, options): (&Member, &ShareOptions),
     ) -> Vec<(Partition, AcquireResult)> {
         if asked.is_for_nothing {
             // A request that fetches nothing gets only the errors of missing partitions.
             let image = self.image();
             let missing = context.partitions.iter().filter_map(|partition| {
-                let failure = self.shared_log(&image, *partition).err()?;
+                let failure = self.shared_log(call, &image, *partition).err()?;
                 Some((*partition, AcquireResult::Failed(failure)))
             });
             return missing.collect();
         }
         let deadline = self.runtime.clock.elapsed() + asked.max_wait;
-        let (mut targets, closed) = self.share_targets(context, member);
+        let (mut targets, closed) = self.share_targets(call, context, member);
         if !closed.is_empty() {
             let opening = self.share_open(closed, options);
             if let Some(found) = self.take_open(asked, &targets, options, member).await {

@@ -1,8 +1,7 @@
 //! ShareGroupDescribe (KIP-932).
 
-use crate::codes::Failure;
-use crate::operations;
-use crate::service::Broker;
+use super::consumer_group_describe::visible;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use kafka_protocol::messages::share_group_describe_response::{
@@ -11,22 +10,26 @@ use kafka_protocol::messages::share_group_describe_response::{
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::{ConsumerDescription, DescribedConsumer, Partitions};
 use millstream_metadata::Image;
+use millstream_metadata::access::Resource;
 
 impl Broker {
-    pub(crate) fn share_group_describe(&self, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
+    pub(crate) fn share_group_describe(
+        &self,
+        call: &Call<'_>,
+        request: ShareGroupDescribeRequest,
+    ) -> ShareGroupDescribeResponse {
         let image = self.image();
         let groups = request.group_ids.into_iter().map(|id| {
-            let mut group = match self.coordinator.describe_share(&id) {
+            let mut group = match visible(call, &image, &id, || Ok(self.coordinator.describe_share(&id)?)) {
                 Ok(description) => described(description, &image),
-                Err(error) => {
-                    let failure = Failure::from(error);
+                Err(failure) => {
                     DescribedGroup::default().with_error_code(failure.code.code()).with_error_message(failure.text())
                 }
             };
             group.group_id = id;
             // A missing group has no authorized operations.
             if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = operations::GROUP;
+                group.authorized_operations = call.access.operations(Resource::group(&group.group_id));
             }
             group
         });

@@ -4,7 +4,7 @@
 //! InitializeShareGroupState, and a missing state is reported before a missing partition.
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use crate::topics;
 use futures::future::join_all;
 use kafka_protocol::messages::{
@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
     write_share_group_state_request as write_request, write_share_group_state_response as written,
 };
 use millstream_group::share::{Delivery, ShareKey, StateBatch, WriteState};
+use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::messages::{
     ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, WriteShareGroupStateRequest,
     WriteShareGroupStateResponse,
@@ -30,12 +31,15 @@ type Answered<T> = Vec<(uuid::Uuid, Vec<(i32, Result<T, Failure>)>)>;
 impl Broker {
     pub(crate) async fn initialize_share_states(
         &self,
+        call: &Call<'_>,
         request: InitializeShareGroupStateRequest,
     ) -> InitializeShareGroupStateResponse {
-        // Topics without partitions are left out.
-        let named = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
+        // Topics without partitions are left out, unless the request is refused.
+        let is_refused = !call.access.allows(Operation::ClusterAction, Resource::CLUSTER);
+        let named = request.topics.into_iter().filter(|topic| is_refused || !topic.partitions.is_empty());
         let topics = named.map(|topic| (topic.topic_id, topic.partitions));
         let answered = each(
+            call,
             &request.group_id,
             topics,
             |partition| partition.partition,
@@ -57,6 +61,7 @@ impl Broker {
 
     pub(crate) async fn write_share_states(
         &self,
+        call: &Call<'_>,
         request: WriteShareGroupStateRequest,
     ) -> WriteShareGroupStateResponse {
         let WriteShareGroupStateRequest { message, complete } = request;
@@ -66,6 +71,7 @@ impl Broker {
             (topic.topic_id, partitions.collect())
         });
         let answered = each(
+            call,
             &message.group_id,
             topics,
             |(partition, _)| partition.partition,
@@ -90,10 +96,12 @@ impl Broker {
     /// Deletes states on request. States of deleted topics are deleted automatically.
     pub(crate) async fn delete_share_states(
         &self,
+        call: &Call<'_>,
         request: DeleteShareGroupStateRequest,
     ) -> DeleteShareGroupStateResponse {
         let topics = request.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
         let answered = each(
+            call,
             &request.group_id,
             topics,
             |partition| partition.partition,
@@ -113,9 +121,14 @@ impl Broker {
         DeleteShareGroupStateResponse::default().with_results(results.collect())
     }
 
-    pub(crate) async fn read_share_states(&self, request: ReadShareGroupStateRequest) -> ReadShareGroupStateResponse {
+    pub(crate) async fn read_share_states(
+        &self,
+        call: &Call<'_>,
+        request: ReadShareGroupStateRequest,
+    ) -> ReadShareGroupStateResponse {
         let topics = request.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
         let answered = each(
+            call,
             &request.group_id,
             topics,
             |partition| partition.partition,
@@ -143,11 +156,13 @@ impl Broker {
 
     pub(crate) async fn share_state_summaries(
         &self,
+        call: &Call<'_>,
         request: ReadShareGroupStateSummaryRequest,
     ) -> ReadShareGroupStateSummaryResponse {
         let message = request.message;
         let topics = message.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
         let answered = each(
+            call,
             &message.group_id,
             topics,
             |partition| partition.partition,
@@ -192,11 +207,16 @@ impl Broker {
 /// Calls `ask` for all partitions concurrently, and returns the results in the order of the request. The result is
 /// empty if the group id is empty or if any topic lists no partitions.
 async fn each<P, T, F: Future<Output = Result<T, Failure>>>(
+    call: &Call<'_>,
     group: &str,
     topics: impl Iterator<Item = (uuid::Uuid, Vec<P>)>,
     index: impl Fn(&P) -> i32,
     ask: impl Fn(ShareKey, P) -> F,
 ) -> Answered<T> {
+    if let Err(failure) = call.access.cluster(Operation::ClusterAction) {
+        let refused = |asked: &P| (index(asked), Err(failure.clone()));
+        return topics.map(|(topic, partitions)| (topic, partitions.iter().map(refused).collect())).collect();
+    }
     let topics: Vec<(uuid::Uuid, Vec<P>)> = topics.collect();
     if group.is_empty() || topics.iter().any(|(_, partitions)| partitions.is_empty()) {
         return Vec::new();

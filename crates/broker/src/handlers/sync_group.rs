@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::SyncRequest;
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 
 /// First version with the protocol type and name in the request (KIP-559).
@@ -17,6 +18,9 @@ impl Broker {
         let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
         if call.version >= NAMES_PROTOCOL && !names_protocol {
             return SyncGroupResponse::default().with_error_code(ResponseError::InconsistentGroupProtocol.code());
+        }
+        if let Err(failure) = call.access.group(Operation::Read, &request.group_id) {
+            return SyncGroupResponse::default().with_error_code(failure.code.code());
         }
         let assignments = request.assignments.into_iter();
         let assignments = assignments.map(|one| (one.member_id.to_string(), Bytes::copy_from_slice(&one.assignment)));

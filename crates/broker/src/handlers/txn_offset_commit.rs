@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use millstream_coordinator::Error;
 use millstream_group::CommitRequest;
 use millstream_metadata::Image;
+use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_txn::Version;
 
@@ -32,7 +33,7 @@ impl Broker {
         request: TxnOffsetCommitRequest,
     ) -> TxnOffsetCommitResponse {
         let image = self.image();
-        let (known, mut topics) = there(&image, request.topics);
+        let (known, mut topics) = there(call, &image, request.topics);
         if known.is_empty() {
             return TxnOffsetCommitResponse::default().with_topics(topics);
         }
@@ -78,12 +79,17 @@ impl Broker {
 
 /// Splits the offsets into those of existing partitions and the error responses for all others.
 fn there(
+    call: &Call<'_>,
     image: &Image,
     topics: Vec<TxnOffsetCommitRequestTopic>,
 ) -> (Vec<TxnOffsetCommitRequestTopic>, Vec<TxnOffsetCommitResponseTopic>) {
     let mut known = Vec::with_capacity(topics.len());
     let mut unknown = Vec::new();
     for topic in topics {
+        if let Err(failure) = call.access.topic(Operation::Read, &topic.name) {
+            unknown.push(all(&topic, failure.code.code()));
+            continue;
+        }
         let (here, elsewhere): (Vec<_>, Vec<_>) = topic
             .partitions
             .into_iter()
@@ -132,7 +138,7 @@ fn one(index: i32, code: i16) -> TxnOffsetCommitResponsePartition {
     TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
 }
 
-fn all(topic: &TxnOffsetCommitRequestTopic, code: i16) -> TxnOffsetCommitResponseTopic {
+pub(crate) fn all(topic: &TxnOffsetCommitRequestTopic, code: i16) -> TxnOffsetCommitResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| one(partition.partition_index, code));
     TxnOffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
 }

@@ -1,7 +1,7 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554).
 
 use crate::codes::Failure;
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult as Altered;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult as Described,
@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsResponse,
 };
 use millstream_metadata::Image;
+use millstream_metadata::access::Operation;
 use millstream_metadata::scram::{AlterCredentials, Deletion, Upsertion};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_sasl::Scram;
@@ -44,6 +45,7 @@ impl Broker {
     /// Applies all valid changes as one decision.
     pub(crate) async fn alter_user_scram_credentials(
         &self,
+        call: &Call<'_>,
         request: AlterUserScramCredentialsRequest,
     ) -> AlterUserScramCredentialsResponse {
         let deletions = request.deletions.iter();
@@ -59,16 +61,22 @@ impl Broker {
         let upsertions: Vec<Upsertion> = upsertions.collect();
         let mut users: Vec<String> = deletions.iter().map(|wish| wish.user.clone()).collect();
         users.extend(upsertions.iter().map(|wish| wish.user.clone()));
-        let outcomes = match self.quorum.ask(AlterCredentials { deletions, upsertions }).await {
+        let altered = match call.access.cluster(Operation::Alter) {
+            Ok(()) => self.quorum.ask(AlterCredentials { deletions, upsertions }).await.map_err(Failure::from),
+            Err(failure) => Err(failure),
+        };
+        let outcomes = match altered {
             Ok(outcomes) => outcomes.into_iter().map(|(user, done)| (user, done.map_err(Failure::from))).collect(),
-            Err(error) => {
-                let failure = Failure::from(error);
+            Err(failure) => {
                 users.sort_unstable();
                 users.dedup();
                 users.into_iter().map(|user| (user, Err(failure.clone()))).collect::<Vec<_>>()
             }
         };
         let results = outcomes.into_iter().map(|(user, done)| {
+            if done.is_ok() {
+                call.access.changed(format_args!("user:{user}"));
+            }
             let altered = Altered::default().with_user(StrBytes::from_string(user));
             match done {
                 Ok(()) => altered.with_error_message(None),

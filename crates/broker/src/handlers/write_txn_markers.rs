@@ -1,7 +1,7 @@
 //! WriteTxnMarkers: ends transactions in their partitions. Here only an operator sends it, to abort a hanging
 //! transaction.
 
-use crate::service::Broker;
+use crate::service::{Broker, Call};
 use futures::future::join_all;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -21,23 +21,27 @@ const fn rules(transaction_version: i8) -> Version {
 }
 
 /// Error codes by producer, topic and partition. If a partition gets two markers, the later one counts.
-type Results = BTreeMap<i64, BTreeMap<TopicName, BTreeMap<i32, i16>>>;
+pub(crate) type Results = BTreeMap<i64, BTreeMap<TopicName, BTreeMap<i32, i16>>>;
 
 impl Broker {
     /// Responds after the markers are written. The results of one producer are grouped, as in Kafka.
-    pub(crate) async fn write_txn_markers(&self, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    pub(crate) async fn write_txn_markers(
+        &self,
+        call: &Call<'_>,
+        request: WriteTxnMarkersRequest,
+    ) -> WriteTxnMarkersResponse {
         let mut results = Results::new();
         // Markers are written sequentially, because two markers of one producer must stay in order.
         let versions = request.transaction_versions.into_iter().map(rules).chain(std::iter::repeat(Version::Classic));
         for (marker, version) in request.message.markers.into_iter().zip(versions) {
-            self.write_one(marker, version, &mut results).await;
+            self.write_one(call, marker, version, &mut results).await;
         }
         let markers = results.into_iter().map(told).collect();
         kafka_protocol::messages::WriteTxnMarkersResponse::default().with_markers(markers).into()
     }
 
     /// Writes a marker to its partitions in parallel.
-    async fn write_one(&self, request: WritableTxnMarker, version: Version, results: &mut Results) {
+    async fn write_one(&self, call: &Call<'_>, request: WritableTxnMarker, version: Version, results: &mut Results) {
         let marker = Marker {
             producer: ProducerId(request.producer_id.0),
             epoch: ProducerEpoch(request.producer_epoch),
@@ -57,6 +61,9 @@ impl Broker {
             }
         });
         for (name, index, code) in join_all(marked).await {
+            if code == 0 {
+                call.access.changed(format_args!("topic:{} partition {index}", name.as_str()));
+            }
             let topics = results.entry(marker.producer.0).or_default();
             topics.entry(name).or_default().insert(index, code);
         }
@@ -77,7 +84,7 @@ impl Broker {
     }
 }
 
-fn told((producer, topics): (i64, BTreeMap<TopicName, BTreeMap<i32, i16>>)) -> WritableTxnMarkerResult {
+pub(crate) fn told((producer, topics): (i64, BTreeMap<TopicName, BTreeMap<i32, i16>>)) -> WritableTxnMarkerResult {
     let topics = topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, code)| {
             WritableTxnMarkerPartitionResult::default().with_partition_index(index).with_error_code(code)

@@ -98,6 +98,8 @@ impl Node {
         runtime.tasks.spawn_until_stopped("elections", elections(partitions.clone(), coordinator.clone()));
         let values = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let deps = Deps {
+            authorizer: millstream_metadata::access::Authorizer::default(),
+            tokens: None,
             runtime: runtime.clone(),
             metrics: metrics.clone(),
             quorum: quorum.clone(),

@@ -232,7 +232,11 @@ async fn match_patterns(asked: Resolve, cluster: Arc<dyn Cluster>, slot: Arc<Slo
     let mut matched = Matched { version: cluster.version(), topics: resolve(&asked.patterns, &[]) };
     for some in cluster.names().chunks(NAMES_AT_ONCE) {
         for (pattern, topics) in resolve(&asked.patterns, some) {
-            matched.topics.entry(pattern).or_default().extend(topics);
+            matched
+                .topics
+                .entry(pattern)
+                .or_default()
+                .extend(topics.into_iter().filter(|name| asked.visible.contains(name)));
         }
         tokio::task::yield_now().await;
     }

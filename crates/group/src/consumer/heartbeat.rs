@@ -54,6 +54,7 @@ impl Consumer {
             Some(instance) => self.static_member(&request.member, instance)?,
         };
         check_epoch(request, &worked.had)?;
+        self.visible = Some(request.visible.clone());
         let said = ReportedState { metadata: request.updated(&worked.before), owned: request.owned.as_ref() };
         self.go_on(&worked, said, turn)?;
         let interval_ms = turn.config.consumer.heartbeat_ms(turn.cluster.times_of(&self.id));

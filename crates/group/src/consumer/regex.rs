@@ -17,6 +17,41 @@ const REFRESH_INTERVAL_MS_MIN: i64 = 10_000;
 pub struct Resolve {
     pub group: Arc<str>,
     pub patterns: BTreeSet<Arc<str>>,
+    pub visible: TopicFilter,
+}
+
+type Predicate = dyn Fn(&str) -> bool + Send + Sync;
+
+/// Topics that a member has the permission to see. The default is all.
+#[derive(Clone, Default)]
+pub struct TopicFilter(Option<Arc<Predicate>>);
+
+impl TopicFilter {
+    pub fn new(contains: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(contains)))
+    }
+
+    #[must_use]
+    pub fn contains(&self, topic: &str) -> bool {
+        self.0.as_ref().is_none_or(|contains| contains(topic))
+    }
+}
+
+impl PartialEq for TopicFilter {
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
+            (one, other) => one.is_none() && other.is_none(),
+        }
+    }
+}
+
+impl Eq for TopicFilter {}
+
+impl std::fmt::Debug for TopicFilter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if self.0.is_some() { "some topics" } else { "all topics" })
+    }
 }
 
 /// Result of matching patterns.
@@ -82,6 +117,7 @@ impl Consumer {
         if self.resolving || self.stored.patterns().next().is_none() {
             return;
         }
+        let Some(visible) = self.visible.clone() else { return };
         // The first match does not wait for the interval.
         let last = self.stored.last_resolved().map(|stored| self.resolved.unwrap_or(stored));
         let elapsed_ms = last.map_or(i64::MAX, |(at, _)| turn.now.wall.0.saturating_sub(at.0));
@@ -94,7 +130,7 @@ impl Consumer {
         if is_due || is_unknown || is_old || elapsed_ms > turn.config.consumer.regex_refresh_interval_ms {
             self.resolving = true;
             let patterns = self.stored.patterns().cloned().collect();
-            turn.effects.resolve.push(Resolve { group: self.id.clone(), patterns });
+            turn.effects.resolve.push(Resolve { group: self.id.clone(), patterns, visible });
         }
     }
 

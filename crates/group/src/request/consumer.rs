@@ -1,9 +1,9 @@
 //! Requests to groups of the consumer protocol.
 
 use crate::Error;
-use crate::GroupState;
 use crate::consumer::assignor::Assignor;
 use crate::consumer::member::{JOIN_EPOCH, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH};
+use crate::{GroupState, TopicFilter};
 use std::collections::BTreeSet;
 
 /// ConsumerGroupHeartbeat. `None` means unchanged since the member's last request.
@@ -35,6 +35,8 @@ pub struct ConsumerHeartbeatRequest {
     pub makes_ids: bool,
     /// 128 random bits for a new member id.
     pub random: u128,
+    /// Topics that patterns may match.
+    pub visible: TopicFilter,
 }
 
 impl ConsumerHeartbeatRequest {

@@ -286,7 +286,7 @@ impl Harness {
 
     /// Completes the requested pattern matches.
     pub fn match_patterns(&mut self) {
-        for Resolve { group, patterns } in std::mem::take(&mut self.resolve) {
+        for Resolve { group, patterns, .. } in std::mem::take(&mut self.resolve) {
             let cluster = self.test_cluster.latest();
             let topics = millstream_group::resolve(&patterns, &cluster.names());
             let matched = Matched { version: cluster.version(), topics };

@@ -1,12 +1,13 @@
 //! Services of this node for the other nodes. Each one starts when its part of the node is ready.
 
+use crate::audit::{APPEND_CALL, AuditTopic};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_net::Adopted;
 use millstream_peer::{Services, Stream};
 use millstream_quorum::Inbound;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
 
 /// Serves HTTP connections of other nodes.
@@ -16,6 +17,7 @@ pub type HttpService = Box<dyn Fn(Stream) + Send + Sync>;
 #[derive(Default)]
 pub struct NodeServices {
     quorum: OnceLock<Inbound>,
+    audit: OnceLock<Arc<AuditTopic>>,
     kafka: OnceLock<Adopted>,
     http: OnceLock<HttpService>,
 }
@@ -23,6 +25,10 @@ pub struct NodeServices {
 impl NodeServices {
     pub fn serve_quorum(&self, quorum: Inbound) {
         self.quorum.get_or_init(|| quorum);
+    }
+
+    pub fn serve_audit(&self, topic: Arc<AuditTopic>) {
+        self.audit.get_or_init(|| topic);
     }
 
     pub fn serve_kafka(&self, kafka: Adopted) {
@@ -37,6 +43,10 @@ impl NodeServices {
 #[async_trait]
 impl Services for NodeServices {
     async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
+        if api == APPEND_CALL {
+            let topic = self.audit.get().ok_or("the node is still starting, or has audit.log.enable=false")?;
+            return topic.append(&body).await.map(|()| Bytes::new());
+        }
         match self.quorum.get() {
             Some(quorum) => quorum.handle(api, body).await,
             None => Err("the node is still starting".to_owned()),

@@ -1,8 +1,10 @@
 //! The broker without its listeners: quorum, partitions, coordinator and tiered storage, with the Kafka APIs on top.
 
+use crate::adapters::bearer_tokens::BearerTokens;
 use crate::adapters::controller::{QuorumController, follow};
 use crate::adapters::known_cluster::KnownCluster;
 use crate::adapters::topics::LogTopics;
+use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{Links, cluster_ports};
 use crate::kinds::tier::Cold;
 use crate::node::advertised;
@@ -14,12 +16,14 @@ use millstream_coordinator::{
     Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts, Service as CoordinatorService,
 };
 use millstream_metadata::Listener as Advertised;
+use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_net::Handler;
 use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, Folders, Layout, Partitions, ScrubConfig, boot_id,
 };
 use millstream_quorum::{Config as QuorumConfig, Handle as Quorum, RemotePeers, Service as QuorumService, Unfence};
 use millstream_runtime::{Runtime, ease_start, fill_reserve};
+use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -37,6 +41,10 @@ pub struct Core {
     pub coordinator: Coordinator,
     /// Tiered storage.
     pub cold: Cold,
+    pub authorizer: Authorizer,
+    /// Validates bearer tokens, if the node has an identity provider.
+    pub tokens: Option<Arc<dyn Verifier>>,
+    audit: Option<Arc<Audit>>,
 }
 
 /// Reserves disk space in each data folder, so that a node with a full disk can start and delete topics.
@@ -60,6 +68,7 @@ impl Core {
         if ease_start(&*runtime.disk, &settings.data_dir).await {
             tracing::warn!(folder = %settings.data_dir.display(), "the disk is full: the node starts with reserved space; delete topics or lower their retention");
         }
+        let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
         let quorum = enter(runtime, settings, listeners, links).await?;
         let cold = Cold::open(runtime, metrics, settings)?;
         cold.load(&quorum.image()).await;
@@ -104,7 +113,25 @@ impl Core {
         let coordinator = CoordinatorService::start(runtime.clone(), coordinator_config(settings)?, ports, metrics);
         let following = follow(quorum.clone(), partitions.clone(), coordinator.clone());
         runtime.tasks.spawn_until_stopped("coordinator follows the partitions", following);
-        Ok(Self { quorum, partitions, coordinator, cold })
+        let authorizer = Authorizer::new(settings.access.policy.clone(), None);
+        let core = Self { quorum, partitions, coordinator, cold, authorizer, tokens, audit: None };
+        Ok(core.with_audit(runtime, settings, links))
+    }
+
+    fn with_audit(self, runtime: &Runtime, settings: &Settings, links: &Links) -> Self {
+        let Some(retention) = settings.access.audit else { return self };
+        let topic = Arc::new(AuditTopic { topics: self.topics(runtime), client: links.client.separate(), retention });
+        links.services.serve_audit(topic.clone());
+        let audit = Audit::start(runtime, topic);
+        let log: Arc<dyn AuditLog> = audit.clone();
+        Self { authorizer: Authorizer::new(settings.access.policy.clone(), Some(log)), audit: Some(audit), ..self }
+    }
+
+    /// Writes the audit events that are still queued.
+    pub async fn flush_audit(&self) {
+        if let Some(audit) = &self.audit {
+            audit.close().await;
+        }
     }
 
     /// Returns the topic access for tasks.
@@ -132,6 +159,8 @@ impl Core {
         let tls = names.zip(doors).filter_map(|(name, door)| Some((name, door.tls.clone()?))).collect();
         let config = millstream_broker::Config { node, values, told, sasl, tls };
         let deps = millstream_broker::Deps {
+            authorizer: self.authorizer.clone(),
+            tokens: self.tokens.clone(),
             runtime: runtime.clone(),
             metrics: metrics.clone(),
             quorum: self.quorum.clone(),

@@ -89,9 +89,9 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sasl.enabled.mechanisms",
         List,
         "SCRAM-SHA-256,SCRAM-SHA-512",
-        "SASL mechanisms that clients can use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512. PLAIN sends the password to the node, so use it only over TLS.",
+        "SASL mechanisms that clients can use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. PLAIN and OAUTHBEARER send a secret to the node, so use them only over TLS.",
     )
-    .one_of(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]),
+    .one_of(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]),
     ConfigDef::new(
         "sasl.users",
         Text,
@@ -176,7 +176,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
 
 /// All options of a node that are not broker options.
 pub fn of_node() -> impl Iterator<Item = &'static ConfigDef> {
-    NODE_CONFIGS.iter().chain(TLS_CONFIGS)
+    NODE_CONFIGS.iter().chain(TLS_CONFIGS).chain(super::access::ACCESS_CONFIGS)
 }
 
 /// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options under their broker
