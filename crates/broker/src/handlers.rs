@@ -20,7 +20,7 @@ mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
 mod describe_cluster;
-mod describe_configs;
+pub(crate) mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;

@@ -9,6 +9,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Timeout for starting or stopping a JVM on a busy machine.
@@ -139,23 +140,24 @@ impl Kafka {
     /// Starts a node with an empty data folder and waits until it is ready.
     #[must_use]
     pub fn start() -> Self {
-        Self::start_as(None)
+        Self::start_as(None, &[])
     }
 
     /// Starts a node with an additional SASL listener over plaintext (PLAIN and both SCRAM mechanisms). `users` are the
-    /// names and passwords for PLAIN.
+    /// names and passwords for PLAIN, and `settings` further properties.
     #[must_use]
-    pub fn start_with_door(users: &[(&str, &str)]) -> Self {
-        Self::start_as(Some(users))
+    pub fn start_with_door(users: &[(&str, &str)], settings: &[&str]) -> Self {
+        Self::start_as(Some(users), settings)
     }
 
-    fn start_as(users: Option<&[(&str, &str)]>) -> Self {
+    fn start_as(users: Option<&[(&str, &str)]>, settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let [broker, controller, door] = free_ports();
         let mut properties = properties(folder.path(), broker, controller);
         if let Some(users) = users {
             properties.push_str(&door_properties((broker, controller, door), users));
         }
+        properties.push_str(&settings.join("\n"));
         std::fs::write(folder.path().join("server.properties"), properties).expect("the folder is writable");
         let (bootstrap, door) = (format!("127.0.0.1:{broker}"), users.map(|_| format!("127.0.0.1:{door}")));
         let mut node = Self { process: None, folder, bootstrap, door };
@@ -229,8 +231,10 @@ impl Drop for Kafka {
 
 /// Returns free ports below the range of outgoing connections, since a JVM may take a while before it listens.
 fn free_ports() -> [u16; 3] {
-    // Test programs that start together have consecutive process ids, so each gets its own range of ports.
-    let first = std::process::id() * 8 % 10_000;
+    // Test programs that start together have consecutive process ids, so each gets its own range of ports. So does
+    // each broker of one program.
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let first = (std::process::id() * 8 + TAKEN.fetch_add(1_004, Ordering::Relaxed)) % 10_000;
     let ports = (0..10_000).map(|at| 20_000 + (first + at) % 10_000);
     let listeners = ports.filter_map(|port| TcpListener::bind(format!("127.0.0.1:{port}")).ok());
     // All ports are held until all are found, so that they differ.

@@ -14,6 +14,8 @@ const REQUESTS: &str = "2";
 const SEED: &str = "1";
 /// Minimum number of API versions that both serve. With fewer, one of them has lost an API.
 const VERSIONS_MIN: u64 = 200;
+/// Minimum number of APIs in which Kafka refuses some request for lack of a permission.
+const DENIED_APIS_MIN: usize = 60;
 
 /// Users for PLAIN authentication (`clients/python/differential/sasl.py`).
 const USERS: &[(&str, &str)] = &[("ann", "ann's secret"), ("bob", "bob's secret")];
@@ -22,40 +24,64 @@ fn setting(name: &str, default: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| default.to_owned())
 }
 
-#[test]
-fn answers_differ_from_apache_kafkas_only_where_the_document_says_so() {
-    let (seed, requests) =
-        (setting("MILLSTREAM_DIFFERENTIAL_SEED", SEED), setting("MILLSTREAM_DIFFERENTIAL", REQUESTS));
-    let mut kafka = Kafka::start_with_door(USERS);
-    let users = tempfile::NamedTempFile::new().unwrap();
-    let lines: String = USERS.iter().map(|(name, password)| format!("{name}:{password}\n")).collect();
-    std::fs::write(users.path(), lines).unwrap();
-    let users_file = format!("sasl.users.file={}", users.path().display());
-    let listeners = [
+/// Starts both brokers with a plaintext and a SASL listener.
+fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
+    let entries: Vec<String> = users.iter().map(|(name, password)| format!("{name}:{password}")).collect();
+    let own = [
         "listeners=PLAINTEXT://127.0.0.1:0,DOOR://127.0.0.1:0",
         "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,DOOR:SASL_PLAINTEXT",
-        &users_file,
+        &format!("sasl.users={}", entries.join(",")),
         // Kafka has no audit topic.
         "audit.log.enable=false",
     ];
-    let mut node = Node::start(&[&SETTINGS[..], &DOOR_SETTINGS, &listeners].concat());
+    let kafka = Kafka::start_with_door(users, settings);
+    (Node::start(&[&SETTINGS[..], &DOOR_SETTINGS, &own, settings].concat()), kafka)
+}
+
+/// Runs a script with its own first argument and those that all scripts take.
+fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> {
+    let (seed, requests) =
+        (setting("MILLSTREAM_DIFFERENTIAL_SEED", SEED), setting("MILLSTREAM_DIFFERENTIAL", REQUESTS));
     let document =
         Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join("docs/kafka-compatibility.md");
     let libs = clients_folder().join("java/libs");
-    let (libs, document) = (libs.to_str().unwrap(), document.to_str().unwrap());
-    let compare = |part: &str, node: &Node, kafka: &Kafka| {
-        let ours = node.listeners.join(",");
-        let theirs = format!("{},{}", kafka.bootstrap, kafka.door.as_deref().unwrap());
-        run_script("differential/main.py", &[part, &ours, &theirs, libs, &seed, &requests, document], &[])
-    };
-    let mut printed = compare("talk", &node, &kafka);
+    let ours = node.listeners.join(",");
+    let theirs = format!("{},{}", kafka.bootstrap, kafka.door.as_deref().unwrap());
+    eprintln!("{script}: seed {seed}");
+    run_script(
+        script,
+        &[first, &ours, &theirs, libs.to_str().unwrap(), &seed, &requests, document.to_str().unwrap()],
+        &[],
+    )
+}
+
+#[test]
+fn answers_differ_from_apache_kafkas_only_where_the_document_says_so() {
+    let (mut node, mut kafka) = start(USERS, &[]);
+    let mut printed = compare("differential/main.py", "talk", &node, &kafka);
     // Acknowledged changes must survive the kill.
     node.kill_and_restart();
     kafka.kill_and_restart();
-    printed.extend(compare("ask", &node, &kafka));
+    printed.extend(compare("differential/main.py", "ask", &node, &kafka));
+    assert_explained(&printed);
+}
+
+#[test]
+fn acls_are_enforced_as_by_kafkas_standard_authorizer() {
+    let names: Vec<String> = (0..12).map(|number| format!("user{number}")).collect();
+    let users: Vec<(&str, &str)> = names.iter().map(|name| (&**name, &**name)).collect();
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let (node, kafka) = start(&users, &[authorizer, "super.users=User:ANONYMOUS"]);
+    let printed = compare("differential/acls.py", &names.join(","), &node, &kafka);
+    assert_explained(&printed);
+    let denied = printed.last().unwrap()["denied"].as_array().unwrap();
+    assert!(denied.len() >= DENIED_APIS_MIN, "only these APIs refused a request: {denied:?}");
+}
+
+fn assert_explained(printed: &[Value]) {
     let (differences, totals): (Vec<&Value>, Vec<&Value>) =
         printed.iter().partition(|line| line.get("difference").is_some());
-    totals.iter().for_each(|totals| eprintln!("seed {seed}: {totals}"));
+    totals.iter().for_each(|totals| eprintln!("{totals}"));
     let totals = totals.last().expect("it ends with what it asked");
     assert!(totals["versions"].as_u64().unwrap() >= VERSIONS_MIN, "{totals}");
     let told = differences.iter().take(20).map(|line| line.to_string()).collect::<Vec<_>>().join("\n");

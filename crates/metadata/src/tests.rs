@@ -1,5 +1,6 @@
 //! Tests of decisions: tables of requests and results, and properties of random histories.
 
+mod access;
 mod brokers;
 mod commands;
 mod configs;

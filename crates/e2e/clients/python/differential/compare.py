@@ -3,6 +3,7 @@
 Values that cannot be equal on two brokers are normalized first. Each rule states the reason.
 """
 
+import functools
 import json
 import re
 import struct
@@ -13,6 +14,8 @@ from stored import batches
 # Fields that identify an element of a list, since the order of lists is not defined. The first entry whose fields all
 # exist is used.
 IDENTITY = (
+    ("ResourceType", "ResourceName", "PatternType", "Principal", "Host", "Operation", "PermissionType"),
+    ("ResourceType", "ResourceName", "PatternType"), ("Principal", "Host", "Operation", "PermissionType"),
     ("TransactionalId",), ("ApiKey",), ("ResourceType", "ResourceName"), ("EntityType", "EntityName"), ("Name", "Source"),
     ("Name", "TopicId"), ("TopicName",), ("Topic",), ("Name",), ("TopicId",), ("PartitionIndex",), ("Partition",), ("PartitionId",), ("Index",),
     ("GroupId",), ("Key",), ("NodeId",), ("BrokerId",), ("ReplicaId",), ("Feature",), ("User",), ("ProducerId",), ("MemberId",),
@@ -24,6 +27,7 @@ SIGN = "only its sign is compared: "
 RULES = [
     (r"(Acknowledge)?(Error)?Message|BatchIndexErrorMessage", "nothing", "texts are each broker's own words; the code beside them is compared"),
     (r"Documentation", "null", "texts are each broker's own words; whether there is none is compared"),
+    (r"Host@(Describe|Delete)Acls", "all", "it is a part of the ACL"),
     (r"Host|Port|Rack", "nothing", "each broker has an address of its own"),
     (r"ClusterId", "nothing", "each cluster has an id of its own"),
     (r"LogDir", "nothing", "each broker has a folder of its own"),
@@ -48,6 +52,7 @@ HEADER, PRODUCER_AND_COUNT = struct.Struct(">qiibIhiqq"), 18
 CODEC, APPEND_TIME, CONTROL, DELETE_HORIZON = 0x07, 0x08, 0x20, 0x40
 
 
+@functools.cache
 def rule(name, api):
     for pattern, what, _ in RULES:
         if re.fullmatch(pattern, name) or re.fullmatch(pattern, f"{name}@{api}"):
