@@ -86,15 +86,11 @@ impl Broker {
         {
             return Err(no_value(&config.name));
         }
-        // This precedes the validation of values, which reads the files that they name.
-        call.access.configs(AlterConfigs, kind, name)?;
+        self.check_permission(call, kind, name)?;
         match kind {
             TOPIC | CLIENT_METRICS | GROUP => Ok(()),
             BROKER_LOGGER => self.check_is_me(name),
             BROKER => {
-                if !name.is_empty() {
-                    self.check_is_me(name)?;
-                }
                 let unknown = configs.iter().find_map(|config| operation(config).err());
                 if let Some(failure) = unknown {
                     return Err(Failure { code: ResponseError::InvalidRequest, ..failure });
@@ -103,6 +99,15 @@ impl Broker {
             }
             other => Err(no_options(other)),
         }
+    }
+
+    /// Checks the broker's id, and then the permission. Unlike in Kafka, values are validated only afterwards, because
+    /// that reads the files that they name.
+    fn check_permission(&self, call: &Call<'_>, kind: i8, name: &str) -> Result<(), Failure> {
+        if kind == BROKER && !name.is_empty() {
+            self.check_is_me(name)?;
+        }
+        call.access.configs(AlterConfigs, kind, name)
     }
 
     /// Runs the check that a Kafka broker leaves to the controller: whether these options can be set on a single
@@ -123,7 +128,7 @@ impl Broker {
             let done = match resource.configs.iter().find(|config| config.value.is_none()) {
                 Some(config) => Err(no_value(&config.name)),
                 None if kind == BROKER_LOGGER => Err(no_options(kind)),
-                None => call.access.configs(AlterConfigs, kind, &name),
+                None => self.check_permission(call, kind, &name),
             };
             let done = match done {
                 Ok(()) => self.replace(kind, &name, options.collect(), request.validate_only).await,

@@ -23,6 +23,7 @@ impl Broker {
         for topic in request.topics {
             match call.access.topic(Operation::Read, &topic.topic_name) {
                 Ok(()) => allowed.push(topic),
+                Err(_) if topic.partitions.is_empty() => {}
                 Err(failure) => denied.push(refused(topic, failure)),
             }
         }

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use millstream_metadata::access::Operation;
+use millstream_metadata::access::{Operation, Resource};
 use millstream_partition::{Isolation, OffsetAt, TimeQuery};
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -31,10 +31,12 @@ impl Broker {
         let isolation = isolation(request.isolation_level);
         let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
         let twice = named_twice(&request.message.topics);
+        // Kafka validates the isolation level only if the client may describe some topic.
+        let sees_none = !request.topics.iter().any(|topic| call.access.sees(Resource::topic(&topic.name)));
         let mut told = BTreeSet::new();
         for topic in request.message.topics {
             let name = &topic.name;
-            if isolation.is_ok()
+            if (isolation.is_ok() || sees_none)
                 && let Err(failure) = call.access.topic(Operation::Describe, name)
             {
                 let denied =

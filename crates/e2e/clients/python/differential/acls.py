@@ -10,6 +10,7 @@ import json
 import random
 import sys
 
+import resources
 import sasl
 import shares
 from comparison import ENDS, SETTLES, Comparison, Explained
@@ -55,6 +56,17 @@ def binding(user, kind, name, operation=ALL):
         "ResourceType": kind, "ResourceName": name, "ResourcePatternType": LITERAL,
         "Principal": f"User:{user}", "Host": "*", "Operation": operation, "PermissionType": ALLOW,
     }  # fmt: skip
+
+
+def comparable(api, body):
+    """Avoids the requests for which docs/security.md lists a difference."""
+    if api == "DescribeUserScramCredentials":
+        body["Users"] = body["Users"] or []
+    for resource in body["Resources"] if api.endswith("AlterConfigs") else ():
+        if resource["ResourceType"] == resources.BROKER:
+            option = {"Name": "log.retention.bytes", "Value": "100000"}
+            resource["Configs"] = [option if api == "AlterConfigs" else option | {"ConfigOperation": 0}]
+    return body
 
 
 def is_denied(answer):
@@ -103,7 +115,7 @@ class Session:
         if key in ENDS:
             self.comparison.pair.ended([body["TransactionalId"]])
 
-    def operations(self):
+    def operations(self, groups):
         """Compares every operation of every user on the topics, the groups and the cluster."""
         include = {"AllowAutoTopicCreation": False, "IncludeTopicAuthorizedOperations": True}
         for user in self.users:
@@ -111,7 +123,7 @@ class Session:
             self.ask(user, METADATA, 9, {"Topics": topics, "IncludeClusterAuthorizedOperations": True, **include})
             self.ask(user, METADATA, 12, {"Topics": [{"TopicId": TopicId(name), "Name": None} for name in TOPICS], **include})
             self.ask(user, METADATA, 12, {"Topics": None, **include})
-            self.ask(user, DESCRIBE_GROUPS, 5, {"Groups": RESOURCES[GROUP][0], "IncludeAuthorizedOperations": True})
+            self.ask(user, DESCRIBE_GROUPS, 5, {"Groups": groups, "IncludeAuthorizedOperations": True})
 
     def api(self, key, apis, count):
         message = self.comparison.pair.requests[key]
@@ -120,7 +132,7 @@ class Session:
         for version in range(low, high + 1):
             self.comparison.totals["versions"] += 1
             for user in users[:2] * (3 if version == high else 0) + self.random.choices(users, k=count):
-                self.ask(user, key, version, maker.body(version))
+                self.ask(user, key, version, comparable(maker.api, maker.body(version)))
 
     def administer(self, count):
         """Lists, creates and deletes ACLs as the super user and as the others."""
@@ -151,12 +163,13 @@ def main():
     for user in users:
         session.ask(user, *shares.describe())
     comparison.ask(*shares.heartbeat(-1))
-    session.operations()
+    session.operations(RESOURCES[GROUP][0])
     apis = served(comparison.pair)
     for key in [*sorted((apis[0].keys() & apis[1].keys()) - APART - set(CHANGING)), *CHANGING]:
         session.api(key, apis, int(count))
     session.administer(int(count))
-    session.operations()
+    # After a refused join, Kafka has an empty group and Millstream has none.
+    session.operations(["never"])
     print(json.dumps({**comparison.totals, "denied": sorted(session.denied)}))
 
 
