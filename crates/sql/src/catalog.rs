@@ -3,6 +3,7 @@
 
 use crate::query::Context;
 use crate::system::SystemSchema;
+use crate::topic::latest::{LATEST, LatestTable};
 use crate::topic::layout::{Layout, QUARANTINE, Rows};
 use crate::topic::table::TopicTable;
 use async_trait::async_trait;
@@ -40,6 +41,7 @@ struct Public(Arc<Context>);
 
 impl Public {
     fn split(name: &str) -> (&str, Rows) {
+        let name = name.strip_suffix(LATEST).unwrap_or(name);
         name.strip_suffix(QUARANTINE).map_or((name, Rows::Good), |topic| (topic, Rows::Bad))
     }
 }
@@ -54,7 +56,8 @@ impl SchemaProvider for Public {
         let (topic, rows) = Self::split(name);
         let Some(view) = self.0.log.topic(topic) else { return Ok(None) };
         let layout = Arc::new(Layout::of(topic, rows, self.0.schemas.as_ref())?);
-        Ok(Some(Arc::new(TopicTable { context: self.0.clone(), topic: view, layout })))
+        let table = TopicTable { context: self.0.clone(), topic: view, layout };
+        Ok(Some(if name.ends_with(LATEST) { Arc::new(LatestTable { table }) } else { Arc::new(table) }))
     }
 
     fn table_exist(&self, name: &str) -> bool {

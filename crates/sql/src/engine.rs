@@ -10,6 +10,7 @@ use crate::log::{Log, SharedSystem};
 use crate::query::{Context, QueryStream, Threads};
 use crate::statement::parse_query;
 use crate::stream::{StreamSpec, compile};
+use crate::topic::latest::LatestTable;
 use crate::topic::partial::physical_rules;
 use crate::topic::table::TopicTable;
 use crate::{Error, Limits, SystemTables, functions};
@@ -204,7 +205,7 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
         if let LogicalPlan::TableScan(scan) = node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
-            found |= provider.is::<TopicTable>();
+            found |= provider.is::<TopicTable>() || provider.is::<LatestTable>();
         }
         Ok(TreeNodeRecursion::Continue)
     })?;

@@ -135,7 +135,9 @@ pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
         .build()
         .and_then(|mut parser| parser.parse_statements());
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax(&error))?;
-    statements.pop_front().ok_or(Error::Empty)
+    let mut statement = statements.pop_front().ok_or(Error::Empty)?;
+    crate::topic::latest::syntax::rewrite(&mut statement)?;
+    Ok(statement)
 }
 
 fn check(statement: &Statement) -> Result<(), Error> {

@@ -1,6 +1,7 @@
 //! Topics as tables: their columns, the selection of the records that a query needs, and the scan.
 
 pub(crate) mod exec;
+pub(crate) mod latest;
 pub(crate) mod layout;
 mod needed;
 pub(crate) mod partial;

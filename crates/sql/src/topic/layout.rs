@@ -40,6 +40,8 @@ pub(crate) enum Part {
     /// Whole value as text.
     Value,
     Reason,
+    /// True if the record has no value. Queries cannot select this column.
+    Tombstone,
 }
 
 /// Selection of the records of a topic.

@@ -4,8 +4,8 @@ use super::layout::{Layout, Part, Rows, header_fields, header_item};
 use super::prune::Scope;
 use crate::Error;
 use arrow::array::{
-    ArrayRef, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions, StringArray, StringBuilder,
-    StructArray, TimestampMillisecondArray,
+    ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions, StringArray,
+    StringBuilder, StructArray, TimestampMillisecondArray,
 };
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Schema, SchemaRef};
@@ -110,6 +110,10 @@ impl Maker {
                 Part::Key => Arc::new(texts(each(chosen, count).map(|index| records.keys.get(index)))),
                 Part::Value => Arc::new(texts(each(chosen, count).map(|index| records.values.get(index)))),
                 Part::Headers => Arc::new(headers(records, each(chosen, count))?),
+                Part::Tombstone => {
+                    let tombstones = each(chosen, count).map(|index| Some(records.values.get(index).is_none()));
+                    Arc::new(tombstones.collect::<BooleanArray>())
+                }
                 Part::Reason => Arc::new(StringArray::from_iter_values(bad.iter().map(|row| row.reason.as_str()))),
             });
         }

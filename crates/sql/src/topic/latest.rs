@@ -1,0 +1,184 @@
+//! `latest(topic)`: the newest record of each key. Tombstones and records without a key give no row.
+//!
+//! Within a partition the higher offset is newer. If a key occurs in several partitions, the timestamps decide.
+
+pub(crate) mod syntax;
+
+use super::layout::{Layout, Part};
+use super::table::TopicTable;
+use crate::bounded::volume;
+use crate::limits::ROWS_TOGETHER_MAX;
+use arrow::array::{AsArray, RecordBatch};
+use arrow::compute::interleave_record_batch;
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimestampMillisecondType};
+use async_trait::async_trait;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::error::DataFusionError;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{Expr, TableType};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
+use futures::{TryFutureExt, TryStreamExt, stream};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Suffix of the table name that stands for `latest(topic)`.
+pub(crate) const LATEST: &str = "$latest";
+
+/// Columns that the scan reads before those of the query.
+const LEADING: [Part; 3] = [Part::Key, Part::Timestamp, Part::Tombstone];
+/// Estimated memory of an entry of the key index, without the key.
+const ENTRY_BYTES: usize = 80;
+/// Superseded rows stay in memory until the rows have at least this size.
+const COMPACT_BYTES_MIN: usize = 4 << 20;
+
+/// The newest records of a topic as a table with the topic's columns.
+#[derive(Debug)]
+pub(crate) struct LatestTable {
+    pub(crate) table: TopicTable,
+}
+
+#[async_trait]
+impl TableProvider for LatestTable {
+    fn schema(&self) -> SchemaRef {
+        self.table.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::View
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        _filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let wanted = projection.cloned().unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
+        let layout = Arc::new(with_tombstones(&self.table.layout));
+        let leading = LEADING.iter().filter_map(|part| layout.parts.iter().position(|other| other == part));
+        let read: Vec<usize> = leading.chain(wanted.iter().copied()).collect();
+        let table = TopicTable { context: self.table.context.clone(), topic: self.table.topic.clone(), layout };
+        let schema = Arc::new(self.schema().project(&wanted)?);
+        let scan = LatestScan { records: table.scan(state, Some(&read), &[], None).await?, schema: schema.clone() };
+        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?))
+    }
+}
+
+fn with_tombstones(layout: &Layout) -> Layout {
+    let mut fields = layout.schema.fields().to_vec();
+    fields.push(Arc::new(Field::new("_tombstone", DataType::Boolean, false)));
+    let parts = layout.parts.iter().copied().chain([Part::Tombstone]).collect();
+    Layout { schema: Arc::new(Schema::new(fields)), parts, ..layout.clone() }
+}
+
+#[derive(Debug)]
+struct LatestScan {
+    records: Arc<dyn ExecutionPlan>,
+    schema: SchemaRef,
+}
+
+impl PartitionStream for LatestScan {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let records = self.records.clone();
+        let rows = async move {
+            let mut newest = NewestRows::new(MemoryConsumer::new("latest").register(context.memory_pool()));
+            for partition in 0..records.output_partitioning().partition_count() {
+                let mut batches = records.execute(partition, context.clone())?;
+                while let Some(batch) = batches.try_next().await? {
+                    newest.push(partition, batch)?;
+                }
+            }
+            Ok::<_, DataFusionError>(stream::iter(newest.finish()?))
+        };
+        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), rows.try_flatten_stream()))
+    }
+}
+
+/// The newest record of one key.
+struct Newest {
+    partition: usize,
+    timestamp: i64,
+    /// Indexes of the batch and the row; `None` for a tombstone.
+    row: Option<(usize, usize)>,
+}
+
+struct NewestRows {
+    keys: HashMap<String, Newest>,
+    key_bytes: usize,
+    batches: Vec<RecordBatch>,
+    batch_bytes: usize,
+    /// Size of the batches at which superseded rows are removed.
+    compact_bytes: usize,
+    reservation: MemoryReservation,
+}
+
+impl NewestRows {
+    fn new(reservation: MemoryReservation) -> Self {
+        let (keys, batches) = (HashMap::new(), Vec::new());
+        Self { keys, key_bytes: 0, batches, batch_bytes: 0, compact_bytes: COMPACT_BYTES_MIN, reservation }
+    }
+
+    fn push(&mut self, partition: usize, batch: RecordBatch) -> Result<(), DataFusionError> {
+        let timestamps = batch.column(1).as_primitive::<TimestampMillisecondType>();
+        let tombstones = batch.column(2).as_boolean();
+        for (index, key) in batch.column(0).as_string::<i32>().iter().enumerate() {
+            let Some(key) = key else { continue };
+            let row = (!tombstones.value(index)).then_some((self.batches.len(), index));
+            let record = Newest { partition, timestamp: timestamps.value(index), row };
+            match self.keys.get_mut(key) {
+                Some(known) if known.partition == partition || known.timestamp <= record.timestamp => *known = record,
+                Some(_) => {}
+                None => {
+                    self.key_bytes += key.len() + ENTRY_BYTES;
+                    self.keys.insert(key.to_owned(), record);
+                }
+            }
+        }
+        self.keep(batch);
+        if self.batch_bytes >= self.compact_bytes {
+            self.compact()?;
+        }
+        self.reservation.try_resize(self.key_bytes + self.batch_bytes)
+    }
+
+    fn keep(&mut self, batch: RecordBatch) {
+        self.batch_bytes += batch.columns().iter().map(|column| volume(column)).sum::<usize>();
+        self.batches.push(batch);
+    }
+
+    /// Removes superseded rows. The others keep their order.
+    fn compact(&mut self) -> Result<(), DataFusionError> {
+        let mut rows: Vec<_> = self.keys.values_mut().filter_map(|newest| newest.row.as_mut()).collect();
+        rows.sort_unstable();
+        let mut kept = Vec::new();
+        for chunk in rows.chunks_mut(ROWS_TOGETHER_MAX) {
+            let (first, last) = (chunk[0].0, chunk[chunk.len() - 1].0);
+            let sources: Vec<&RecordBatch> = self.batches[first..=last].iter().collect();
+            let indexes: Vec<(usize, usize)> = chunk.iter().map(|row| (row.0 - first, row.1)).collect();
+            chunk.iter_mut().enumerate().for_each(|(index, row)| **row = (kept.len(), index));
+            kept.push(interleave_record_batch(&sources, &indexes)?);
+        }
+        (self.batches, self.batch_bytes) = (Vec::new(), 0);
+        kept.into_iter().for_each(|batch| self.keep(batch));
+        self.compact_bytes = COMPACT_BYTES_MIN.max(self.batch_bytes * 2);
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<impl Iterator<Item = Result<RecordBatch, DataFusionError>>, DataFusionError> {
+        self.compact()?;
+        let reservation = self.reservation;
+        reservation.try_resize(self.batch_bytes)?;
+        Ok(self.batches.into_iter().map(move |batch| {
+            reservation.shrink(batch.columns().iter().map(|column| volume(column)).sum());
+            Ok(batch.project(&(LEADING.len()..batch.num_columns()).collect::<Vec<_>>())?)
+        }))
+    }
+}
