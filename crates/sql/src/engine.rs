@@ -187,6 +187,7 @@ fn base(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
     let mut state = SessionStateBuilder::new_with_default_features()
         .with_config(session)
         .with_type_planner(Arc::new(functions::PostgresTypes))
+        .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])
         .with_analyzer_rule(bounds)
         .with_physical_optimizer_rules(physical_rules())
         .build();

@@ -66,6 +66,11 @@ pub enum Error {
         /// Operator that needed more memory.
         reason: String,
     },
+    /// The state of a continuous query exceeded its limit.
+    #[error(
+        "{view:?} needs more than its limit of {limit} bytes of state; use fewer groups or keys, let windows close with the option lateness, or raise the limit: WITH (state_bytes = ...)"
+    )]
+    State { view: String, limit: usize },
     /// A query exceeded its time limit.
     #[error(
         "the query ran longer than {limit_ms} ms and was stopped; narrow it by _timestamp or _offset, or raise sql.time.ms"
@@ -105,7 +110,7 @@ impl Error {
             | Self::Schema { .. } => ErrorKind::Invalid,
             Self::Taken { .. } => ErrorKind::Conflict,
             Self::UnknownTable { .. } => ErrorKind::NotFound,
-            Self::Memory { .. } => ErrorKind::Exhausted,
+            Self::Memory { .. } | Self::State { .. } => ErrorKind::Exhausted,
             Self::Time { .. } => ErrorKind::Timeout,
             Self::Busy { .. } => ErrorKind::Throttled,
             Self::Log { kind, .. } => *kind,

@@ -11,6 +11,7 @@ mod catalog;
 mod column_names;
 mod condition;
 mod counters;
+mod dataflow;
 mod dialect;
 mod engine;
 mod error;
@@ -28,6 +29,7 @@ mod stream;
 mod system;
 mod topic;
 mod watch;
+mod windows;
 
 pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};

@@ -32,10 +32,11 @@ pub(crate) struct Bounded {
     bytes_max: usize,
 }
 
-/// Wraps `function`, except functions that optimizer rules recognize by their type. Their results are never larger than their arguments.
+/// Wraps `function`, except functions that optimizer rules recognize by their type. Their results are at most a fixed
+/// multiple of their arguments.
 pub(crate) fn bounded(function: Arc<ScalarUDF>, bytes_max: usize) -> Arc<ScalarUDF> {
     let name = function.name();
-    let found_by_type = ["get_field", "arithmetic"].contains(&name) || name.starts_with("json_");
+    let found_by_type = ["get_field", "arithmetic", "hop_starts"].contains(&name) || name.starts_with("json_");
     if function.inner().is::<Bounded>() || found_by_type {
         return function;
     }

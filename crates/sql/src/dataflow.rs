@@ -1,0 +1,173 @@
+//! Incremental evaluation of queries: the engine of materialized views. It has no I/O and no clock.
+//!
+//! [`compile`] converts a logical plan to a graph of operators. Operators exchange rows with weights: +1 inserts a row,
+//! -1 retracts it. They keep all state in one [`Store`], whose undo log makes calls atomic and yields the changelog.
+
+mod changes;
+mod codec;
+mod compile;
+mod delta;
+mod expiry;
+mod operator;
+mod program;
+mod store;
+#[cfg(test)]
+mod tests;
+mod watermark;
+
+pub(crate) use changes::Changes;
+pub(crate) use compile::compile;
+pub(crate) use program::{Emit, Key, Options, Program, Source};
+pub(crate) use watermark::Late;
+
+use crate::Error;
+use arrow::array::RecordBatch;
+use datafusion::error::DataFusionError;
+use delta::Delta;
+use operator::Event;
+use std::sync::Arc;
+use store::Store;
+use watermark::Partitions;
+
+/// Rows of one partition of a source, in offset order.
+#[derive(Clone, Copy)]
+pub(crate) struct Input<'a> {
+    /// Index in [`Program::sources`].
+    pub(crate) source: usize,
+    pub(crate) partition: i32,
+    /// Rows with the columns of [`Source::projection`].
+    pub(crate) rows: &'a RecordBatch,
+    /// One flag per row. Only `latest` sources need them.
+    pub(crate) tombstones: &'a [bool],
+    pub(crate) now_ms: i64,
+}
+
+/// Result of [`Dataflow::push`].
+pub(crate) struct Pushed {
+    pub(crate) late: Vec<Late>,
+    /// With [`Emit::Stream`]: the result rows, and the index of the input row of each.
+    pub(crate) appended: Option<(RecordBatch, Vec<u32>)>,
+}
+
+/// A running program and its state.
+pub(crate) struct Dataflow {
+    program: Arc<Program>,
+    store: Store,
+    partitions: Partitions,
+    /// Changes of the result since the last [`Self::take_changes`].
+    pending: Vec<Delta>,
+}
+
+impl Dataflow {
+    pub(crate) fn new(program: Arc<Program>) -> Result<Self, Error> {
+        let store = Store::new(program.tables)?;
+        Ok(Self { program, store, partitions: Partitions::default(), pending: Vec::new() })
+    }
+
+    /// Applies an entry of the changelog or of a snapshot.
+    pub(crate) fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        self.store.restore(key, value)
+    }
+
+    /// Declares a partition. An idle partition does not hold the watermark back.
+    pub(crate) fn set_idle(&mut self, source: usize, partition: i32, is_idle: bool) {
+        if self.program.sources.get(source).is_some_and(|source| source.event_time.is_some()) {
+            self.partitions.set_idle(source, partition, is_idle);
+        }
+    }
+
+    /// Processes rows. A call that fails changes nothing.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the query fails on one of the rows, [`Error::State`] if the state exceeds its limit.
+    pub(crate) fn push(&mut self, input: Input<'_>) -> Result<Pushed, Error> {
+        let (late, delta) = self.atomically(|program, store| {
+            let (rows, late) = watermark::admit(program, store, input)?;
+            let delta = program.run(store, Event::Rows(Input { rows: &rows, ..input }))?;
+            let is_stream = program.options.emit == Emit::Stream;
+            Ok((late, if is_stream { delta.expanded()? } else { delta }))
+        })?;
+        if self.program.options.emit == Emit::Stream {
+            return Ok(Pushed { late, appended: Some((delta.rows, delta.origins)) });
+        }
+        self.pending.extend((!delta.is_empty()).then_some(delta));
+        Ok(Pushed { late, appended: None })
+    }
+
+    /// Moves the watermark, closes windows and frees their state. If all partitions are idle, event time moves on to
+    /// `quiet_until_ms`. A call that fails changes nothing.
+    pub(crate) fn advance(&mut self, quiet_until_ms: Option<i64>) -> Result<(), Error> {
+        let time = self.partitions.event_time_ms(&self.store, quiet_until_ms);
+        let next = time.zip(self.program.options.lateness_ms).map(|(time, lateness)| time.saturating_sub(lateness));
+        let next = next.filter(|next| Some(*next) > self.watermark_ms());
+        let advanced = self.atomically(|program, store| {
+            if let Some(next) = next {
+                watermark::set(store, next);
+            }
+            program.run(store, Event::Watermark(next.unwrap_or(i64::MIN)))
+        });
+        match advanced {
+            Ok(delta) => self.pending.extend((!delta.is_empty()).then_some(delta)),
+            // A query such as `count(a) / count(*)` has no result until its first row arrives.
+            Err(Error::Invalid { .. }) if next.is_none() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns the changes of the result since the last call, at most one per key. Abort after an error.
+    pub(crate) fn take_changes(&mut self) -> Result<Changes, Error> {
+        let pending = std::mem::take(&mut self.pending);
+        self.atomically(|program, store| Changes::of(program, store, Delta::concat(&program.schema, pending)?))
+    }
+
+    /// Visits the state entries that changed since the last call. Call this after [`Self::take_changes`].
+    pub(crate) fn take_state(&mut self, entry: &mut store::Visitor<'_>) {
+        self.store.take_changed(entry);
+    }
+
+    /// Visits all state entries.
+    pub(crate) fn snapshot(&self, entry: &mut dyn FnMut(&[u8], &[u8])) {
+        self.store.snapshot(entry);
+    }
+
+    pub(crate) fn commit(&mut self) {
+        self.store.commit();
+    }
+
+    /// Returns to the state of the last commit.
+    pub(crate) fn abort(&mut self) {
+        self.store.roll_back(0);
+        self.pending.clear();
+    }
+
+    /// Estimated memory of the state.
+    pub(crate) const fn state_bytes(&self) -> usize {
+        self.store.bytes()
+    }
+
+    pub(crate) fn watermark_ms(&self) -> Option<i64> {
+        watermark::get(&self.store)
+    }
+
+    /// Highest event time of a partition.
+    pub(crate) fn event_time_ms(&self, source: usize, partition: i32) -> Option<i64> {
+        watermark::of_partition(&self.store, source, partition)
+    }
+
+    fn atomically<T>(
+        &mut self,
+        work: impl FnOnce(&Program, &mut Store) -> Result<T, DataFusionError>,
+    ) -> Result<T, Error> {
+        let (savepoint, bytes_before) = (self.store.savepoint(), self.store.bytes());
+        let options = &self.program.options;
+        let error = match work(&self.program, &mut self.store) {
+            Ok(done) if self.store.bytes() <= options.state_bytes_max.max(bytes_before) => return Ok(done),
+            Ok(_) => Error::State { view: options.name.clone(), limit: options.state_bytes_max },
+            Err(DataFusionError::Internal(reason)) => Error::Internal { reason },
+            Err(error) => Error::Invalid { reason: error.find_root().message().into_owned() },
+        };
+        self.store.roll_back(savepoint);
+        Err(error)
+    }
+}

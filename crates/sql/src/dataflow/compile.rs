@@ -1,0 +1,187 @@
+//! Compiles a logical plan to a program, one operator per node, and refuses what cannot be kept up to date.
+
+mod aggregate;
+mod bounds;
+mod join;
+mod optimize;
+mod result;
+mod scan;
+mod stateless;
+mod time;
+mod window;
+
+use super::codec::Codec;
+use super::delta::Expression;
+use super::expiry::Expiry;
+use super::operator::{Grouping, Operator};
+use super::store::RESERVED_TABLES;
+use super::{Emit, Options, Program, Source};
+use crate::statement::refused;
+use arrow::datatypes::{Schema, SchemaRef};
+use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
+use datafusion::physical_expr::create_physical_expr;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use time::Time;
+
+const QUERY_IT: &str = "leave it out, and use it in a query over the result";
+/// Maximum number of unique keys that are tracked for one node. Joins multiply them.
+const KEYS_MAX: usize = 16;
+
+/// Compiles a plan that has not been optimized.
+pub(crate) fn compile(state: &SessionState, plan: &LogicalPlan, options: Options) -> Result<Program> {
+    let (drafts, sources, event_times) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let optimized = optimize::optimize(state, plan)?;
+    let mut compiler = Compiler { state, options, drafts, sources, event_times, tables: RESERVED_TABLES };
+    let root = compiler.node(&optimized)?;
+    compiler.finish(root)
+}
+
+/// Facts about the output of a node.
+#[derive(Clone, Default)]
+struct Properties {
+    is_append_only: bool,
+    /// Set if the number of rows grows with the number of records, not with the number of keys or groups.
+    is_log: bool,
+    /// Set if a topic is read below this node other than through `latest`.
+    reads_records: bool,
+    /// Sets of columns that are unique, the preferred one first.
+    keys: Vec<Vec<usize>>,
+    /// Event times that this node defines, as expressions over its output.
+    times: Vec<(Expr, Time)>,
+}
+
+/// A compiled node. Nodes above it can still give it a limit or an expiry.
+struct Draft<'a> {
+    plan: &'a LogicalPlan,
+    inputs: Vec<usize>,
+    operator: Operator,
+    properties: Properties,
+}
+
+type Compiled = (Operator, Properties);
+
+struct Compiler<'a> {
+    state: &'a SessionState,
+    options: Options,
+    drafts: Vec<Draft<'a>>,
+    sources: Vec<Source>,
+    /// Event time by source, as an expression over unqualified columns.
+    event_times: BTreeMap<usize, Expr>,
+    tables: usize,
+}
+
+impl<'a> Compiler<'a> {
+    /// Compiles a node and its inputs, and returns its index.
+    fn node(&mut self, plan: &'a LogicalPlan) -> Result<usize> {
+        let inputs = plan.inputs().into_iter().map(|input| self.node(input)).collect::<Result<Vec<_>>>()?;
+        // A subquery that occurs twice runs once, unless the nodes above can change it.
+        let is_shared = !matches!(plan, LogicalPlan::Join(_) | LogicalPlan::Window(_));
+        let is_same = |draft: &Draft<'_>| is_shared && draft.inputs == inputs && draft.plan == plan;
+        if let Some(index) = self.drafts.iter().position(is_same) {
+            return Ok(index);
+        }
+        let (operator, mut properties) = self.operator(plan, &inputs)?;
+        let keeps_records = matches!(operator, Operator::Aggregate(_) | Operator::TopN(_) | Operator::Session(_));
+        if self.options.emit == Emit::Stream && properties.reads_records && keeps_records {
+            return Err(self.refuse("grouping, ranking or DISTINCT over a topic", "use CREATE MATERIALIZED VIEW"));
+        }
+        properties.keys.truncate(KEYS_MAX);
+        self.drafts.push(Draft { plan, inputs, operator, properties });
+        Ok(self.drafts.len() - 1)
+    }
+
+    fn operator(&mut self, plan: &LogicalPlan, inputs: &[usize]) -> Result<Compiled> {
+        match plan {
+            LogicalPlan::TableScan(scan) => self.scan(scan),
+            LogicalPlan::Values(values) => self.values(&values.values, plan.schema()),
+            LogicalPlan::EmptyRelation(empty) => {
+                self.values(&vec![Vec::new(); empty.produce_one_row.into()], plan.schema())
+            }
+            LogicalPlan::SubqueryAlias(_) => Ok((Operator::Union, self.inherit(inputs[0]))),
+            LogicalPlan::Union(_) => self.union(inputs),
+            LogicalPlan::Filter(filter) => self.filter(&filter.predicate, inputs[0]),
+            LogicalPlan::Projection(projection) => self.project(&projection.expr, inputs[0]),
+            LogicalPlan::Unnest(unnest) => self.unnest(unnest, inputs[0]),
+            LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate, inputs[0]),
+            LogicalPlan::Join(join) => self.join(join, [inputs[0], inputs[1]]),
+            LogicalPlan::Window(window) => self.window(window, inputs[0]),
+            LogicalPlan::Sort(sort) => self.sort(sort, inputs[0]),
+            LogicalPlan::Limit(_) => Err(self.refuse("OFFSET, or LIMIT without ORDER BY,", QUERY_IT)),
+            LogicalPlan::RecursiveQuery(_) => Err(self.refuse("WITH RECURSIVE", QUERY_IT)),
+            _ => Err(self.refuse("this kind of query", QUERY_IT)),
+        }
+    }
+
+    /// Compiles the keys of groups. Also returns the keys that are windows, by index.
+    fn grouping(&mut self, keys: &[Expr], input: usize) -> Result<(Grouping, Vec<(usize, Time)>)> {
+        let (schema, mut expiry, mut windows) = (self.schema(input), Expiry::default(), Vec::new());
+        for (index, key) in keys.iter().enumerate() {
+            let Some(mut time) = self.time_of(input, key).filter(|time| time.is_window) else { continue };
+            if self.adopt(&mut time)? {
+                expiry.0.push((self.expression(key, schema)?, time.lag_ms));
+            }
+            windows.push((index, time));
+        }
+        let is_final = self.options.emit == Emit::Final && !expiry.is_never();
+        Ok((Grouping { keys: self.expressions(keys, schema)?, codec: codec(keys, schema)?, expiry, is_final }, windows))
+    }
+
+    fn schema(&self, node: usize) -> &'a DFSchema {
+        self.drafts[node].plan.schema()
+    }
+
+    /// Returns the properties of a node that passes on the rows of `input`.
+    fn inherit(&self, input: usize) -> Properties {
+        Properties { times: Vec::new(), ..self.drafts[input].properties.clone() }
+    }
+
+    const fn new_table(&mut self) -> usize {
+        self.tables += 1;
+        self.tables - 1
+    }
+
+    fn expression(&self, expr: &Expr, schema: &DFSchema) -> Result<Expression> {
+        create_physical_expr(expr, schema, self.state.execution_props(), &PhysicalPlanningContext::default())
+    }
+
+    fn expressions(&self, exprs: &[Expr], schema: &DFSchema) -> Result<Vec<Expression>> {
+        exprs.iter().map(|expr| self.expression(expr, schema)).collect()
+    }
+
+    fn refuse(&self, what: &str, instead: &str) -> DataFusionError {
+        let place = if self.options.emit == Emit::Stream { "stream" } else { "materialized view" };
+        refused(&format!("{what} in a {place}"), instead).into()
+    }
+}
+
+fn codec(exprs: &[Expr], schema: &DFSchema) -> Result<Codec> {
+    Codec::new(exprs.iter().map(|expr| expr.get_type(schema)).collect::<Result<Vec<_>>>()?)
+}
+
+fn nullable(schema: &DFSchema) -> SchemaRef {
+    Arc::new(Schema::new(
+        schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true)).collect::<Vec<_>>(),
+    ))
+}
+
+fn column(schema: &DFSchema, index: usize) -> Expr {
+    Expr::from(schema.qualified_field(index))
+}
+
+fn unaliased(expr: &Expr) -> &Expr {
+    if let Expr::Alias(alias) = expr { unaliased(&alias.expr) } else { expr }
+}
+
+/// Returns the index of the column that an expression merely names.
+fn column_index(expr: &Expr, schema: &DFSchema) -> Option<usize> {
+    match unaliased(expr) {
+        Expr::Cast(cast) if cast.field.data_type().is_string() => {
+            column_index(&cast.expr, schema).filter(|index| schema.field(*index).data_type().is_string())
+        }
+        other => schema.maybe_index_of_column(other.try_as_col()?),
+    }
+}

@@ -1,0 +1,56 @@
+//! Optimizes the plan of a continuous query, and refuses expressions that do not depend on their row alone.
+
+use crate::statement::refused;
+use datafusion::common::Result;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
+use datafusion::optimizer::{Optimizer, OptimizerContext};
+use std::sync::Arc;
+
+/// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
+const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
+
+pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
+    let mut options = state.config_options().as_ref().clone();
+    // All subqueries must become joins.
+    options.optimizer.enable_physical_uncorrelated_scalar_subquery = false;
+    let analyzed = state.analyzer().execute_and_check(plan.clone(), &options, |_, _| {})?;
+    check(&analyzed, check_repeatable)?;
+    check(&analyzed, check_single_row)?;
+    let rules = state.optimizers().iter().filter(|rule| rule.name() != SKIPPED_RULE).cloned().collect();
+    let context = OptimizerContext::new_with_config_options(Arc::new(options));
+    let optimized = Optimizer::with_rules(rules).optimize(analyzed, &context, |_, _| {})?;
+    check(&optimized, check_no_subquery)?;
+    Ok(optimized)
+}
+
+fn check(plan: &LogicalPlan, check: fn(&Expr) -> Result<TreeNodeRecursion>) -> Result<()> {
+    plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(check))).map(drop)
+}
+
+fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
+    let Expr::ScalarFunction(call) = expr else { return Ok(TreeNodeRecursion::Continue) };
+    if call.func.signature().volatility == Volatility::Immutable {
+        return Ok(TreeNodeRecursion::Continue);
+    }
+    let instead =
+        "its value changes without any input; use a column such as _timestamp, or call it in a query over the result";
+    Err(refused(&format!("{}() in a continuous query", call.func.name()), instead).into())
+}
+
+/// The optimizer turns a scalar subquery into a join, which would repeat rows where a query fails.
+fn check_single_row(expr: &Expr) -> Result<TreeNodeRecursion> {
+    if matches!(expr, Expr::ScalarSubquery(scalar) if scalar.subquery.max_rows().is_none_or(|rows| rows > 1)) {
+        let what = "a scalar subquery that can have several rows in a continuous query";
+        return Err(refused(what, "use an aggregate such as max in it").into());
+    }
+    Ok(TreeNodeRecursion::Continue)
+}
+
+fn check_no_subquery(expr: &Expr) -> Result<TreeNodeRecursion> {
+    if matches!(expr, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)) {
+        return Err(refused("this form of subquery in a continuous query", "write it as a join").into());
+    }
+    Ok(TreeNodeRecursion::Continue)
+}

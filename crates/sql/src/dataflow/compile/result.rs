@@ -1,0 +1,122 @@
+//! Last step of the compiler: checks the options against the query, and determines the types and the key of the result.
+
+use super::{Compiler, Draft, Properties, column, nullable};
+use crate::Error;
+use crate::dataflow::codec::Codec;
+use crate::dataflow::expiry::Expiry;
+use crate::dataflow::operator::Operator;
+use crate::dataflow::operator::retention::Retention;
+use crate::dataflow::program::Node;
+use crate::dataflow::{Emit, Key, Program};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::common::{DFSchema, Result};
+use std::sync::Arc;
+
+const NO_TOPIC: &str = "the query reads no topic, or its condition is never true; name a topic after FROM";
+const ONE_TOPIC: &str = "a stream reads the records of exactly one topic, and can join them with latest(...) of others; \
+    use CREATE MATERIALIZED VIEW for anything else";
+const NO_LATENESS: &str = "emit = 'final' and retention need to know when a window closes; add the option lateness, such as lateness = '1 minute'";
+const NO_EVENT_TIME: &str = "the option lateness needs an event time: a UTC timestamp of a topic, not of latest(...), in date_bin, hop, \
+    session or the interval of a join; add one, or leave the option out";
+const NOT_FINAL: &str = "rows of this query can change at any time, so emit = 'final' is impossible; group by a window last \
+    (date_bin, or window_end of hop or session), or use emit = 'changes'";
+const NO_WINDOW: &str = "the option retention needs a window that closes among the columns of the view; select date_bin of a topic's time, \
+    or window_end of hop or session";
+
+impl Compiler<'_> {
+    pub(super) fn finish(mut self, root: usize) -> Result<Program> {
+        let retention = self.retention(root)?;
+        let mut properties = self.inherit(root);
+        self.check(&properties, retention.as_ref())?;
+        self.finish_sources()?;
+        properties.is_append_only &= retention.is_none();
+        let schema = plain_schema(self.schema(root));
+        let node = |draft: Draft<'_>| Node {
+            schema: nullable(draft.plan.schema()),
+            operator: draft.operator,
+            inputs: draft.inputs,
+        };
+        let operator = retention.map_or(Operator::Union, Operator::Retention);
+        let last = Node { operator, inputs: vec![root], schema: schema.clone() };
+        Ok(Program {
+            codec: (!properties.is_append_only).then(|| Codec::of(&schema)).transpose()?,
+            key: key(properties),
+            nodes: self.drafts.into_iter().map(node).chain([last]).collect(),
+            sources: self.sources,
+            options: self.options,
+            tables: self.tables,
+            schema,
+        })
+    }
+
+    fn retention(&mut self, root: usize) -> Result<Option<Retention>> {
+        let Some(retention_ms) = self.options.retention_ms else { return Ok(None) };
+        let (schema, mut expiry) = (self.schema(root), Expiry::default());
+        for expr in (0..schema.fields().len()).map(|index| column(schema, index)) {
+            if let Some(mut time) = self.time_of(root, &expr).filter(|time| time.is_window)
+                && self.adopt(&mut time)?
+            {
+                let lag_ms = time.lag_ms.saturating_add(if time.is_retained { 0 } else { retention_ms });
+                expiry.0.push((self.expression(&expr, schema)?, lag_ms));
+            }
+        }
+        Ok(Some(Retention { table: self.new_table(), codec: Codec::of(schema.as_arrow())?, expiry }))
+    }
+
+    fn check(&self, result: &Properties, retention: Option<&Retention>) -> Result<()> {
+        if self.drafts.iter().any(|draft| matches!(&draft.operator, Operator::TopN(top) if top.limit.is_none())) {
+            return Err(self.refuse_window());
+        }
+        let (emit, has_lateness) = (self.options.emit, self.options.lateness_ms.is_some());
+        let problems = [
+            (self.sources.is_empty(), NO_TOPIC),
+            (emit == Emit::Stream && self.sources.iter().filter(|source| !source.is_latest).count() != 1, ONE_TOPIC),
+            (!has_lateness && (emit == Emit::Final || retention.is_some()), NO_LATENESS),
+            (has_lateness && self.event_times.is_empty(), NO_EVENT_TIME),
+            (emit == Emit::Final && !result.is_append_only, NOT_FINAL),
+            (retention.is_some_and(|retention| retention.expiry.is_never()), NO_WINDOW),
+        ];
+        let problem = problems.into_iter().find(|problem| problem.0);
+        problem.map_or(Ok(()), |(_, reason)| Err(Error::Invalid { reason: reason.to_owned() }.into()))
+    }
+
+    fn finish_sources(&mut self) -> Result<()> {
+        for source in &mut self.sources {
+            source.projection.sort_unstable();
+            source.projection.dedup();
+        }
+        for (index, time) in std::mem::take(&mut self.event_times) {
+            let source = &self.sources[index];
+            let schema = DFSchema::try_from(source.layout.schema.project(&source.projection)?)?;
+            self.sources[index].event_time = Some(self.expression(&time, &schema)?);
+        }
+        Ok(())
+    }
+}
+
+fn key(result: Properties) -> Key {
+    match result.keys.into_iter().next() {
+        Some(mut columns) if !(result.is_append_only && result.is_log) => {
+            columns.sort_unstable();
+            columns.dedup();
+            Key::Columns(columns)
+        }
+        _ if result.is_append_only => Key::Append,
+        _ => Key::Row,
+    }
+}
+
+/// Returns a schema without the alternative representations of text and bytes.
+fn plain_schema(schema: &DFSchema) -> SchemaRef {
+    let plain = |field: &Arc<Field>| field.as_ref().clone().with_data_type(plain_type(field.data_type()));
+    Arc::new(Schema::new(nullable(schema).fields().iter().map(plain).collect::<Vec<_>>()))
+}
+
+fn plain_type(data_type: &DataType) -> DataType {
+    match data_type {
+        DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
+        DataType::BinaryView | DataType::LargeBinary => DataType::Binary,
+        DataType::Dictionary(_, value) => plain_type(value),
+        other => other.clone(),
+    }
+}

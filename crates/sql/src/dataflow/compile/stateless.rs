@@ -1,0 +1,72 @@
+//! Compiles constants, filters, projections, unions and unnest.
+
+use super::{Compiled, Compiler, Properties, QUERY_IT, column, column_index, nullable};
+use crate::dataflow::Emit;
+use crate::dataflow::delta::Delta;
+use crate::dataflow::operator::{Operator, unnest};
+use arrow::array::new_null_array;
+use arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{Expr, Unnest};
+
+impl Compiler<'_> {
+    pub(super) fn values(&mut self, rows: &[Vec<Expr>], schema: &DFSchema) -> Result<Compiled> {
+        let (schema, empty) = (nullable(schema), DFSchema::empty());
+        let one_row = Delta::new(empty.inner(), Vec::new(), vec![1])?;
+        let mut parts = Vec::new();
+        for row in rows {
+            let mut columns = one_row.evaluate_all(&self.expressions(row, &empty)?)?;
+            columns.extend(schema.fields().iter().skip(row.len()).map(|field| new_null_array(field.data_type(), 1)));
+            parts.push(one_row.with_columns(&schema, columns)?);
+        }
+        let keys = if rows.len() > 1 { Vec::new() } else { vec![Vec::new()] };
+        let properties = Properties { is_append_only: true, keys, ..Properties::default() };
+        Ok((Operator::Values(Delta::concat(&schema, parts)?, self.new_table()), properties))
+    }
+
+    pub(super) fn filter(&mut self, condition: &Expr, input: usize) -> Result<Compiled> {
+        let mut properties = self.inherit(input);
+        for conjunct in split_conjunction(condition) {
+            if let Some((row_number, 1)) = self.limit_row_number(conjunct, input) {
+                properties.keys.iter_mut().for_each(|key| key.retain(|column| *column != row_number));
+            }
+        }
+        Ok((Operator::Filter(self.expression(condition, self.schema(input))?), properties))
+    }
+
+    pub(super) fn project(&self, exprs: &[Expr], input: usize) -> Result<Compiled> {
+        let (schema, mut properties) = (self.schema(input), self.inherit(input));
+        let position = |index: &usize| exprs.iter().position(|expr| column_index(expr, schema) == Some(*index));
+        properties.keys = properties.keys.iter().filter_map(|key| key.iter().map(position).collect()).collect();
+        Ok((Operator::Project(self.expressions(exprs, schema)?), properties))
+    }
+
+    pub(super) fn union(&self, inputs: &[usize]) -> Result<Compiled> {
+        let parts = || inputs.iter().map(|input| &self.drafts[*input].properties);
+        let properties = Properties {
+            is_append_only: parts().all(|part| part.is_append_only),
+            is_log: parts().any(|part| part.is_log),
+            reads_records: parts().any(|part| part.reads_records),
+            ..Properties::default()
+        };
+        if self.options.emit == Emit::Stream && parts().any(|part| part.reads_records != properties.reads_records) {
+            return Err(self.refuse("UNION of a topic and a table", "use CREATE MATERIALIZED VIEW"));
+        }
+        Ok((Operator::Union, properties))
+    }
+
+    pub(super) fn unnest(&self, unnest: &Unnest, input: usize) -> Result<Compiled> {
+        let schema = self.schema(input);
+        let is_plain = unnest.struct_type_columns.is_empty() && !unnest.options.preserve_nulls();
+        let is_list = |index: usize| matches!(schema.field(index).data_type(), DataType::List(_));
+        let index = match unnest.list_type_columns.as_slice() {
+            [(index, list)] if is_plain && list.depth == 1 && is_list(*index) => *index,
+            _ => return Err(self.refuse("unnest of anything but one array", QUERY_IT)),
+        };
+        let start = self.time_of(input, &column(schema, index)).map(|time| time.of_hop(self.drafts.len()));
+        let times = start.map(|time| (column(&unnest.schema, index), time)).into_iter().collect();
+        let properties = Properties { keys: Vec::new(), times, ..self.inherit(input) };
+        Ok((Operator::Unnest(unnest::Unnest { column: index }), properties))
+    }
+}

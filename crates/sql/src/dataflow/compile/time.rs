@@ -1,0 +1,242 @@
+//! Finds the expressions that follow event time, and how far they can be behind the watermark.
+//!
+//! A statement does not declare its event time. The compiler traces each window and each time bound of a join down to an
+//! expression over a topic, which becomes the event time of that topic.
+
+use super::{Compiler, column};
+use crate::dataflow::Emit;
+use crate::dataflow::operator::Operator;
+use crate::dataflow::operator::join::Alone;
+use crate::windows::{DAY_MS, HopStarts, LENGTH_MS_MAX, interval_ms};
+use arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::expr_rewriter::unnormalize_col;
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator as Arithmetic};
+use millstream_schema::UTC;
+
+const MONTH_MS_MAX: i64 = 31 * DAY_MS;
+
+/// Relation of an expression to the watermark.
+#[derive(Clone, Default)]
+pub(super) struct Time {
+    /// Every future change has `value + lag_ms > watermark`, if `closes` is set.
+    pub(super) lag_ms: i64,
+    /// Not set if old rows can still change, because they are joined with a table.
+    pub(super) closes: bool,
+    /// Set for the edge of a window.
+    pub(super) is_window: bool,
+    /// Set if `lag_ms` includes the retention.
+    pub(super) is_retained: bool,
+    /// Node of the hopping window of which this is the start or the end.
+    pub(super) hop: Option<usize>,
+    /// Changes below that [`Compiler::adopt`] must make for the lag to hold.
+    pub(super) needs: Vec<Need>,
+}
+
+#[derive(Clone)]
+pub(super) enum Need {
+    /// A source must leave out rows that are late by this time.
+    EventTime { source: usize, time: Expr },
+    /// A side of a join must forget the rows of closed windows, so that the table no longer corrects them.
+    Forget { join: usize, side: usize, time: Expr, lag_ms: i64 },
+}
+
+/// A function of a time.
+#[derive(Clone, Copy)]
+pub(super) enum Layer {
+    /// Adds milliseconds.
+    Shift(i64),
+    /// Rounds down by less than this many milliseconds.
+    Bin(i64),
+}
+
+impl Time {
+    pub(super) fn of_hop(self, node: usize) -> Self {
+        Self { hop: Some(node), ..self }
+    }
+
+    fn through(self, layer: Layer) -> Self {
+        match layer {
+            Layer::Shift(shift_ms) => Self { lag_ms: self.lag_ms - shift_ms, ..self },
+            Layer::Bin(size_ms) => Self { lag_ms: self.lag_ms + size_ms - 1, is_window: true, hop: None, ..self },
+        }
+    }
+
+    fn union(self, other: Self) -> Self {
+        Self {
+            lag_ms: self.lag_ms.max(other.lag_ms),
+            closes: self.closes && other.closes,
+            is_window: self.is_window && other.is_window,
+            is_retained: self.is_retained && other.is_retained,
+            hop: None,
+            needs: [self.needs, other.needs].concat(),
+        }
+    }
+}
+
+impl Compiler<'_> {
+    /// Traces an expression over the output of a node. Returns `None` if it does not follow event time.
+    pub(super) fn time_of(&self, node: usize, expr: &Expr) -> Option<Time> {
+        let (draft, schema, expr) = (&self.drafts[node], self.schema(node), expr.clone().unalias_nested().data);
+        let known = |expr: &Expr| draft.properties.times.iter().find(|time| time.0 == *expr).map(|time| time.1.clone());
+        if let Some(time) = peel(&expr, schema, &known) {
+            return Some(time);
+        }
+        let below =
+            |input: usize| self.time_of(input, &substitute(&expr, schema, &|index| column(self.schema(input), index))?);
+        match (&draft.operator, draft.plan) {
+            (Operator::Scan(scan), _) if scan.latest.is_none() => {
+                peel(&expr, schema, &|expr| event_time(scan.source, expr, schema))
+            }
+            (_, LogicalPlan::Projection(plan)) => {
+                self.time_of(draft.inputs[0], &substitute(&expr, schema, &|index| plan.expr[index].clone())?)
+            }
+            (Operator::Filter(_) | Operator::Union, _) => {
+                draft.inputs.iter().map(|input| below(*input)).reduce(|all, one| Some(all?.union(one?)))?
+            }
+            (Operator::Unnest(unnest), _) => {
+                let reads_element = expr.column_refs().contains(column(schema, unnest.column).try_as_col()?);
+                if reads_element { None } else { below(draft.inputs[0]) }
+            }
+            (Operator::Join(join), _) => {
+                let side = self.side_of(&expr, [draft.inputs[0], draft.inputs[1]])?;
+                let is_table = !self.drafts[draft.inputs[1 - side]].properties.reads_records;
+                (is_table && join.sides[1 - side].alone == Alone::Never)
+                    .then(|| self.time_beside_table(node, side, expr))?
+            }
+            _ => None,
+        }
+    }
+
+    /// Makes the lag of a time hold. Returns whether state can expire by it.
+    pub(super) fn adopt(&mut self, time: &mut Time) -> Result<bool> {
+        if self.options.lateness_ms.is_none() {
+            return Ok(false);
+        }
+        for need in std::mem::take(&mut time.needs) {
+            match need {
+                Need::EventTime { source, time } => self.set_event_time(source, &time)?,
+                Need::Forget { .. } if !time.closes => {}
+                Need::Forget { join, side, time, lag_ms } => {
+                    let time = self.expression(&time, self.schema(self.drafts[join].inputs[side]))?;
+                    if let Operator::Join(join) = &mut self.drafts[join].operator {
+                        join.sides[side].expiry.0.push((time, lag_ms));
+                    }
+                }
+            }
+        }
+        Ok(time.closes)
+    }
+
+    /// Returns the side of a join that has all columns of an expression.
+    pub(super) fn side_of(&self, expr: &Expr, inputs: [usize; 2]) -> Option<usize> {
+        let columns = expr.column_refs();
+        let has_all = |input: &usize| columns.iter().all(|column| self.schema(*input).has_column(column));
+        inputs.iter().position(has_all).filter(|_| !columns.is_empty())
+    }
+
+    /// A change of the table corrects old windows too. That ends only when a window is final or deleted.
+    fn time_beside_table(&self, join: usize, side: usize, expr: Expr) -> Option<Time> {
+        let mut time = self.time_of(self.drafts[join].inputs[side], &expr)?;
+        let is_single = time.is_window && !expr.get_type(self.schema(join)).ok()?.is_nested();
+        match (self.options.emit, self.options.retention_ms) {
+            (Emit::Final, _) if is_single => {}
+            (_, Some(_)) if is_single && time.is_retained => {}
+            (_, Some(retention_ms)) if is_single => {
+                (time.lag_ms, time.is_retained) = (time.lag_ms + retention_ms.min(LENGTH_MS_MAX), true)
+            }
+            _ => time.closes = false,
+        }
+        time.needs.push(Need::Forget { join, side, time: expr, lag_ms: time.lag_ms });
+        Some(time)
+    }
+
+    fn set_event_time(&mut self, source: usize, time: &Expr) -> Result<()> {
+        let first = self.event_times.entry(source).or_insert_with(|| time.clone());
+        if first == time {
+            return Ok(());
+        }
+        let what = format!("a second event time for {:?} ({time} beside {first})", self.sources[source].topic);
+        Err(self.refuse(&what, "use one time for all windows and joins of a topic, or leave out lateness"))
+    }
+}
+
+/// Splits off the outermost function of a time, if its effect is bounded.
+pub(super) fn layer<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(Layer, &'a Expr)> {
+    let (layer, inner): (Layer, &Expr) = match expr {
+        Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => (Layer::Bin(DAY_MS), &cast.expr),
+        Expr::Cast(cast) if utc_unit(expr, schema)? >= utc_unit(&cast.expr, schema)? => (Layer::Shift(0), &cast.expr),
+        Expr::BinaryExpr(sum) => match (interval_ms(&sum.left), sum.op, interval_ms(&sum.right)) {
+            (None, Arithmetic::Plus, Some(shift_ms)) => (Layer::Shift(shift_ms), &sum.left),
+            (None, Arithmetic::Minus, Some(shift_ms)) => (Layer::Shift(-shift_ms), &sum.left),
+            (Some(shift_ms), Arithmetic::Plus, None) => (Layer::Shift(shift_ms), &sum.right),
+            _ => return None,
+        },
+        Expr::ScalarFunction(call) => bin(call).map(|(size_ms, inner)| (Layer::Bin(size_ms), inner))?,
+        _ => return None,
+    };
+    let (Layer::Shift(length_ms) | Layer::Bin(length_ms)) = layer;
+    let is_exact = utc_unit(inner, schema)? != TimeUnit::Second || length_ms % 1000 == 0;
+    (is_exact && length_ms.abs() <= LENGTH_MS_MAX).then_some((layer, inner))
+}
+
+/// Removes layers until `base` knows the rest.
+fn peel(expr: &Expr, schema: &DFSchema, base: &dyn Fn(&Expr) -> Option<Time>) -> Option<Time> {
+    base(expr)
+        .or_else(|| layer(expr, schema).and_then(|(layer, inner)| Some(peel(inner, schema, base)?.through(layer))))
+}
+
+fn event_time(source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
+    let is_time = layer(expr, schema).is_none() && expr.any_column_refs() && utc_unit(expr, schema).is_some();
+    let needs = is_time.then(|| vec![Need::EventTime { source, time: unnormalize_col(expr.clone()) }])?;
+    Some(Time { lag_ms: 1, closes: true, needs, ..Time::default() })
+}
+
+/// Returns the greatest size of the windows of a function, and its time.
+fn bin(call: &ScalarFunction) -> Option<(i64, &Expr)> {
+    if let Some(hop) = call.func.inner().downcast_ref::<HopStarts>() {
+        return Some((hop.size_ms, call.args.first()?));
+    }
+    let [size, time, origin @ ..] = call.args.as_slice() else { return None };
+    let size_ms = match (call.func.name(), size.as_literal()?) {
+        ("date_bin", ScalarValue::IntervalMonthDayNano(Some(size))) if size.months > 0 => {
+            i64::from(size.months) * MONTH_MS_MAX
+        }
+        ("date_bin", _) => interval_ms(size)?,
+        ("date_trunc", unit) => unit_ms(&unit.try_as_str()??.to_ascii_lowercase())?,
+        _ => return None,
+    };
+    let is_whole = |origin: &Expr| matches!(origin, Expr::Literal(ScalarValue::TimestampNanosecond(Some(ns), _), _) if ns % 1_000_000_000 == 0);
+    (size_ms > 0 && origin.iter().all(is_whole)).then_some((size_ms, time))
+}
+
+fn unit_ms(unit: &str) -> Option<i64> {
+    Some(match unit {
+        "second" => 1000,
+        "minute" => 60_000,
+        "hour" => 3_600_000,
+        "day" => DAY_MS,
+        "week" => 7 * DAY_MS,
+        "month" => MONTH_MS_MAX,
+        "quarter" => 92 * DAY_MS,
+        "year" => 366 * DAY_MS,
+        _ => return None,
+    })
+}
+
+/// Returns the unit of a timestamp whose days all have 24 hours.
+fn utc_unit(expr: &Expr, schema: &DFSchema) -> Option<TimeUnit> {
+    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else { return None };
+    matches!(zone.as_deref(), None | Some(UTC | "UTC" | "+00")).then_some(unit)
+}
+
+/// Replaces each column of `schema` in an expression.
+fn substitute(expr: &Expr, schema: &DFSchema, replacement: &dyn Fn(usize) -> Expr) -> Option<Expr> {
+    let replaced = expr.clone().transform_up(|expr| match &expr {
+        Expr::Column(column) => Ok(Transformed::yes(replacement(schema.index_of_column(column)?))),
+        _ => Ok(Transformed::no(expr)),
+    });
+    Some(replaced.ok()?.data)
+}

@@ -1,0 +1,169 @@
+//! Operators. Each one converts the changes of its inputs to the change of its output, and keeps its state in the store.
+
+pub(super) mod accumulator;
+pub(super) mod aggregate;
+mod float_sum;
+pub(super) mod join;
+mod probe;
+pub(super) mod retention;
+pub(super) mod scan;
+pub(super) mod session;
+pub(super) mod top_n;
+pub(super) mod unnest;
+
+use super::Input;
+use super::codec::{Codec, Encoded, Groups};
+use super::delta::{Delta, Expression};
+use super::expiry::Expiry;
+use super::store::{Slot, Store};
+use arrow::array::ArrayRef;
+use arrow::datatypes::SchemaRef;
+use datafusion::common::{Result, exec_err};
+
+#[derive(Clone, Copy)]
+pub(super) enum Event<'a> {
+    Rows(Input<'a>),
+    Watermark(i64),
+}
+
+/// One operator's part in processing an event.
+pub(super) struct Step<'a> {
+    pub(super) store: &'a mut Store,
+    pub(super) event: Event<'a>,
+    /// Schema of the operator's output.
+    pub(super) schema: &'a SchemaRef,
+    pub(super) output: Vec<Delta>,
+    /// Limit for the output of operators that multiply rows.
+    pub(super) bytes_max: usize,
+    pub(super) is_stream: bool,
+}
+
+impl Step<'_> {
+    fn emit(&mut self, columns: Vec<ArrayRef>, weights: Vec<i64>) -> Result<()> {
+        self.output.push(Delta::new(self.schema, columns, weights)?);
+        Ok(())
+    }
+
+    /// Emits other columns for the rows of `input`.
+    fn emit_for(&mut self, input: &Delta, columns: Vec<ArrayRef>) -> Result<()> {
+        self.output.push(input.with_columns(self.schema, columns)?);
+        Ok(())
+    }
+
+    /// Removes rows from the output that cancel each other.
+    fn consolidate(&mut self) -> Result<()> {
+        let output = Delta::concat(self.schema, std::mem::take(&mut self.output))?;
+        self.output.push(output.consolidated(&Codec::of(self.schema)?)?);
+        Ok(())
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<()> {
+        let limit = self.bytes_max;
+        if bytes > limit {
+            return exec_err!(
+                "a record changes more than {limit} bytes of rows; narrow the query, or raise state_bytes"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Keys of GROUP BY or PARTITION BY.
+pub(crate) struct Grouping {
+    pub(super) keys: Vec<Expression>,
+    pub(super) codec: Codec,
+    /// Time at which a group closes.
+    pub(super) expiry: Expiry,
+    /// Set if a group is emitted only when it closes.
+    pub(super) is_final: bool,
+}
+
+impl Grouping {
+    fn split(&self, input: &Delta) -> Result<Grouped> {
+        let keys = self.codec.encode_keys(&input.evaluate_all(&self.keys)?)?;
+        let groups = Groups::of(&keys, input.len());
+        Ok(Grouped { expiries: self.expiry.of(&input.take(&groups.firsts)?)?, keys, groups })
+    }
+}
+
+/// Groups that one batch touches.
+struct Grouped {
+    groups: Groups,
+    keys: Encoded,
+    expiries: Vec<i64>,
+}
+
+impl Grouped {
+    fn slot(&self, table: usize, group: usize) -> Slot<'_> {
+        Slot { table, expiry: self.expiries[group], key: self.keys.get(self.groups.firsts[group]) }
+    }
+}
+
+pub(super) enum Operator {
+    Scan(scan::Scan),
+    /// Emits constant rows once, and notes that in a table.
+    Values(Delta, usize),
+    /// Passes on the rows of any number of inputs.
+    Union,
+    Filter(Expression),
+    Project(Vec<Expression>),
+    Unnest(unnest::Unnest),
+    Aggregate(aggregate::Aggregate),
+    Join(Box<join::Join>),
+    TopN(top_n::TopN),
+    Session(session::Session),
+    Retention(retention::Retention),
+}
+
+impl Operator {
+    /// Applies the changes of the inputs before the event, so that the last rows of a window arrive before it closes.
+    pub(super) fn run(&self, inputs: &[&Delta], step: &mut Step<'_>) -> Result<()> {
+        for (index, input) in inputs.iter().enumerate().filter(|(_, input)| !input.is_empty()) {
+            self.apply(index, input, step)?;
+        }
+        match (self, step.event) {
+            (Self::Scan(scan), Event::Rows(input)) => scan.read(input, step)?,
+            (Self::Values(rows, table), _) if step.store.bucket(Slot::permanent(*table, &[])).is_none() => {
+                step.store.add(Slot::permanent(*table, &[]), &[], 1);
+                step.output.push(rows.clone());
+            }
+            // Pairs of a new left row and an old right row cancel. Later expressions must not see them and fail.
+            (Self::Join(join), _) if !join.is_append_only && inputs.iter().all(|input| !input.is_empty()) => {
+                step.consolidate()?;
+            }
+            (Self::Aggregate(aggregate), Event::Rows(_)) if step.is_stream => aggregate.start(step)?,
+            _ => {}
+        }
+        match step.event {
+            Event::Watermark(watermark_ms) => self.close(watermark_ms, step),
+            Event::Rows(_) => Ok(()),
+        }
+    }
+
+    fn apply(&self, index: usize, input: &Delta, step: &mut Step<'_>) -> Result<()> {
+        match self {
+            Self::Scan(_) | Self::Values(..) | Self::Union => step.emit_for(input, input.columns().to_vec()),
+            Self::Filter(condition) => Self::Union.apply(index, &input.take(&input.matching(condition)?)?, step),
+            Self::Project(expressions) => step.emit_for(input, input.evaluate_all(expressions)?),
+            Self::Unnest(unnest) => unnest.apply(input, step),
+            Self::Aggregate(aggregate) => aggregate.apply(input, step),
+            Self::Join(join) => join.apply(index, input, step),
+            Self::TopN(top) => top.apply(input, step),
+            Self::Session(session) => session.apply(input, step),
+            Self::Retention(retention) => retention.apply(input, step),
+        }
+    }
+
+    fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
+        match self {
+            Self::Aggregate(aggregate) => aggregate.close(watermark_ms, step),
+            Self::Join(join) => join.close(watermark_ms, step),
+            Self::TopN(top) => top.close(watermark_ms, step),
+            Self::Session(session) => session.close(watermark_ms, step),
+            Self::Retention(retention) => retention.close(watermark_ms, step),
+            Self::Scan(_) | Self::Values(..) | Self::Union | Self::Filter(_) | Self::Project(_) | Self::Unnest(_) => {
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Aggregate functions that support retraction. The state of a function for one group is a cell of bytes.
+
+use super::Grouped;
+use super::float_sum::FloatSum;
+use crate::dataflow::codec::{Codec, Encoded};
+use crate::dataflow::delta::{Delta, Expression, conform};
+use crate::dataflow::store::{Blob, Slot, Store, after_number, number};
+use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt32Array};
+use arrow::compute::take;
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float64Type};
+use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+pub(crate) enum Function {
+    /// The cell is the count.
+    Count,
+    /// `sum` or `avg` of integers, decimals or durations. The cell is the count and the sum.
+    ExactSum { is_average: bool, scale: i8 },
+    /// `sum` or `avg` of floats. The cell is a [`FloatSum`].
+    FloatSum { is_average: bool },
+    /// `min`, `max`, `first_value` and similar: the last argument of the row that is first in the order of the codec. The
+    /// cell is that row.
+    First(Codec),
+}
+
+pub(crate) struct Accumulator {
+    pub(crate) function: Function,
+    /// Sort keys, if any, followed by the value.
+    pub(crate) arguments: Vec<Expression>,
+    pub(crate) filter: Option<Expression>,
+    pub(crate) skips_nulls: bool,
+    /// Codec of the value, if only distinct values count.
+    pub(crate) distinct: Option<Codec>,
+    /// Multiset of values, for DISTINCT, and for [`Function::First`] if rows can be retracted.
+    pub(crate) table: usize,
+    pub(crate) is_append_only: bool,
+}
+
+/// A row that counts.
+struct Term {
+    row: usize,
+    group: usize,
+    weight: i64,
+}
+
+impl Accumulator {
+    /// Applies a batch to the cells of its groups.
+    pub(super) fn update(&self, input: &Delta, grouped: &Grouped, cells: &mut [Blob], store: &mut Store) -> Result<()> {
+        let (arguments, mut terms) = self.terms(input, grouped)?;
+        if let Some(codec) = &self.distinct {
+            self.keep_distinct(&codec.encode_keys(&arguments)?, &mut terms, grouped, store);
+        }
+        match &self.function {
+            Function::Count => add_counts(&terms, cells),
+            Function::ExactSum { .. } => add_exact(&arguments[0], &terms, cells)?,
+            Function::FloatSum { .. } => add_floats(&arguments[0], &terms, cells)?,
+            Function::First(codec) if self.is_append_only => keep_first(&codec.encode(&arguments)?, &terms, cells),
+            Function::First(codec) => {
+                let rows = codec.encode(&arguments)?;
+                for term in terms {
+                    store.add(grouped.slot(self.table, term.group), rows.get(term.row), term.weight);
+                }
+                for (group, cell) in cells.iter_mut().enumerate() {
+                    let first = store.bucket(grouped.slot(self.table, group)).and_then(|bucket| bucket.iter().next());
+                    *cell = Blob::from_slice(first.unwrap_or_default().0);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the result for each cell.
+    pub(super) fn finish(&self, cells: &[&[u8]], result: &DataType) -> Result<ArrayRef> {
+        match &self.function {
+            Function::Count => Ok(Arc::new(Int64Array::from_iter_values(cells.iter().map(|cell| number(cell))))),
+            Function::ExactSum { is_average, scale } => finish_exact(cells, *is_average, *scale, result),
+            Function::FloatSum { is_average } => {
+                let sums = cells.iter().map(|cell| FloatSum::read(cell));
+                Ok(Arc::new(
+                    sums.map(|sum| if *is_average { sum.average() } else { sum.total() }).collect::<Float64Array>(),
+                ))
+            }
+            Function::First(codec) => {
+                let columns = codec.decode(cells.iter().copied().filter(|cell| !cell.is_empty()))?;
+                let mut rows = 0_u32..;
+                let rows: UInt32Array =
+                    cells.iter().map(|cell| if cell.is_empty() { None } else { rows.next() }).collect();
+                Ok(take(&columns[self.arguments.len() - 1], &rows, None)?)
+            }
+        }
+    }
+
+    /// Evaluates the arguments for the rows that pass the filter.
+    fn terms(&self, input: &Delta, grouped: &Grouped) -> Result<(Vec<ArrayRef>, Vec<Term>)> {
+        let (mut input, mut groups) = (Cow::Borrowed(input), Cow::Borrowed(grouped.groups.of_row.as_slice()));
+        if let Some(filter) = &self.filter {
+            let rows = input.matching(filter)?;
+            groups = rows.iter().map(|row| groups[*row]).collect();
+            input = Cow::Owned(input.take(&rows)?);
+        }
+        let arguments = input.evaluate_all(&self.arguments)?;
+        let term = |(row, (group, weight)): (usize, (&usize, &i64))| Term { row, group: *group, weight: *weight };
+        let mut terms: Vec<Term> = groups.iter().zip(&input.weights).enumerate().map(term).collect();
+        if let Some(nulls) = arguments.last().filter(|_| self.skips_nulls).and_then(|value| value.logical_nulls()) {
+            terms.retain(|term| nulls.is_valid(term.row));
+        }
+        Ok((arguments, terms))
+    }
+
+    /// Keeps the terms that add the first copy of a value to a group, or retract the last.
+    fn keep_distinct(&self, values: &Encoded, terms: &mut Vec<Term>, grouped: &Grouped, store: &mut Store) {
+        let mut key = Vec::new();
+        terms.retain_mut(|term| {
+            let group = grouped.slot(self.table, term.group);
+            key.clear();
+            key.extend_from_slice(group.key);
+            key.extend_from_slice(values.get(term.row));
+            let slot = Slot { key: &key, ..group };
+            if self.is_append_only && store.bucket(slot).is_some() {
+                return false;
+            }
+            let old = store.add(slot, &[], term.weight);
+            term.weight = i64::from(old + term.weight > 0) - i64::from(old > 0);
+            term.weight != 0
+        });
+    }
+}
+
+fn add_counts(terms: &[Term], cells: &mut [Blob]) {
+    let mut counts: Vec<i64> = cells.iter().map(|cell| number(cell)).collect();
+    terms.iter().for_each(|term| counts[term.group] += term.weight);
+    cells.iter_mut().zip(counts).for_each(|(cell, count)| *cell = Blob::from_slice(&count.to_le_bytes()));
+}
+
+fn keep_first(rows: &Encoded, terms: &[Term], cells: &mut [Blob]) {
+    for term in terms {
+        let (row, cell) = (rows.get(term.row), &mut cells[term.group]);
+        if cell.is_empty() || row < cell.as_slice() {
+            cell.clear();
+            cell.extend_from_slice(row);
+        }
+    }
+}
+
+fn add_floats(values: &ArrayRef, terms: &[Term], cells: &mut [Blob]) -> Result<()> {
+    let values = conform(values.clone(), &DataType::Float64)?;
+    let values = values.as_primitive::<Float64Type>();
+    let mut sums: Vec<FloatSum> = cells.iter().map(|cell| FloatSum::read(cell)).collect();
+    for term in terms {
+        sums[term.group].add(values.value(term.row), term.weight).ok_or_else(out_of_range)?;
+    }
+    cells.iter_mut().zip(sums).for_each(|(cell, sum)| *cell = sum.write());
+    Ok(())
+}
+
+fn add_exact(values: &ArrayRef, terms: &[Term], cells: &mut [Blob]) -> Result<()> {
+    let values = match values.as_primitive_opt::<Decimal128Type>() {
+        Some(decimals) => decimals.clone(),
+        None => crate::windows::ticks(values)?.unary(i128::from),
+    };
+    let mut sums: Vec<(i64, i128)> = cells.iter().map(|cell| read_exact(cell)).collect();
+    for term in terms {
+        let (count, sum) = &mut sums[term.group];
+        let product = values.value(term.row).checked_mul(term.weight.into());
+        *sum = product.and_then(|product| sum.checked_add(product)).ok_or_else(out_of_range)?;
+        *count += term.weight;
+    }
+    for (cell, (count, sum)) in cells.iter_mut().zip(sums) {
+        *cell = Blob::from_slice(&count.to_le_bytes());
+        cell.extend_from_slice(&sum.to_le_bytes());
+    }
+    Ok(())
+}
+
+fn read_exact(cell: &[u8]) -> (i64, i128) {
+    (number(cell), after_number(cell).first_chunk().map_or(0, |sum| i128::from_le_bytes(*sum)))
+}
+
+fn finish_exact(cells: &[&[u8]], is_average: bool, scale: i8, result: &DataType) -> Result<ArrayRef> {
+    let (precision, result_scale) = match result {
+        DataType::Decimal128(precision, scale) => (*precision, *scale),
+        _ => (DECIMAL128_MAX_PRECISION, 0),
+    };
+    let factor = 10_i128.pow(result_scale.abs_diff(scale).into());
+    let values = cells.iter().map(|cell| match read_exact(cell) {
+        (0, _) => Ok(None),
+        (count, sum) if is_average => Ok(Some(sum.checked_mul(factor).ok_or_else(out_of_range)? / i128::from(count))),
+        (_, sum) => Ok(Some(sum)),
+    });
+    let values = Decimal128Array::from(values.collect::<Result<Vec<_>>>()?);
+    let values = Arc::new(values.with_precision_and_scale(precision, result_scale)?);
+    values.validate_decimal_precision(precision)?;
+    if matches!(result, DataType::Decimal128(..)) { Ok(values) } else { conform(values, &DataType::Int64) }
+}
+
+fn out_of_range() -> DataFusionError {
+    exec_datafusion_err!("a sum is out of the range of its type; scale its argument down")
+}

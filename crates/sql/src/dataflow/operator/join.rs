@@ -1,0 +1,162 @@
+//! Symmetric hash join of all types. Each side stores its rows by join key, and a change on one side probes the other.
+//!
+//! The value of a stored row is its number of copies, followed by its number of matches if the join type needs it.
+
+use super::Step;
+use super::probe::{Keyed, Partner, Probe};
+use crate::dataflow::codec::Codec;
+use crate::dataflow::delta::{Delta, Expression};
+use crate::dataflow::expiry::Expiry;
+use crate::dataflow::store::{Slot, Store, after_number, number};
+use arrow::array::{BooleanArray, new_null_array};
+use arrow::buffer::NullBuffer;
+use arrow::datatypes::SchemaRef;
+use datafusion::common::Result;
+use std::sync::Arc;
+
+/// Rows of a side that appear in the output without a partner.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Alone {
+    Never,
+    /// Outer and anti joins.
+    Unmatched,
+    /// Outer and anti joins that emit a row only when it expires without a match.
+    Expired,
+    /// Semi joins.
+    Matched,
+    /// Mark joins: all rows, with a column that says whether they match.
+    Marked,
+}
+
+pub(crate) struct Side {
+    pub(crate) table: usize,
+    pub(crate) keys: Vec<Expression>,
+    pub(crate) schema: SchemaRef,
+    /// Codec of the rows; `None` for the records of a stream, which are not stored.
+    pub(crate) codec: Option<Codec>,
+    pub(crate) expiry: Expiry,
+    /// Lowest and highest expiry of a row's partners, relative to its own. `None` if they can have any.
+    pub(crate) reach_ms: Option<(i64, i64)>,
+    pub(crate) alone: Alone,
+}
+
+pub(crate) struct Join {
+    pub(crate) sides: [Side; 2],
+    pub(crate) keys: Codec,
+    pub(crate) nulls_match: bool,
+    /// Condition over `pair_schema`, beside the equality of the keys.
+    pub(crate) filter: Option<Expression>,
+    pub(crate) pair_schema: SchemaRef,
+    pub(crate) emits_pairs: bool,
+    /// Expiry times are rounded up to multiples of this, so that a probe visits few panes.
+    pub(crate) pane_ms: i64,
+    pub(crate) is_append_only: bool,
+}
+
+impl Join {
+    pub(super) fn apply(&self, index: usize, input: &Delta, step: &mut Step<'_>) -> Result<()> {
+        let side = &self.sides[index];
+        let keyed = self.keyed(side, input)?;
+        let found = Probe::run(self, index, &keyed, step)?;
+        for pairs in &found.pairs {
+            step.emit_for(pairs, pairs.columns().to_vec())?;
+        }
+        self.update_partners(1 - index, found.partners.into_iter(), step)?;
+        if let Some(codec) = &side.codec {
+            let rows = codec.encode(keyed.delta.columns())?;
+            for row in (0..keyed.delta.len()).filter(|row| keyed.can_match(*row)) {
+                let slot = Slot { table: side.table, expiry: self.pane(keyed.expiries[row]), key: keyed.keys.get(row) };
+                let copies = step.store.get(slot, rows.get(row)).map_or(0, number) + keyed.delta.weights[row];
+                side.store(step.store, slot, rows.get(row), [copies, found.matches[row]]);
+            }
+        }
+        if side.alone == Alone::Expired {
+            let rows: Vec<usize> = (0..keyed.delta.len()).filter(|row| !keyed.can_match(*row)).collect();
+            return self.emit_alone(index, &keyed.delta.take(&rows)?, &vec![0; rows.len()], step);
+        }
+        self.emit_alone(index, &keyed.delta, &found.matches, step)
+    }
+
+    pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
+        for (index, side) in self.sides.iter().enumerate() {
+            let panes = step.store.expire(side.table, watermark_ms);
+            let (Alone::Expired, Some(codec)) = (side.alone, &side.codec) else { continue };
+            let entries = panes.iter().flat_map(|pane| pane.entries());
+            let unmatched = entries.filter(|(_, _, value)| number(after_number(value)) == 0);
+            let (rows, weights): (Vec<_>, _) = unmatched.map(|(_, row, value)| (row, number(value))).unzip();
+            let rows = Delta::new(&side.schema, codec.decode(rows)?, weights)?;
+            self.emit_alone(index, &rows, &vec![0; rows.len()], step)?;
+        }
+        Ok(())
+    }
+
+    pub(super) const fn pane(&self, expiry: i64) -> i64 {
+        expiry.saturating_add(expiry.saturating_neg().rem_euclid(self.pane_ms))
+    }
+
+    fn keyed(&self, side: &Side, input: &Delta) -> Result<Keyed> {
+        let delta = match &side.codec {
+            // An update of columns that the join does not read must not visit all partners.
+            Some(codec) if input.weights.iter().any(|weight| *weight < 0) => input.consolidated(codec)?,
+            _ => input.clone(),
+        };
+        let keys = delta.evaluate_all(&side.keys)?;
+        let nulls = keys.iter().filter(|_| !self.nulls_match).map(|key| key.logical_nulls());
+        let nulls = nulls.fold(None, |all, one| NullBuffer::union(all.as_ref(), one.as_ref()));
+        Ok(Keyed { keys: self.keys.encode_keys(&keys)?, nulls, expiries: side.expiry.of(&delta)?, delta })
+    }
+
+    /// Changes the number of matches of stored rows, and corrects those that gain their first match or lose their last.
+    fn update_partners<'a>(
+        &self,
+        index: usize,
+        partners: impl Iterator<Item = (Partner<'a>, i64)>,
+        step: &mut Step<'_>,
+    ) -> Result<()> {
+        let side = &self.sides[index];
+        let (mut rows, mut weights, mut matches) = (Vec::new(), Vec::new(), Vec::new());
+        for (Partner { expiry, key, row }, change) in partners.filter(|(_, change)| *change != 0) {
+            let slot = Slot { table: side.table, expiry, key };
+            let value = step.store.get(slot, &row).unwrap_or_default();
+            let (copies, old) = (number(value), number(after_number(value)));
+            side.store(step.store, slot, &row, [copies, old + change]);
+            if side.alone != Alone::Expired && (old == 0 || old + change == 0) {
+                rows.push(row);
+                weights.extend([-copies, copies]);
+                matches.extend([old, old + change]);
+            }
+        }
+        let Some(codec) = side.codec.as_ref().filter(|_| !rows.is_empty()) else { return Ok(()) };
+        let columns = codec.decode(rows.iter().flat_map(|row| [row.as_slice(); 2]))?;
+        self.emit_alone(index, &Delta::new(&side.schema, columns, weights)?, &matches, step)
+    }
+
+    /// Emits those rows of one side that appear without a partner, given the number of matches of each.
+    fn emit_alone(&self, index: usize, rows: &Delta, matches: &[i64], step: &mut Step<'_>) -> Result<()> {
+        let wants_match = match self.sides[index].alone {
+            Alone::Never => return Ok(()),
+            Alone::Marked => {
+                let mut columns = rows.columns().to_vec();
+                columns.push(Arc::new(matches.iter().map(|count| Some(*count > 0)).collect::<BooleanArray>()));
+                return step.emit_for(rows, columns);
+            }
+            Alone::Matched => true,
+            Alone::Unmatched | Alone::Expired => false,
+        };
+        let rows = rows.take(&(0..rows.len()).filter(|row| (matches[*row] > 0) == wants_match).collect::<Vec<_>>())?;
+        let others = self.sides[1 - index].schema.fields().iter().filter(|_| self.emits_pairs);
+        let nulls = others.map(|field| new_null_array(field.data_type(), rows.len()));
+        let mut columns = [rows.columns().to_vec(), nulls.collect()];
+        columns.rotate_left(index);
+        step.emit_for(&rows, columns.concat())
+    }
+}
+
+impl Side {
+    /// Stores the copies and matches of a row.
+    fn store(&self, store: &mut Store, slot: Slot<'_>, row: &[u8], counts: [i64; 2]) {
+        let value = counts.map(i64::to_le_bytes);
+        let value = if self.alone == Alone::Never { value[0].as_slice() } else { value.as_flattened() };
+        store.set(slot, row, (counts[0] != 0).then_some(value));
+    }
+}

@@ -1,0 +1,128 @@
+//! A compiled query: its sources, its operators and the shape of its result.
+
+use super::codec::Codec;
+use super::delta::{Delta, Expression};
+use super::operator::{Event, Operator, Step};
+use super::store::Store;
+use crate::topic::layout::Layout;
+use arrow::datatypes::SchemaRef;
+use datafusion::common::{Result, internal_datafusion_err};
+use std::sync::Arc;
+
+/// Memory that the output of one operator may take in one step, even if the state limit is lower.
+const OUTPUT_BYTES_MIN: usize = 64 << 20;
+
+/// Time at which results appear.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Emit {
+    /// Every input corrects the result.
+    #[default]
+    Changes,
+    /// A window appears once, when it closes.
+    Final,
+    /// Each record is joined with the tables as they are at its turn, and is never corrected.
+    Stream,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Options {
+    /// Name of the view, for messages.
+    pub(crate) name: String,
+    pub(crate) emit: Emit,
+    /// Distance of the watermark from event time. Without it no row is late and no window closes.
+    pub(crate) lateness_ms: Option<i64>,
+    /// Event time for which a closed window stays in the result. Without it the window stays for ever.
+    pub(crate) retention_ms: Option<i64>,
+    /// Rows that are further ahead of the clock are treated like late rows.
+    pub(crate) future_ms_max: i64,
+    pub(crate) state_bytes_max: usize,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            emit: Emit::Changes,
+            lateness_ms: None,
+            retention_ms: None,
+            future_ms_max: 3_600_000,
+            state_bytes_max: 1 << 30,
+        }
+    }
+}
+
+/// A topic that a program reads.
+pub(crate) struct Source {
+    pub(crate) topic: String,
+    pub(crate) layout: Arc<Layout>,
+    /// Ascending indexes of the needed columns of `layout`.
+    pub(crate) projection: Vec<usize>,
+    /// Set for `latest(topic)`.
+    pub(crate) is_latest: bool,
+    pub(super) event_time: Option<Expression>,
+}
+
+/// Identity of the rows of a result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Key {
+    /// These columns are unique. Without columns the result has at most one row.
+    Columns(Vec<usize>),
+    /// Rows have no key and are never deleted.
+    Append,
+    /// The key consists of all columns and the number of the copy.
+    Row,
+}
+
+pub(super) struct Node {
+    pub(super) operator: Operator,
+    /// Indexes of earlier nodes.
+    pub(super) inputs: Vec<usize>,
+    pub(super) schema: SchemaRef,
+}
+
+pub(crate) struct Program {
+    pub(crate) sources: Vec<Source>,
+    pub(crate) schema: SchemaRef,
+    pub(crate) key: Key,
+    pub(super) options: Options,
+    /// Operators in topological order. The last one yields the result.
+    pub(super) nodes: Vec<Node>,
+    /// Number of state tables.
+    pub(super) tables: usize,
+    /// Codec of the result's rows; `None` if the result is append-only.
+    pub(super) codec: Option<Codec>,
+}
+
+impl Program {
+    /// Hash of the layout of the state. If the same statement compiles to another fingerprint, for example after a schema
+    /// change, its old state must not be restored.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let Options { emit, lateness_ms, retention_ms, .. } = &self.options;
+        let mut parts = vec![format!("{emit:?} {} {retention_ms:?} {}", lateness_ms.is_some(), self.tables)];
+        for source in &self.sources {
+            parts.push(format!("{} {}", source.topic, source.is_latest));
+            parts.extend(source.projection.iter().map(|index| source.layout.schema.field(*index).name().clone()));
+        }
+        for node in &self.nodes {
+            parts.push(format!("{:?}", node.inputs));
+            parts.extend(node.schema.fields().iter().map(|field| field.data_type().to_string()));
+        }
+        // FNV-1a, because the hashers of the standard library may change between releases.
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, step)
+    }
+
+    /// Passes an event through all operators and returns the change of the result.
+    pub(super) fn run(&self, store: &mut Store, event: Event<'_>) -> Result<Delta> {
+        let bytes_max = self.options.state_bytes_max.max(OUTPUT_BYTES_MIN);
+        let is_stream = self.options.emit == Emit::Stream;
+        let mut deltas: Vec<Delta> = Vec::with_capacity(self.nodes.len());
+        for node in &self.nodes {
+            let inputs: Vec<&Delta> = node.inputs.iter().map(|input| &deltas[*input]).collect();
+            let mut step = Step { store, event, schema: &node.schema, output: Vec::new(), bytes_max, is_stream };
+            node.operator.run(&inputs, &mut step)?;
+            deltas.push(Delta::concat(&node.schema, step.output)?);
+        }
+        deltas.pop().ok_or_else(|| internal_datafusion_err!("a program has no operator"))
+    }
+}
