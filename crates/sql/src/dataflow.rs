@@ -64,7 +64,7 @@ impl Dataflow {
         Ok(Self { program, store, partitions: Partitions::default(), pending: Vec::new() })
     }
 
-    /// Applies an entry of the changelog or of a snapshot.
+    /// Applies an entry of the changelog.
     pub(crate) fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
         self.store.restore(key, value)
     }
@@ -127,6 +127,7 @@ impl Dataflow {
     }
 
     /// Visits all state entries.
+    #[cfg(test)]
     pub(crate) fn snapshot(&self, entry: &mut dyn FnMut(&[u8], &[u8])) {
         self.store.snapshot(entry);
     }

@@ -199,6 +199,7 @@ impl Store {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn snapshot(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
         for (table, panes) in self.tables.iter().enumerate() {
             panes.iter().for_each(|(expiry, pane)| visit_pane((table, *expiry), pane, visit));

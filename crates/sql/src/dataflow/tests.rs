@@ -1,1 +1,6 @@
-//! Tests.
+//! Tests of the incremental engine. The oracle is the batch engine.
+
+mod behavior;
+mod harness;
+mod nexmark;
+mod random;

@@ -1,0 +1,238 @@
+//! A batch engine over in-memory topics, and a view with its result and changelog.
+
+use crate::dataflow::{Dataflow, Emit, Input, Key, Options, Program, Pushed, compile};
+use crate::topic::prune::Scope;
+use crate::topic::rows::Maker;
+use crate::{Engine, EngineConfig, Error, Limits, NoSystem};
+use arrow::array::RecordBatch;
+use arrow::util::display::{ArrayFormatter, FormatOptions};
+use millstream_record::Columns;
+use millstream_runtime::Runtime;
+use millstream_schema::{MemorySchemas, SchemaType, value_subject};
+use millstream_task::Topics;
+use millstream_task::memory::MemoryTopics;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+/// Time of the clock, later than all ordinary records.
+pub(super) const NOW_MS: i64 = 1_000_000_000;
+pub(super) const PARTITIONS: i32 = 2;
+
+#[derive(Clone)]
+pub(super) struct Record {
+    pub(super) topic: &'static str,
+    pub(super) partition: i32,
+    pub(super) time_ms: i64,
+    pub(super) key: Option<String>,
+    /// JSON's null stands for a tombstone.
+    pub(super) value: Value,
+}
+
+pub(super) struct Database {
+    topics: Arc<MemoryTopics>,
+    schemas: Arc<MemorySchemas>,
+    engine: Engine,
+}
+
+impl Database {
+    /// Creates topics from descriptions such as `orders id:integer name:string`. A topic without fields has no schema.
+    pub(super) async fn new(descriptions: &[&str]) -> Self {
+        let (topics, schemas) = (Arc::new(MemoryTopics::new()), Arc::new(MemorySchemas::new()));
+        for description in descriptions {
+            let mut words = description.split_whitespace();
+            let name = words.next().unwrap();
+            topics.create(name, PARTITIONS, &BTreeMap::new()).await.unwrap();
+            let fields = words.filter_map(|word| word.split_once(':'));
+            let fields: Map<String, Value> =
+                fields.map(|(name, kind)| (name.to_owned(), json!({"type": [kind, "null"]}))).collect();
+            if !fields.is_empty() {
+                let schema = json!({"type": "object", "properties": fields}).to_string();
+                schemas.register(&value_subject(name), SchemaType::Json, &schema, &[]).unwrap();
+            }
+        }
+        let (runtime, limits) = (Runtime::real(), Limits::default());
+        let config = EngineConfig {
+            topics: topics.clone(),
+            schemas: schemas.clone(),
+            system: Arc::new(NoSystem),
+            runtime,
+            limits,
+        };
+        Self { topics, schemas, engine: Engine::new(config).unwrap() }
+    }
+
+    pub(super) async fn append(&self, records: &[Record]) {
+        for ((topic, partition), records) in by_partition(records) {
+            let partition = self.topics.topic(topic).unwrap().topic_partitions().nth(partition as usize).unwrap();
+            self.topics.append(partition, &columns(&records)).await.unwrap();
+        }
+    }
+
+    /// Returns the sorted rows of a batch query.
+    pub(super) async fn query(&self, sql: &str) -> Result<Vec<String>, Error> {
+        let batches = self.engine.query(sql).await?.collect_all().await?;
+        Ok(sorted(batches.iter().flat_map(lines).collect()))
+    }
+
+    pub(super) async fn view(&self, sql: &str, options: Options) -> Result<View, Error> {
+        let context = self.engine.context();
+        let (state, sql) = (self.engine.session(&context)?, sql.to_owned());
+        let compiled = self.engine.runtime().compute.run(async move {
+            let plan = state.statement_to_plan(crate::statement::parse(&sql)?).await;
+            plan.and_then(|plan| compile(&state, &plan, options)).map_err(|error| context.explain(error))
+        });
+        let program: Arc<Program> = Arc::new(compiled.await.unwrap()?);
+        let makers =
+            program.sources.iter().map(|source| Maker::new(&source.layout, &source.projection, self.schemas.clone()));
+        let (makers, flow) = (makers.collect(), Dataflow::new(program.clone())?);
+        let mut view = View { program, flow, makers, offset: 0, result: BTreeMap::new(), changelog: BTreeMap::new() };
+        view.set_idle(false);
+        Ok(view)
+    }
+}
+
+pub(super) struct View {
+    pub(super) program: Arc<Program>,
+    pub(super) flow: Dataflow,
+    makers: Vec<Maker>,
+    offset: i64,
+    /// Committed rows by key.
+    result: BTreeMap<String, String>,
+    changelog: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl View {
+    /// Pushes records of one partition.
+    pub(super) fn push(&mut self, records: &[Record]) -> Result<Pushed, Error> {
+        let mut pushed = Pushed { late: Vec::new(), appended: None };
+        let (mut columns, partition) = (columns(records), records[0].partition);
+        columns.offsets = (self.offset..).take(records.len()).collect();
+        self.offset += records.len() as i64;
+        let tombstones: Vec<bool> = records.iter().map(|record| record.value.is_null()).collect();
+        for source in (0..self.makers.len()).filter(|source| self.program.sources[*source].topic == records[0].topic) {
+            let rows = self.makers[source].make(&columns, partition, &Scope::ALL)?.batch;
+            assert_eq!(rows.num_rows(), records.len());
+            pushed =
+                self.flow.push(Input { source, partition, rows: &rows, tombstones: &tombstones, now_ms: NOW_MS })?;
+        }
+        Ok(pushed)
+    }
+
+    pub(super) fn commit(&mut self) {
+        self.flow.advance(None).unwrap();
+        self.apply_changes();
+        self.flow.take_state(&mut |key, value| match value {
+            Some(value) => drop(self.changelog.insert(key.to_vec(), value.to_vec())),
+            None => drop(self.changelog.remove(key)),
+        });
+        self.flow.commit();
+    }
+
+    /// Replaces the state by what the changelog restores, as after a crash.
+    pub(super) fn restart(&mut self) {
+        self.flow.abort();
+        let (bytes, mut snapshot) = (self.flow.state_bytes(), BTreeMap::new());
+        self.flow.snapshot(&mut |key, value| drop(snapshot.insert(key.to_vec(), value.to_vec())));
+        assert!(snapshot == self.changelog, "the changelog differs from the committed state");
+        self.flow = Dataflow::new(self.program.clone()).unwrap();
+        self.changelog.iter().for_each(|(key, value)| self.flow.restore(key, Some(value)).unwrap());
+        assert_eq!(self.flow.state_bytes(), bytes);
+        self.set_idle(false);
+    }
+
+    /// Closes all windows and commits.
+    pub(super) fn close(&mut self) {
+        self.set_idle(true);
+        self.flow.advance(Some(NOW_MS)).unwrap();
+        self.commit();
+    }
+
+    pub(super) fn rows(&self) -> Vec<String> {
+        sorted(self.result.values().cloned().collect())
+    }
+
+    /// Number of committed entries of operators.
+    pub(super) fn entries(&self) -> usize {
+        self.changelog.keys().filter(|key| usize::from(key[1]) >= crate::dataflow::store::RESERVED_TABLES).count()
+    }
+
+    fn set_idle(&mut self, is_idle: bool) {
+        for source in 0..self.makers.len() {
+            (0..PARTITIONS).for_each(|partition| self.flow.set_idle(source, partition, is_idle));
+        }
+    }
+
+    fn apply_changes(&mut self) {
+        let changes = self.flow.take_changes().unwrap();
+        let rows = lines(&changes.rows);
+        let keys: Vec<String> = match &self.program.key {
+            Key::Columns(key) => lines(&changes.rows.project(key).unwrap()),
+            Key::Append => (self.result.len()..).take(rows.len()).map(|number| number.to_string()).collect(),
+            Key::Row => rows.iter().zip(&changes.copies).map(|(row, copy)| format!("{row} {copy}")).collect(),
+        };
+        assert_eq!(keys.iter().collect::<HashSet<_>>().len(), rows.len(), "a key changes twice");
+        for ((key, row), is_deleted) in keys.into_iter().zip(rows).zip(changes.deleted) {
+            if is_deleted {
+                assert_eq!(self.result.remove(&key), Some(row));
+            } else {
+                let old = self.result.insert(key, row);
+                assert!(old.is_none() || self.program.options.emit != Emit::Final, "a final row changes");
+            }
+        }
+    }
+}
+
+/// Reads words such as `final lateness=1000`.
+pub(super) fn options(text: &str) -> Options {
+    let number = |name: &str| text.split_whitespace().find_map(|word| word.strip_prefix(name)?.parse::<i64>().ok());
+    let emit = [("final", Emit::Final), ("stream", Emit::Stream)].into_iter().find(|emit| text.contains(emit.0));
+    let (lateness_ms, retention_ms) = (number("lateness="), number("retention="));
+    Options {
+        name: "v".to_owned(),
+        emit: emit.map_or(Emit::Changes, |emit| emit.1),
+        lateness_ms,
+        retention_ms,
+        ..Options::default()
+    }
+}
+
+/// Returns the lines of a file below this crate, without comments. An indented line continues the previous one.
+pub(super) fn read_lines(path: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+    text.replace("\n ", " ")
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(str::to_owned)
+        .collect()
+}
+
+pub(super) fn by_partition(records: &[Record]) -> BTreeMap<(&'static str, i32), Vec<Record>> {
+    let mut partitions = BTreeMap::<_, Vec<Record>>::new();
+    records
+        .iter()
+        .for_each(|record| partitions.entry((record.topic, record.partition)).or_default().push(record.clone()));
+    partitions
+}
+
+pub(super) fn lines(batch: &RecordBatch) -> Vec<String> {
+    let options = FormatOptions::new().with_null("NULL").with_timestamp_tz_format(Some("%s%.f"));
+    let columns: Vec<_> =
+        batch.columns().iter().map(|column| ArrayFormatter::try_new(column.as_ref(), &options).unwrap()).collect();
+    let line = |row| columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join(" ");
+    (0..batch.num_rows()).map(line).collect()
+}
+
+fn sorted(mut rows: Vec<String>) -> Vec<String> {
+    rows.sort();
+    rows
+}
+
+fn columns(records: &[Record]) -> Columns {
+    let mut columns = Columns::default();
+    for record in records {
+        let value = (!record.value.is_null()).then(|| record.value.to_string());
+        columns.push(record.time_ms, record.key.as_deref().map(str::as_bytes), value.as_deref().map(str::as_bytes), []);
+    }
+    columns
+}
