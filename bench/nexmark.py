@@ -1,0 +1,142 @@
+#!/usr/bin/env python3
+"""Measures the Nexmark queries as materialized views beside Flink SQL, in records per CPU second.
+
+    MILLSTREAM_BINARY=... nexmark.py [--events N] [--queries q0,q5] [--passes N]
+
+Both read the same JSON topics of one node, query by query in turn. A view counts the CPU time of the whole node, with planning,
+changelog and results, exactly once. Flink counts its process from the first record on, plus the node as its broker. It takes a checkpoint
+each second and writes its results at least once, or discards them if they are updates (q15 to q17). Its best pass counts. Short runs
+favor the views, because the JVM is still compiling.
+
+The last column compares the numbers of result rows: the view's with those of the batch query and of Flink.
+
+Environment: BENCH_DIR as for broker.py. Needs Java 17 or later, and Maven for the first run. Nothing else should run meanwhile.
+"""
+import argparse
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import time
+
+import broker
+import functions
+
+SOURCES, FLINK = broker.PEERS / "flink", broker.DIR / "flink"
+PARTITIONS, SIDE_ROWS = 2, 10_000
+# Persons and auctions are 8 % of the events, so they come from a longer run of the generator.
+RARE_FACTOR = 6
+DISCARDED = ("q15", "q16", "q17")
+# The last windows close when the inputs are idle.
+IDLE_MS = 300
+STATE_BYTES = 8 << 30
+OPENED = "lang lang.invoke net io nio text time util util.concurrent util.concurrent.atomic util.concurrent.locks".split()
+JAVA = ["java", "-Xmx4g", *(f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in OPENED),
+        "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{FLINK}/classes:{FLINK}/libs/*"]
+
+
+class Node(functions.Node):
+    def command(self):
+        return [*super().command(), "--set", f"sql.memory.bytes={STATE_BYTES}"]
+
+    def sql(self, query):
+        """Runs a statement that returns at most one row."""
+        return self.call("POST", "/v1/sql", {"query": query})
+
+    def count(self, table):
+        return self.sql(f"SELECT count(*) AS n FROM {table}")["n"]
+
+    def create_topic(self, name):
+        # The events are older than any retention.
+        self.call("POST", "/v1/topics", {"name": name, "partitions": PARTITIONS, "configs": {"retention.ms": "-1"}})
+
+
+def install():
+    if not (FLINK / "classes").exists():
+        subprocess.run(["mvn", "-q", "-B", "-f", SOURCES / "pom.xml", "dependency:copy-dependencies", f"-DoutputDirectory={FLINK}/libs"], check=True)
+    subprocess.run(["javac", "-proc:none", "-cp", f"{FLINK}/libs/*", "-d", FLINK / "classes", *SOURCES.glob("*.java")], check=True)
+
+
+def load(node, lines, events):
+    """Creates and fills the topics. Returns the number of records of each."""
+    for _, name, *fields in (line.split() for line in lines if line.startswith("topic ")):
+        node.create_topic(name)
+        schema = {"type": "object", "properties": {field: {"type": kind} for field, kind in (one.split(":") for one in fields)}}
+        node.call("POST", f"/subjects/{name}-value/versions", {"schemaType": "JSON", "schema": json.dumps(schema)})
+    sizes = [f"bid={events}", f"auction={events * RARE_FACTOR}", f"person={events * RARE_FACTOR}", f"side={SIDE_ROWS}"]
+    printed = subprocess.check_output([*JAVA, "Nexmark", node.bootstrap, str(PARTITIONS), *sizes], text=True)
+    return {topic: int(count) for topic, count in map(str.split, printed.splitlines())}
+
+
+def run_view(node, name, words, query):
+    """Returns the CPU seconds until the view has caught up and the node is quiet, and the number of rows."""
+    options = [f"state_bytes = {STATE_BYTES}"] + ["emit = 'final'"] * ("final" in words)
+    if lateness := re.search(r"lateness=(\d+)", words):
+        options += [f"lateness = '{lateness[1]} ms'", "follow_clock = true", f"idle_timeout = '{IDLE_MS} ms'"]
+    pid = node.pid()
+    begin, deadline = broker.cpu_s(pid), time.monotonic() + broker.LIMIT_S
+    node.sql(f"CREATE MATERIALIZED VIEW {name} WITH ({', '.join(options)}) AS {query}")
+    while True:
+        status, before = node.call("GET", f"/v1/streams/{name}"), broker.cpu_s(pid)
+        if status["state"] == "failed" or time.monotonic() > deadline:
+            sys.exit(f"nexmark.py: {name} did not catch up: {json.dumps(status)}")
+        time.sleep(1.5)
+        if status["caught_up"] and broker.cpu_s(pid) - before < 0.05:
+            break
+    seconds, rows = broker.cpu_s(pid) - begin, node.count(name)
+    node.sql(f"DROP MATERIALIZED VIEW {name}")
+    return seconds, rows
+
+
+def run_flink(node, flink, name, number):
+    """Returns the CPU seconds of one pass, and the number of rows if they are written."""
+    topic, pid = f"flink_{name}_{number}", node.pid()
+    node.create_topic(topic)
+    begin = broker.cpu_s(pid)
+    print(name, topic, file=flink.stdin, flush=True)
+    seconds = float(flink.stdout.readline() or sys.exit(f"nexmark.py: Flink failed in {name}")) + broker.cpu_s(pid) - begin
+    rows = None if name in DISCARDED else node.count(topic)
+    node.call("DELETE", f"/v1/topics/{topic}")
+    return seconds, rows
+
+
+def compare(node, flink, args):
+    """Prints the table. Returns whether all views have as many rows as their batch queries."""
+    lines = [line for line in (broker.HERE / "nexmark.txt").read_text().replace("\n ", " ").splitlines() if not line.startswith("#")]
+    sizes, is_right = load(node, lines, args.events), True
+    print("| query | records | Flink, records per CPU s | Millstream | ratio | result rows |\n|---|---:|---:|---:|---:|---|")
+    for words, query in (line.split(";") for line in lines if ";" in line):
+        name = words.split()[0]
+        if args.queries and name not in args.queries.split(","):
+            continue
+        records = sum(count for topic, count in sizes.items() if re.search(rf"(FROM|JOIN) (\w+\()?{topic}\b", query))
+        ours, rows = run_view(node, name, words, query)
+        theirs, flink_rows = min((run_flink(node, flink, name, number) for number in range(args.passes)), default=(float("nan"), None))
+        others = {"batch": node.count(f"({query})"), "Flink": flink_rows}
+        differences = "".join(f", but {engine} has {count:,}" for engine, count in others.items() if count not in (None, rows))
+        ours, theirs = max(ours, 1 / broker.HZ), max(theirs, 1 / broker.HZ)
+        print(f"| {name} | {records:,} | {records / theirs:,.0f} | {records / ours:,.0f} | {theirs / ours:.1f} | {rows:,}{differences} |", flush=True)
+        is_right &= others["batch"] == rows
+    return is_right
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--events", type=int, default=700_000, help="number of events, of which 92 %% are bids")
+    parser.add_argument("--queries", help="names separated by commas; all by default")
+    parser.add_argument("--passes", type=int, default=2, help="runs of each query in Flink; 0 measures only the views")
+    args, node = parser.parse_args(), Node()
+    install()
+    try:
+        node.start()
+        with tempfile.TemporaryDirectory() as checkpoints:
+            command = [*JAVA, "Run", SOURCES / "queries.sql", node.bootstrap, checkpoints, str(PARTITIONS)]
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as flink:
+                return 0 if compare(node, flink, args) else 1
+    finally:
+        node.wipe()
+
+
+if __name__ == "__main__":
+    sys.exit(main())
