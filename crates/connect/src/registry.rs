@@ -133,7 +133,7 @@ impl Kind for Connectors {
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {
         match self.work(deployment).await? {
             Work::Operator(plan) => Ok(plan),
-            Work::Source(_) => {
+            Work::Source(_) | Work::Stateful(_) => {
                 let message = format!("connector {:?} is a source, which reads no topic", deployment.key.name);
                 Err(millstream_task::Error::new(ErrorKind::Invalid, message))
             }

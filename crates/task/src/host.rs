@@ -98,6 +98,12 @@ impl Host {
         self.inner.store.watch().borrow().clone()
     }
 
+    /// Returns a receiver of all stored deployments, which is updated at each change.
+    #[must_use]
+    pub fn watch(&self) -> tokio::sync::watch::Receiver<Vec<Deployment>> {
+        self.inner.store.watch()
+    }
+
     /// Returns a stored deployment.
     #[must_use]
     pub fn deployment(&self, key: &DeploymentKey) -> Option<Deployment> {

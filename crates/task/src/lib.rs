@@ -29,6 +29,7 @@ pub mod secret;
 mod source;
 mod source_task;
 mod start;
+mod stateful;
 mod status;
 mod task;
 mod topics;
@@ -49,5 +50,8 @@ pub use producer::Producer;
 pub use report::Report;
 pub use source::{Lag, Refused, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker};
 pub use start::ResetTo;
+pub use stateful::{
+    InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
+};
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
 pub use topics::{Bounds, CommittedOffset, Fetched, TopicView, Topics, check_not_internal};

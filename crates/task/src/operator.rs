@@ -1,6 +1,6 @@
 //! Operator port: processes the batches of a deployment. Wasm, SQL, connectors and the bus implement it.
 
-use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan};
+use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan, StatefulPlan};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
@@ -185,4 +185,6 @@ pub enum Work {
     Operator(Plan),
     /// The tasks read from an external system and write to the log.
     Source(SourcePlan),
+    /// One task with state reads all partitions of its inputs.
+    Stateful(StatefulPlan),
 }

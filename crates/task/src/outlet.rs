@@ -121,7 +121,7 @@ impl Outlet {
         (at, Error::new(ErrorKind::Guest, message))
     }
 
-    fn writer(&self) -> Writer<'_> {
+    pub fn writer(&self) -> Writer<'_> {
         let transaction = self.transaction.as_deref();
         Writer { context: &self.job.context, progress: &self.progress, shutdown: &self.shutdown, transaction }
     }

@@ -8,6 +8,7 @@ use crate::outlet::{Job, Outlet};
 use crate::positions::Positions;
 use crate::source_task::{SourceJob, SourceTask};
 use crate::start;
+use crate::stateful::changelog;
 use crate::status::{Progress, StatusBoard};
 use crate::task::Task;
 use crate::transaction::Transaction;
@@ -73,6 +74,7 @@ impl Runner {
     async fn work(&self) -> Result<(), Halt> {
         match self.retry(|| self.kind.work(&self.deployment)).await? {
             Work::Operator(plan) => self.run_operator(plan).await,
+            Work::Stateful(plan) => self.run_stateful(plan).await,
             Work::Source(plan) => {
                 let crew = RunningTasks::new();
                 let ended = self.run_source(plan, &crew).await;
@@ -89,7 +91,7 @@ impl Runner {
     }
 
     /// Retries an operation until it succeeds. The board shows the current error.
-    async fn retry<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, Halt>
+    pub async fn retry<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, Halt>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -112,7 +114,9 @@ impl Runner {
     }
 
     async fn run_operator(&self, plan: Plan) -> Result<(), Halt> {
-        start::check_topics(&plan)?;
+        start::check_topics(&plan.inputs, plan.outputs.iter().chain(&plan.dead_letter_topic))?;
+        // The state of an earlier generation would be outdated after a rollback.
+        self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key)).await?;
         self.board.note(|head| {
             head.inputs.clone_from(&plan.inputs);
             head.outputs.clone_from(&plan.outputs);
@@ -173,7 +177,7 @@ impl Runner {
             self.retry(|| async { self.context.topics.abort(&job.key.group()).await }).await?;
             return Ok(None);
         }
-        let begin = || Transaction::begin(self.context.clone(), job, crew.ended.clone());
+        let begin = || Transaction::begin(job, crew.ended.clone(), Duration::ZERO);
         Ok(Some(Arc::new(self.retry(begin).await?)))
     }
 

@@ -1,7 +1,7 @@
 //! Preparation of a deployment before its tasks start: creates its topics, and commits an initial offset for each
 //! partition.
 
-use crate::{CommittedOffset, Error, Plan, StartAt, TopicView, Topics, check_not_internal};
+use crate::{CommittedOffset, Error, StartAt, TopicView, Topics, check_not_internal};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 
@@ -19,12 +19,11 @@ pub enum ResetTo {
 }
 
 /// Refuses a plan that reads its own output.
-pub(crate) fn check_topics(plan: &Plan) -> Result<(), Error> {
-    if plan.inputs.is_empty() {
+pub(crate) fn check_topics<'a>(inputs: &[String], mut written: impl Iterator<Item = &'a String>) -> Result<(), Error> {
+    if inputs.is_empty() {
         return Err(Error::new(ErrorKind::Invalid, "it has no input topic: name at least one"));
     }
-    let mut written = plan.outputs.iter().chain(&plan.dead_letter_topic);
-    match written.find(|output| plan.inputs.contains(output)) {
+    match written.find(|output| inputs.contains(output)) {
         Some(both) => {
             let message = format!(
                 "topic {both:?} is both its input and its output, which is an endless loop: write to another topic"

@@ -176,6 +176,9 @@ pub struct DeploymentStatus {
     pub lag: Option<Lag>,
     /// Set once all tasks have processed everything that existed when this generation started.
     pub caught_up: bool,
+    /// Memory of the state at the last commit; `None` without state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
     /// Status of each task.
     pub tasks: Vec<TaskStatus>,
 }
@@ -276,6 +279,7 @@ impl StatusBoard {
             counts: Counts::default(),
             lag: None,
             caught_up: false,
+            state_bytes: None,
             tasks: Vec::new(),
         };
         Self { head: Mutex::new(head), tasks: Mutex::default(), errors }

@@ -95,6 +95,11 @@ pub trait Topics: Send + Sync + 'static {
     async fn create(&self, name: &str, partitions: i32, configs: &BTreeMap<String, String>)
     -> Result<TopicView, Error>;
 
+    /// Deletes a topic. A port for readers keeps the default, which refuses.
+    async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
+        Err(Error::new(ErrorKind::Unauthorized, format!("topic {:?} can't be deleted by a reader", topic.name)))
+    }
+
     /// Returns the current readable range of a partition.
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error>;
 

@@ -15,7 +15,7 @@ use crate::status::Progress;
 use crate::{CommittedOffset, Error, Producer};
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
-use millstream_types::{ErrorKind, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,10 +54,10 @@ pub(crate) struct Writing<'a> {
 
 impl Transaction {
     /// Takes over the deployment's transactional id, which fences an earlier run and aborts its open transaction.
-    pub async fn begin(context: Arc<Context>, job: &Job, ended: Arc<Notify>) -> Result<Self, Error> {
-        let group = job.key.group();
+    pub async fn begin(job: &Job, ended: Arc<Notify>, timeout_min: Duration) -> Result<Self, Error> {
+        let (context, group) = (job.context.clone(), job.key.group());
         let timeout = context.config.transaction_timeout.max(job.commit_interval.saturating_mul(TIMEOUT_INTERVALS));
-        let producer = context.topics.producer(&group, timeout).await?;
+        let producer = context.topics.producer(&group, timeout.max(timeout_min)).await?;
         Ok(Self {
             context,
             producer,
@@ -84,8 +84,8 @@ impl Transaction {
 
     /// Appends to one partition. After any error other than `Invalid`, the caller must end its write without
     /// [`Writing::done`].
-    pub async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<(), Error> {
-        self.producer.append(partition, records).await.map(|_| ())
+    pub async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
+        self.producer.append(partition, records).await
     }
 
     /// Marks all work since the last commit as failed.
@@ -141,16 +141,19 @@ impl Transaction {
             return;
         }
         let offsets: Vec<CommittedOffset> = moved.iter().map(|(partition, place)| place.of(*partition)).collect();
-        match self.producer.commit(&self.group, &offsets).await {
-            Ok(()) => {
-                self.commits.fetch_add(1, Ordering::AcqRel);
-                self.note(&moved);
-            }
-            Err(error) => {
-                let message = format!("could not commit the transaction of {:?}: {error}", self.group);
-                self.break_off(Error::new(error.kind, message));
-            }
+        match self.commit_offsets(&offsets).await {
+            Ok(()) => self.note(&moved),
+            Err(error) => self.break_off(error),
         }
+    }
+
+    /// Commits the appended records with these offsets. No write may be in progress.
+    pub async fn commit_offsets(&self, offsets: &[CommittedOffset]) -> Result<(), Error> {
+        self.producer.commit(&self.group, offsets).await.map_err(|error| {
+            Error::new(error.kind, format!("could not commit the transaction of {:?}: {error}", self.group))
+        })?;
+        self.commits.fetch_add(1, Ordering::AcqRel);
+        Ok(())
     }
 
     fn note(&self, moved: &[(TopicPartition, InputPosition)]) {

@@ -17,3 +17,5 @@ mod harness;
 mod lifecycle;
 #[path = "host/sources.rs"]
 mod sources;
+#[path = "host/stateful.rs"]
+mod stateful;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use millstream_coordinator::Error as CoordinatorError;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
-use millstream_metadata::topics::{Create, Layout};
+use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Image, Topic};
 use millstream_partition::{AppendOptions, Error as PartitionError, Origin, PartitionHandle, Partitions, TimeQuery};
 use millstream_quorum::Handle as Quorum;
@@ -129,6 +129,11 @@ impl Topics for LogTopics {
         self.topic(name).ok_or_else(|| {
             Error::new(ErrorKind::NotFound, format!("topic {name:?} was deleted immediately after its creation"))
         })
+    }
+
+    async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
+        let deleted = self.quorum.ask(Delete { topic: TopicRef::Id(topic.id) }).await;
+        deleted.map(drop).map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {

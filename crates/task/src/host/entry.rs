@@ -3,6 +3,7 @@
 use super::Inner;
 use crate::error_log::ErrorLog;
 use crate::runner::Runner;
+use crate::stateful::changelog;
 use crate::status::StatusBoard;
 use crate::{Deployment, DeploymentKey, DeploymentState, Error, State, instruments};
 use millstream_runtime::Tasks;
@@ -137,11 +138,12 @@ impl Inner {
         if key.kind == crate::DeploymentKind::Connector {
             self.positions.forget(key, self.context.runtime.clock.now()).await?;
         }
-        self.forget_in_kind(key).await
+        self.forget_state(key).await
     }
 
-    /// Deletes the progress that the kind of a deployment stores itself.
-    pub(super) async fn forget_in_kind(&self, key: &DeploymentKey) -> Result<(), Error> {
+    /// Deletes the changelog of a deployment, and the progress that its kind stores itself.
+    pub(super) async fn forget_state(&self, key: &DeploymentKey) -> Result<(), Error> {
+        changelog::delete(self.context.topics.as_ref(), key).await?;
         let kind = self.kinds.lock().get(&key.kind).cloned();
         match kind {
             Some(kind) => kind.forget(key).await,

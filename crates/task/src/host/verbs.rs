@@ -4,7 +4,8 @@
 use super::Host;
 use super::entry::Entry;
 use crate::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo, State, Work, secret, start, verbs,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo, State, StatefulMode, Work,
+    secret, start, verbs,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -89,6 +90,15 @@ impl Host {
                 let inputs = start::inputs(topics, &plan.inputs)?;
                 Some(start::reset(topics, &inputs, to).await?)
             }
+            Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
+                let message =
+                    format!("{:?} is a view: it can only be reset to earliest, which computes it again", key.name);
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            Work::Stateful(mut plan) => {
+                plan.inputs.retain(|input| plan.mode == StatefulMode::View || !input.is_table);
+                Some(start::reset(topics, &start::inputs(topics, &plan.input_topics())?, to).await?)
+            }
             Work::Source(_) if to == ResetTo::Earliest => None,
             Work::Source(_) => {
                 let message = format!(
@@ -104,7 +114,7 @@ impl Host {
         let moved = match offsets {
             // An open transaction is aborted first: otherwise its offsets could be committed after the reset.
             Some(offsets) => match topics.abort(&key.group()).await {
-                Ok(()) => match self.inner.forget_in_kind(key).await {
+                Ok(()) => match self.inner.forget_state(key).await {
                     Ok(()) => topics.commit(&key.group(), &offsets).await,
                     Err(error) => Err(error),
                 },

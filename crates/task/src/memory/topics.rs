@@ -231,6 +231,11 @@ impl Topics for MemoryTopics {
         Ok(topic)
     }
 
+    async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
+        self.delete_topic(&topic.name);
+        Ok(())
+    }
+
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         Ok(self.state.lock().log(partition)?.bounds())
     }

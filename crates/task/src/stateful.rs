@@ -1,0 +1,139 @@
+//! Stateful tasks: one operator reads all partitions of several topics and keeps state in memory.
+//!
+//! Changed state entries go to a compacted changelog topic, in one transaction with the outputs and the input offsets.
+//! After an aborted transaction the operator returns to its last commit. Only a new run reads the whole changelog.
+
+mod bisect;
+pub(crate) mod changelog;
+mod cursors;
+mod outputs;
+mod run;
+mod store;
+mod task;
+
+use crate::context::Halt;
+use crate::ledger::{Ends, ends};
+use crate::{Error, ErrorPolicy, Failure, Output, StartAt};
+use millstream_record::Columns;
+use millstream_types::TimestampMs;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A partition of one of the inputs of a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InputPartition {
+    /// Index into [`StatefulPlan::inputs`].
+    pub input: usize,
+    /// Partition index.
+    pub partition: i32,
+}
+
+/// Reason why an operator processed none of the records of a call.
+#[derive(Debug, Clone)]
+pub enum Rejection {
+    /// The error policy applies to these records. The task passes the others again.
+    Records(Vec<Failure>),
+    /// An unknown record causes this error. The task finds it by bisection.
+    Batch(String),
+    /// The task must stop, regardless of its error policy.
+    Fatal(Error),
+}
+
+/// Receiver of state entries: a key with its value, or with `None` if the entry was deleted.
+pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
+
+/// Operator with state. All methods are called on compute threads.
+pub trait StatefulOperator: Send {
+    /// Applies an entry of the changelog. All entries are restored before the first record is processed.
+    fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error>;
+
+    /// Declares a partition before its first records, and reports when it becomes idle or active.
+    fn set_idle(&mut self, partition: InputPartition, is_idle: bool);
+
+    /// Processes records atomically: after an error the state is unchanged.
+    fn process(&mut self, from: InputPartition, records: &Columns, now: TimestampMs) -> Result<Vec<Output>, Rejection>;
+
+    /// Returns pending records for the first output, and passes the entries that changed since the last call to
+    /// `state`. The task calls it before each commit, and once per second without input.
+    fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error>;
+
+    /// Makes the flushed state the one that [`Self::abort`] returns to.
+    fn commit(&mut self);
+
+    /// Returns to the last commit, or to the restored state.
+    fn abort(&mut self);
+
+    /// Returns the memory that the state uses.
+    fn state_bytes(&self) -> usize;
+}
+
+/// Input topic of a stateful task.
+#[derive(Debug, Clone)]
+pub struct StatefulInput {
+    /// Topic name.
+    pub topic: String,
+    /// Set if the records are changes of a table. A task without state reads a table from its start.
+    pub is_table: bool,
+}
+
+/// Output topic of a stateful task, with the properties for its creation.
+#[derive(Debug, Clone)]
+pub struct StatefulOutput {
+    /// Topic name.
+    pub topic: String,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// Topic options.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Relation between the state of a task and its outputs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StatefulMode {
+    /// The outputs are derived from all input. A task without state clears them and reads its inputs from the start.
+    View,
+    /// The outputs are only appended to. A task without state continues at the committed offsets, or at this position.
+    /// Each record is processed after the changes of tables up to its timestamp, and before later ones.
+    Stream(StartAt),
+}
+
+/// Execution plan of a stateful deployment. Its outputs are always exactly once.
+pub struct StatefulPlan {
+    /// Input topics. A topic may occur twice.
+    pub inputs: Vec<StatefulInput>,
+    /// Output topics, indexed by [`Output::topic`]. There is at least one.
+    pub outputs: Vec<StatefulOutput>,
+    /// Relation between state and outputs.
+    pub mode: StatefulMode,
+    /// Handling of records that the operator rejects.
+    pub policy: ErrorPolicy,
+    /// Dead-letter topic, if the policy needs one.
+    pub dead_letter_topic: Option<String>,
+    /// Commit interval, or `None` for the host's default.
+    pub commit_interval: Option<Duration>,
+    /// Time without records after which a partition is idle.
+    pub idle_timeout: Duration,
+    /// Identifies the format and meaning of the state. State with another fingerprint is never restored.
+    pub fingerprint: String,
+    /// The user's definition of the operator. State with another fingerprint is discarded if the definition has changed
+    /// too. Otherwise the task fails, because the inputs may no longer have the records to compute the state again.
+    pub definition: String,
+    /// Creates an operator without state.
+    #[expect(clippy::type_complexity, reason = "a factory is a function, and this is its type")]
+    pub operator: Box<dyn Fn() -> Result<Box<dyn StatefulOperator>, Error> + Send + Sync>,
+}
+
+impl StatefulPlan {
+    /// Returns the names of the input topics, each once.
+    pub(crate) fn input_topics(&self) -> Vec<String> {
+        let mut names: Vec<String> = self.inputs.iter().map(|input| input.topic.clone()).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+}
+
+/// Converts an error of the log. A temporary one ends only the current attempt.
+fn halt(error: Error) -> Halt {
+    if ends(error.kind) == Ends::Attempt { Halt::Again(error) } else { Halt::Failed(error) }
+}

@@ -1,0 +1,109 @@
+//! Positions of a stateful task in its input partitions, and the order in which it processes their records.
+
+use super::InputPartition;
+use crate::Error;
+use crate::input::Batch;
+use crate::ledger::InputPosition;
+use crate::outlet::Outlet;
+use millstream_record::Columns;
+use millstream_types::{LeaderEpoch, Offset};
+use std::time::Duration;
+
+/// Reader of one partition, with the records that are read but not processed.
+pub(super) struct Cursor {
+    pub id: InputPartition,
+    pub is_table: bool,
+    pub outlet: Outlet,
+    /// The state contains all records before this position.
+    pub position: InputPosition,
+    /// Idleness as the operator knows it; `None` until the partition is declared.
+    pub is_idle: Option<bool>,
+    buffer: Option<Batch>,
+    /// Number of records of `buffer` that were taken.
+    taken: usize,
+    /// End of the partition at the last read.
+    end: Offset,
+    /// Time of the last read with records, on the process clock.
+    active_at: Duration,
+    /// Time of the last read.
+    read_at: Duration,
+}
+
+impl Cursor {
+    pub fn new(id: InputPartition, is_table: bool, outlet: Outlet, offset: Offset) -> Self {
+        let position = InputPosition { offset, epoch: LeaderEpoch::NONE };
+        let active_at = outlet.job.context.runtime.clock.elapsed();
+        Self {
+            id,
+            is_table,
+            outlet,
+            position,
+            is_idle: None,
+            buffer: None,
+            taken: 0,
+            end: offset,
+            active_at,
+            read_at: active_at,
+        }
+    }
+
+    /// Reads the next records if the buffer is empty.
+    pub async fn fill(&mut self) -> Result<(), Error> {
+        if self.buffer.is_some() {
+            return Ok(());
+        }
+        let context = &self.outlet.job.context;
+        let batch = self.outlet.input.read(context, self.position.offset).await?;
+        self.end = batch.bounds.high_watermark;
+        self.outlet.progress.note(|task| task.see_end(self.end));
+        self.read_at = context.runtime.clock.elapsed();
+        if !batch.records.is_empty() {
+            self.active_at = self.read_at;
+        }
+        (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
+        Ok(())
+    }
+
+    pub fn is_behind(&self) -> bool {
+        self.position.offset < self.end
+    }
+
+    /// Returns whether the partition is read to its end and has had no records for `timeout`.
+    pub fn is_quiet(&self, timeout: Duration) -> bool {
+        !self.is_behind() && self.read_at.saturating_sub(self.active_at) >= timeout
+    }
+
+    /// Returns the timestamp of the next buffered record. A batch without records has the lowest one.
+    pub fn head(&self) -> Option<i64> {
+        Some(self.buffer.as_ref()?.records.timestamps.get(self.taken).copied().unwrap_or(i64::MIN))
+    }
+
+    /// Takes the next buffered record, and those that follow it with a timestamp up to `time_max`.
+    fn take(&mut self, time_max: i64) -> Option<Batch> {
+        let buffer = self.buffer.as_ref()?;
+        let all = &buffer.records;
+        let stop = (self.taken + 1..all.len()).find(|at| all.timestamps[*at] > time_max);
+        if self.taken == 0 && stop.is_none() {
+            return self.buffer.take();
+        }
+        let mut records = Columns::default();
+        (self.taken..stop.unwrap_or(all.len())).for_each(|at| records.push_from(all, at));
+        let next = stop.map_or(buffer.next, |at| Offset(all.offsets[at]));
+        let part = Batch { records, next, epoch: buffer.epoch, bounds: buffer.bounds, damage: None };
+        match stop {
+            Some(at) => self.taken = at,
+            None => self.buffer = None,
+        }
+        Some(part)
+    }
+}
+
+/// Takes the oldest buffered records and returns them with the index of their cursor. With equal timestamps a table is
+/// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise batches stay whole.
+pub(super) fn take_oldest(cursors: &mut [Cursor], is_exact: bool) -> Option<(usize, Batch)> {
+    let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| Some((cursor.head()?, !cursor.is_table, at)));
+    let (_, is_stream, at) = heads.min()?;
+    let opposite = cursors.iter().filter(|cursor| is_exact && cursor.is_table == is_stream);
+    let time_max = opposite.filter_map(Cursor::head).min().map(|head| head.saturating_sub(i64::from(is_stream)));
+    Some((at, cursors[at].take(time_max.unwrap_or(i64::MAX))?))
+}

@@ -1,0 +1,78 @@
+//! Output topics of a stateful task: creates them, and clears those of a view that is computed again.
+
+use super::changelog::{Checkpoint, RangeReader};
+use super::{StatefulMode, StatefulOutput, StatefulPlan};
+use crate::context::Context;
+use crate::partitioner::{Placement, cut};
+use crate::{Error, TopicView, check_not_internal};
+use millstream_record::Columns;
+use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
+use std::collections::BTreeSet;
+
+/// Makes the outputs match the state of `checkpoint`. Returns the id of the first one.
+pub(super) async fn prepare(
+    context: &Context,
+    plan: &StatefulPlan,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<TopicId, Error> {
+    let is_view = plan.mode == StatefulMode::View;
+    let mut ids = Vec::new();
+    for output in &plan.outputs {
+        check_not_internal(&output.topic)?;
+        let topic = context.topics.topic(&output.topic);
+        let expected = checkpoint.filter(|_| is_view && ids.is_empty()).map(|checkpoint| checkpoint.output);
+        if expected.is_some() && expected != topic.as_ref().map(|topic| topic.id) {
+            return Err(results_deleted(&output.topic));
+        }
+        ids.push(match topic {
+            None => context.topics.create(&output.topic, output.partitions, &output.configs).await?.id,
+            Some(topic) if is_view && checkpoint.is_none() => clear(context, output, &topic).await?,
+            Some(topic) => topic.id,
+        });
+    }
+    ids.first().copied().ok_or_else(|| Error::new(ErrorKind::Invalid, "it has no output topic"))
+}
+
+pub(super) fn results_deleted(topic: &str) -> Error {
+    let message = format!("the topic {topic:?} with the results was deleted: reset to earliest to compute them again");
+    Error::new(ErrorKind::NotFound, message)
+}
+
+/// Removes all results. Consumers of a compacted topic get tombstones; any other topic is created again.
+async fn clear(context: &Context, output: &StatefulOutput, topic: &TopicView) -> Result<TopicId, Error> {
+    let is_compacted = output.configs.get("cleanup.policy").is_some_and(|policy| policy == "compact");
+    for partition in topic.topic_partitions() {
+        let bounds = context.topics.bounds(partition).await?;
+        if is_compacted {
+            let reader = RangeReader::new(topic.name.clone(), partition, bounds.log_start..bounds.high_watermark);
+            delete_keys(context, partition, reader).await?;
+        } else if bounds.high_watermark > Offset::ZERO {
+            context.topics.delete(topic).await?;
+            return Ok(context.topics.create(&topic.name, topic.partitions, &topic.configs).await?.id);
+        }
+    }
+    Ok(topic.id)
+}
+
+async fn delete_keys(context: &Context, partition: TopicPartition, mut reader: RangeReader) -> Result<(), Error> {
+    let mut keys = BTreeSet::new();
+    while let Some(records) = reader.read(context).await? {
+        for (key, value) in records.keys.iter().zip(records.values.iter()) {
+            let Some(key) = key else { continue };
+            if value.is_some() {
+                keys.insert(key.to_vec());
+            } else {
+                keys.remove(key);
+            }
+        }
+    }
+    let (mut tombstones, now) = (Columns::default(), context.runtime.clock.now().0);
+    keys.into_iter().for_each(|key| tombstones.push(now, Some(&key), None, []));
+    // The overhead of a record can be several times the size of a short key.
+    let bytes_max = context.config.append_bytes_max / 8;
+    let pieces = cut(&tombstones, &Placement { partitions: 1, keyless: 0, bytes_max, timestamp: &|_| now });
+    for piece in pieces {
+        context.topics.append(partition, &piece.records).await?;
+    }
+    Ok(())
+}

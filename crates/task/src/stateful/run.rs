@@ -1,0 +1,114 @@
+//! Runs a stateful deployment: one attempt after another over the same state, until it is stopped or fails.
+
+use super::changelog::Checkpoint;
+use super::store::Store;
+use super::task::StatefulTask;
+use super::{StatefulPlan, halt, outputs};
+use crate::context::{Backoff, Halt};
+use crate::instruments::Instruments;
+use crate::outlet::Job;
+use crate::runner::Runner;
+use crate::transaction::Transaction;
+use crate::{Error, State, TopicView, start};
+use millstream_types::ErrorKind;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Minimum transaction timeout. One record of a table can change all results, which must commit together.
+const TRANSACTION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+
+impl Runner {
+    pub(crate) async fn run_stateful(&self, plan: StatefulPlan) -> Result<(), Halt> {
+        let job = Arc::new(Job {
+            context: self.context.clone(),
+            key: self.deployment.key.clone(),
+            generation: self.deployment.generation,
+            outputs: plan.outputs.iter().map(|output| output.topic.clone()).collect(),
+            policy: plan.policy,
+            dead_letter_topic: plan.dead_letter_topic.clone(),
+            partitions: 1,
+            instruments: Instruments::new(&self.context.metrics, &self.deployment.key, plan.policy),
+            commit_interval: plan.commit_interval.unwrap_or(self.context.config.commit_interval),
+        });
+        start::check_topics(&plan.input_topics(), job.outputs.iter().chain(&job.dead_letter_topic))?;
+        self.board.note(|head| {
+            head.inputs = plan.input_topics();
+            head.outputs.clone_from(&job.outputs);
+            head.dead_letter_topic.clone_from(&job.dead_letter_topic);
+        });
+        let mut store = None;
+        let Err(ended) = self.repeat_attempts(&plan, &job, &mut store).await;
+        if let Some(store) = store {
+            store.close().await;
+        }
+        Err(ended)
+    }
+
+    async fn repeat_attempts(
+        &self,
+        plan: &StatefulPlan,
+        job: &Arc<Job>,
+        store: &mut Option<Store>,
+    ) -> Result<Infallible, Halt> {
+        let (clock, mut backoff) = (&self.context.runtime.clock, Backoff::default());
+        loop {
+            let begin = || Transaction::begin(job, Arc::default(), TRANSACTION_TIMEOUT_MIN);
+            let transaction = Arc::new(self.retry(begin).await?);
+            let overdue = async {
+                self.shutdown.requested().await;
+                clock.sleep(self.context.config.stop_grace).await;
+            };
+            let Err(ended) = tokio::select! {
+                biased;
+                ended = self.attempt_stateful(plan, job, store, transaction.clone()) => ended,
+                () = overdue => Err(Halt::Again(Error::new(ErrorKind::Timeout, "the task did not stop in time"))),
+            };
+            let (Halt::Again(error) | Halt::Failed(error)) = &ended else { return Err(ended) };
+            transaction.break_off(error.clone());
+            transaction.finish().await;
+            let Halt::Again(error) = ended else { return Err(ended) };
+            if transaction.commits() > 0 {
+                backoff.reset();
+            }
+            self.board.error(State::Retrying, &error, clock.now());
+            job.instruments.restarts.inc();
+            backoff.wait(&self.context, &self.shutdown).await?;
+        }
+    }
+
+    async fn attempt_stateful(
+        &self,
+        plan: &StatefulPlan,
+        job: &Arc<Job>,
+        store: &mut Option<Store>,
+        transaction: Arc<Transaction>,
+    ) -> Result<Infallible, Halt> {
+        let topics = self.context.topics.as_ref();
+        let names: Vec<String> = plan.inputs.iter().map(|input| input.topic.clone()).collect();
+        let inputs = start::inputs(topics, &names).map_err(halt)?;
+        let store = tokio::select! {
+            biased;
+            () = self.shutdown.requested() => return Err(Halt::Stopped),
+            store = Store::recover(store, job, plan) => store?,
+        };
+        if let Some(checkpoint) = &store.committed {
+            check_inputs(checkpoint, &inputs)?;
+        }
+        let output = outputs::prepare(&self.context, plan, store.committed.as_ref()).await.map_err(halt)?;
+        start::make_topics(topics, job.dead_letter_topic.as_slice(), job.partitions).await.map_err(halt)?;
+        StatefulTask { runner: self, plan, job, transaction, store, inputs, output, cursors: Vec::new() }.run().await
+    }
+}
+
+/// Refuses state that contains records of a deleted topic.
+fn check_inputs(checkpoint: &Checkpoint, inputs: &[TopicView]) -> Result<(), Error> {
+    let replaced = inputs.iter().zip(&checkpoint.inputs).find(|(topic, (id, _))| topic.id != *id);
+    replaced.map_or(Ok(()), |(topic, _)| {
+        let message = format!(
+            "the input topic {:?} was deleted and created again, and the state contains records of the old one: reset to earliest to compute it from the new one",
+            topic.name
+        );
+        Err(Error::new(ErrorKind::Invalid, message))
+    })
+}

@@ -1,0 +1,175 @@
+//! An operator with the checkpoint of its state: restore, commit, and the return to the last commit after an error.
+
+use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
+use super::{StatefulOperator, StatefulPlan, halt};
+use crate::context::{Context, Halt};
+use crate::outlet::Job;
+use crate::transaction::Transaction;
+use crate::{CommittedOffset, Error};
+use millstream_record::Columns;
+use millstream_runtime::Compute;
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// State of a run. It outlives the run's attempts.
+pub(super) struct Store {
+    operator: Arc<Mutex<Box<dyn StatefulOperator>>>,
+    compute: Compute,
+    header: Header,
+    changelog: TopicPartition,
+    /// Checkpoint of the operator's committed state; `None` before the first commit.
+    pub committed: Option<Checkpoint>,
+    /// Checkpoint of a commit with an unknown result.
+    in_doubt: Option<Checkpoint>,
+    /// Checkpoints that are newer than `committed` have at least this offset.
+    known_to: Offset,
+}
+
+impl Store {
+    /// Sets `slot` to the last committed state. The caller must have fenced earlier producers.
+    pub async fn recover<'a>(slot: &'a mut Option<Self>, job: &Job, plan: &StatefulPlan) -> Result<&'a mut Self, Halt> {
+        let is_current = match slot.as_mut() {
+            Some(store) => store.resolve(job).await?,
+            None => false,
+        };
+        let mut store = slot.take().filter(|_| is_current);
+        loop {
+            if let Some(store) = store {
+                return Ok(slot.insert(store));
+            }
+            store = Self::restore(job, plan).await?;
+            if store.is_none() {
+                changelog::delete(job.context.topics.as_ref(), &job.key).await.map_err(halt)?;
+            }
+        }
+    }
+
+    /// Calls the operator on a compute thread.
+    pub async fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut dyn StatefulOperator) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let operator = self.operator.clone();
+        self.compute.run(async move { call(operator.lock().as_mut()) }).await.map_err(|lost| {
+            Error::new(ErrorKind::Internal, format!("the operator was lost: {lost}; resume to restore its state"))
+        })
+    }
+
+    /// Returns the pending output and the changelog records of the operator.
+    pub async fn flush(&self, now: TimestampMs) -> Result<(Columns, Changes), Error> {
+        let mut changes = Changes::new(now);
+        if self.committed.is_none() {
+            changes.push_json(HEADER, &self.header)?;
+        }
+        self.call(move |operator| {
+            let output = operator.flush(now, &mut |key, value| changes.push(ENTRY, key, value))?;
+            Ok((output, changes))
+        })
+        .await?
+    }
+
+    /// Writes the flushed changes and commits the transaction. Returns the size of the state.
+    pub async fn commit(
+        &mut self,
+        transaction: &Transaction,
+        mut changes: Changes,
+        checkpoint: Checkpoint,
+        offsets: &[CommittedOffset],
+    ) -> Result<usize, Halt> {
+        changes.push_json(CHECKPOINT, &checkpoint)?;
+        let mut last = self.known_to;
+        for batch in changes.batches {
+            let appended = transaction.append(self.changelog, &batch).await;
+            last = appended.map_err(|error| halt(Error::new(error.kind, format!("could not store state: {error}"))))?;
+        }
+        self.in_doubt = Some(checkpoint);
+        transaction.commit_offsets(offsets).await.map_err(halt)?;
+        (self.committed, self.known_to) = (self.in_doubt.take(), last);
+        let committed = self.call(|operator| {
+            operator.commit();
+            operator.state_bytes()
+        });
+        Ok(committed.await?)
+    }
+
+    /// Frees the state on a compute thread, because that can take seconds.
+    pub async fn close(self) {
+        let Self { operator, compute, .. } = self;
+        // A lost future drops the operator too.
+        let _ = compute.run(async move { drop(operator) }).await;
+    }
+
+    /// Commits or aborts the operator's changes, as the changelog says. Returns false if another run has written to it.
+    async fn resolve(&mut self, job: &Job) -> Result<bool, Halt> {
+        let mut reader = changelog::open(&job.context, &job.key).await.map_err(halt)?;
+        if reader.input.partition != self.changelog {
+            return Ok(false);
+        }
+        reader.range.start = self.known_to;
+        let mut last = self.committed.clone();
+        while let Some(records) = reader.read(&job.context).await.map_err(halt)? {
+            last = changelog::find(&records, CHECKPOINT)?.or(last);
+        }
+        if last == self.committed {
+            self.call(|operator| operator.abort()).await?;
+        } else if last == self.in_doubt {
+            self.call(|operator| operator.commit()).await?;
+        } else {
+            return Ok(false);
+        }
+        (self.committed, self.in_doubt, self.known_to) = (last, None, reader.range.end);
+        Ok(true)
+    }
+
+    /// Reads the whole changelog. Returns `None` if it has the state of an earlier definition.
+    async fn restore(job: &Job, plan: &StatefulPlan) -> Result<Option<Self>, Halt> {
+        let reader = changelog::open(&job.context, &job.key).await.map_err(halt)?;
+        let mut store = Self {
+            operator: Arc::new(Mutex::new((plan.operator)()?)),
+            compute: job.context.runtime.compute.clone(),
+            header: Header { fingerprint: plan.fingerprint.clone(), definition: plan.definition.clone() },
+            changelog: reader.input.partition,
+            committed: None,
+            in_doubt: None,
+            known_to: reader.range.end,
+        };
+        match store.replay(&job.context, reader).await? {
+            None => Ok(Some(store)),
+            Some(other) if other.definition != plan.definition => Ok(None),
+            Some(_) => {
+                let message = format!(
+                    "the state of {:?} belongs to another plan, because a schema or the version of Millstream has changed: reset it to earliest to compute it again",
+                    job.key.name
+                );
+                Err(Error::new(ErrorKind::Invalid, message).into())
+            }
+        }
+    }
+
+    /// Restores the entries, unless the changelog starts with the header of another plan, which it returns.
+    async fn replay(&mut self, context: &Context, mut reader: RangeReader) -> Result<Option<Header>, Halt> {
+        let mut next = reader.read(context).await;
+        while let Some(records) = next.map_err(halt)? {
+            let header = changelog::find::<Header>(&records, HEADER)?;
+            if let Some(other) = header.filter(|header| header.fingerprint != self.header.fingerprint) {
+                return Ok(Some(other));
+            }
+            self.committed = changelog::find(&records, CHECKPOINT)?.or(self.committed.take());
+            let restoring = self.call(move |operator| restore_entries(operator, &records));
+            let (restored, read) = tokio::join!(restoring, reader.read(context));
+            restored??;
+            next = read;
+        }
+        Ok(None)
+    }
+}
+
+fn restore_entries(operator: &mut dyn StatefulOperator, records: &Columns) -> Result<(), Error> {
+    for (key, value) in records.keys.iter().zip(records.values.iter()) {
+        if let Some(key) = key.and_then(|key| key.strip_prefix(ENTRY)) {
+            operator.restore(key, value)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,241 @@
+//! Stateful tasks, with an operator that counts equal values.
+
+use crate::harness::{Node, state, until};
+use async_trait::async_trait;
+use millstream_record::Columns;
+use millstream_task::memory::Operation;
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Output, Plan, Rejection,
+    ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, Topics,
+    Work,
+};
+use millstream_types::{ErrorKind, Offset, TimestampMs};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+type Counts = BTreeMap<String, u32>;
+
+fn text(bytes: Option<&[u8]>) -> String {
+    String::from_utf8(bytes.unwrap().to_vec()).unwrap()
+}
+
+/// Rejects "bad" by its index and "poison" without one.
+#[derive(Default)]
+struct Counter {
+    step: u32,
+    counts: Counts,
+    committed: Counts,
+}
+
+impl StatefulOperator for Counter {
+    fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        self.counts.insert(text(Some(key)), text(value).parse().unwrap());
+        self.commit();
+        Ok(())
+    }
+
+    fn set_idle(&mut self, _: InputPartition, _: bool) {}
+
+    fn process(&mut self, _: InputPartition, records: &Columns, _: TimestampMs) -> Result<Vec<Output>, Rejection> {
+        let values: Vec<String> = records.values.iter().map(text).collect();
+        if let Some((input, _)) = (0..).zip(&values).find(|(_, value)| *value == "bad") {
+            return Err(Rejection::Records(vec![Failure { input, message: "it is bad".into() }]));
+        }
+        if values.iter().any(|value| value == "poison") {
+            return Err(Rejection::Batch("trapped".into()));
+        }
+        values.into_iter().for_each(|value| *self.counts.entry(value).or_default() += self.step);
+        Ok(Vec::new())
+    }
+
+    fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error> {
+        let mut output = Columns::default();
+        for (key, count) in self.counts.iter().filter(|(key, count)| self.committed.get(*key) != Some(count)) {
+            state(key.as_bytes(), Some(count.to_string().as_bytes()));
+            output.push(now.0, Some(key.as_bytes()), Some(count.to_string().as_bytes()), []);
+        }
+        Ok(output)
+    }
+
+    fn commit(&mut self) {
+        self.committed = self.counts.clone();
+    }
+
+    fn abort(&mut self) {
+        self.counts = self.committed.clone();
+    }
+
+    fn state_bytes(&self) -> usize {
+        self.counts.len()
+    }
+}
+
+#[derive(Default)]
+struct Counters {
+    operators: Arc<AtomicU32>,
+    /// Part of the fingerprint that is not part of the definition.
+    version: AtomicU32,
+}
+
+#[async_trait]
+impl Kind for Counters {
+    fn kind(&self) -> DeploymentKind {
+        DeploymentKind::Stream
+    }
+
+    async fn validate(&self, _: &Deployment) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn plan(&self, _: &Deployment) -> Result<Plan, Error> {
+        Err(Error::new(ErrorKind::Invalid, "a counter has state"))
+    }
+
+    async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
+        let (step, policy): (u32, _) = serde_json::from_value(deployment.spec.clone()).unwrap();
+        let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+        let operators = self.operators.clone();
+        Ok(Work::Stateful(StatefulPlan {
+            inputs: ["in", "more"].map(|topic| StatefulInput { topic: topic.into(), is_table: false }).into(),
+            outputs: vec![StatefulOutput { topic: "out".into(), partitions: 1, configs }],
+            mode: StatefulMode::View,
+            policy,
+            dead_letter_topic: Some("dead".into()),
+            commit_interval: None,
+            idle_timeout: Duration::from_secs(5),
+            fingerprint: format!("{step} {:?}", self.version),
+            definition: step.to_string(),
+            operator: Box::new(move || {
+                operators.fetch_add(1, Ordering::SeqCst);
+                Ok(Box::new(Counter { step, ..Counter::default() }))
+            }),
+        }))
+    }
+}
+
+fn key() -> DeploymentKey {
+    DeploymentKey { kind: DeploymentKind::Stream, name: "counts".into() }
+}
+
+async fn start() -> (Node, Host, Arc<Counters>) {
+    let (node, kind) = (Node::new(), Arc::new(Counters::default()));
+    node.topic("in", 2).await;
+    node.topic("more", 1).await;
+    let host = node.start();
+    host.register(kind.clone());
+    host.deploy(key(), json!([1, "fail"])).await.unwrap();
+    (node, host, kind)
+}
+
+async fn expect(node: &Node, expected: Value) {
+    until(&expected.to_string(), || {
+        let (records, mut counts) = (node.topics.records("out", 0), Counts::new());
+        for (key, value) in records.keys.iter().zip(records.values.iter()) {
+            match value {
+                Some(_) => counts.insert(text(key), text(value).parse().unwrap()),
+                None => counts.remove(&text(key)),
+            };
+        }
+        json!(counts) == expected
+    })
+    .await;
+}
+
+async fn fails_with(host: &Host, words: &str) {
+    let error = || host.status_one(&key()).filter(|status| status.state == State::Failed)?.error;
+    until(words, || error().is_some_and(|error| error.message.contains(words))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_and_aborts_neither_count_twice_nor_restore() {
+    let (node, host, kind) = start().await;
+    state(&host, &key(), State::Running).await;
+    let faults = [Operation::Append, Operation::End, Operation::Ended, Operation::Read];
+    for round in 1..=48 {
+        node.topics.fail_next(faults[round % 4], 1 + round % 3, ErrorKind::Timeout);
+        node.produce("in", i32::from(round % 5 == 0), &["a", "b"]).await;
+        node.produce("more", 0, &["a"]).await;
+        expect(&node, json!({"a": 2 * round, "b": round})).await;
+    }
+    assert_eq!(kind.operators.load(Ordering::SeqCst), 1);
+    assert_eq!(host.status_one(&key()).unwrap().counts.records_dropped, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_survives_a_restart_without_its_input_and_group() {
+    let (node, host, kind) = start().await;
+    node.produce("in", 0, &["a", "a"]).await;
+    expect(&node, json!({"a": 2})).await;
+    assert!(host.stop().await);
+    node.topics.delete_before("in", 0, Offset(2));
+    node.topics.delete_group(&key().group()).await.unwrap();
+    node.produce("in", 0, &["a"]).await;
+    node.start().register(kind);
+    expect(&node, json!({"a": 3})).await;
+    node.topics.grow("in", 3);
+    node.produce("in", 2, &["a"]).await;
+    expect(&node, json!({"a": 4})).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_hosts_that_fence_each_other_count_once() {
+    let (node, _host, kind) = start().await;
+    node.start().register(kind.clone());
+    for round in 1..=30 {
+        node.produce("in", 0, &["a"]).await;
+        expect(&node, json!({"a": round})).await;
+    }
+    assert!(kind.operators.load(Ordering::SeqCst) > 2, "a host restores after a commit of the other");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_state_ends_before_a_poison_record_until_the_policy_changes() {
+    let (node, host, _) = start().await;
+    node.produce("in", 0, &["a", "a", "poison", "a", "bad", "a"]).await;
+    fails_with(&host, "offset 2 of in-0 can't be processed: trapped").await;
+    expect(&node, json!({"a": 2})).await;
+    host.deploy(key(), json!([1, "dead-letter"])).await.unwrap();
+    expect(&node, json!({"a": 4})).await;
+    assert_eq!(node.values("out", 0), ["2", "4"], "the state was kept");
+    assert_eq!(node.values("dead", 0), ["poison", "bad"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_reset_a_new_definition_or_a_delete_discards_the_state() {
+    let (node, host, kind) = start().await;
+    node.produce("in", 0, &["a", "b"]).await;
+    expect(&node, json!({"a": 1, "b": 1})).await;
+    host.deploy(key(), json!([10, "fail"])).await.unwrap();
+    expect(&node, json!({"a": 10, "b": 10})).await;
+    kind.version.store(1, Ordering::SeqCst);
+    host.restart(&key()).await.unwrap();
+    fails_with(&host, "belongs to another plan").await;
+    node.topics.delete_before("in", 0, Offset(1));
+    assert_eq!(host.reset(&key(), ResetTo::Latest).await.unwrap_err().kind, ErrorKind::Invalid);
+    host.reset(&key(), ResetTo::Earliest).await.unwrap();
+    expect(&node, json!({"b": 10})).await;
+    host.delete(&key()).await.unwrap();
+    assert!(node.topics.topics().iter().all(|topic| !topic.name.starts_with("__")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_input_or_output_needs_a_reset() {
+    let (node, host, _) = start().await;
+    node.produce("more", 0, &["a"]).await;
+    expect(&node, json!({"a": 1})).await;
+    node.topics.delete_topic("more");
+    fails_with(&host, "\"more\" was deleted while it was read").await;
+    node.topic("more", 1).await;
+    node.produce("more", 0, &["b", "b"]).await;
+    host.resume(&key()).await.unwrap();
+    fails_with(&host, "deleted and created again").await;
+    host.reset(&key(), ResetTo::Earliest).await.unwrap();
+    expect(&node, json!({"b": 2})).await;
+    node.topics.delete_topic("out");
+    fails_with(&host, "with the results was deleted").await;
+    host.reset(&key(), ResetTo::Earliest).await.unwrap();
+    expect(&node, json!({"b": 2})).await;
+}
