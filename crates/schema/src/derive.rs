@@ -1,6 +1,6 @@
 //! Derives the JSON Schema of rows written by [`crate::Encoder`]. It is registered for the topic of a stream.
 
-use crate::JSON_TEXT;
+use crate::{JSON_TEXT, decimal};
 use arrow::datatypes::{DataType, Field, Schema};
 use serde_json::{Map, Value, json};
 
@@ -41,6 +41,7 @@ fn of(data_type: &DataType, is_json: bool) -> Value {
             json!({"type": "integer"})
         }
         T::Float16 | T::Float32 | T::Float64 => json!({"type": "number"}),
+        T::Decimal128(precision, scale @ 0..) => json!({"type": "number", decimal::KEYWORD: [precision, scale]}),
         T::Decimal32(..) | T::Decimal64(..) | T::Decimal128(..) | T::Decimal256(..) => json!({"type": "number"}),
         T::Utf8 | T::LargeUtf8 | T::Utf8View if is_json => json!({}),
         T::Timestamp(..) => json!({"type": "string", "format": "date-time"}),

@@ -5,8 +5,10 @@
 //! [`SchemaLookup`].
 
 mod avro;
+mod avro_encoder;
 mod column;
 mod compat;
+mod decimal;
 mod decoder;
 mod derive;
 mod encoder;
@@ -23,6 +25,7 @@ mod text;
 mod validator;
 pub mod wire;
 
+pub use avro_encoder::{avro_schema, encode_avro};
 pub use compat::{Compatibility, Level};
 pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder};
 pub use derive::json_schema;
@@ -30,7 +33,7 @@ pub use encoder::Encoder;
 pub use error::Error;
 pub use json_form::JsonForm;
 pub use memory::MemorySchemas;
-pub use registered::{Reference, Registered, SchemaLookup, SchemaType, value_subject};
+pub use registered::{Reference, Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 pub use schema::{REFERENCES_DEEP_MAX, SCHEMA_BYTES_MAX, Schema};
 pub use shape::{FieldShape, JSON_TEXT, Shape, UTC};
 pub use table::TableSchema;

@@ -94,3 +94,9 @@ pub trait SchemaLookup: Send + Sync + 'static {
 pub fn value_subject(topic: &str) -> String {
     format!("{topic}-value")
 }
+
+/// Returns the subject of the keys of a topic.
+#[must_use]
+pub fn key_subject(topic: &str) -> String {
+    format!("{topic}-key")
+}

@@ -60,7 +60,8 @@ impl TableSchema {
     }
 
     /// Returns whether values are objects with fields.
-    pub(crate) const fn is_record(&self) -> bool {
+    #[must_use]
+    pub const fn is_record(&self) -> bool {
         self.is_record
     }
 }

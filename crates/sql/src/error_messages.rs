@@ -147,6 +147,7 @@ fn plan(reason: &str, around: &ErrorContext<'_>) -> Error {
         return Error::Invalid { reason };
     };
     let table = table.strip_prefix(PREFIX).or_else(|| table.strip_prefix("millstream.")).unwrap_or(table);
+    let table = table.trim_end_matches(crate::topic::latest::LATEST);
     Error::UnknownTable { table: table.to_owned(), hint: hint(table, &(around.tables)(), "topics") }
 }
 

@@ -27,6 +27,7 @@ mod statement;
 mod stream;
 mod system;
 mod topic;
+mod view;
 mod watch;
 
 pub use condition::{Condition, Matches};
@@ -40,3 +41,4 @@ pub use query::QueryStream;
 pub use statement::{StatementKind, drop_stream_name, is_statement_ddl, statement_kind};
 pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
+pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, check_unread, decide as decide_view};

@@ -1,11 +1,13 @@
 //! Continuous queries: `CREATE STREAM name AS SELECT ...` becomes a task that reads one topic and writes to another.
 
 pub(crate) mod compile;
-mod header;
+pub(crate) mod header;
 mod kind;
 mod operator;
-mod ownership;
+pub(crate) mod ownership;
+pub(crate) mod rekey;
 mod spec;
+mod wildcard;
 
 pub use kind::StreamKind;
 pub use ownership::{Creation, ExistingNames, ExistingTopic, decide};

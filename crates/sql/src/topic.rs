@@ -9,3 +9,4 @@ pub(crate) mod prune;
 pub(crate) mod rows;
 mod scan;
 pub(crate) mod table;
+mod typed_key;

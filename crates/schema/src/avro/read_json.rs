@@ -2,6 +2,8 @@
 
 use super::DEPTH_MAX;
 use super::nodes::{Logical, Node, Nodes, Record};
+use crate::avro_encoder::put_long;
+use crate::decimal::{shortest, unscaled};
 use crate::json::date;
 use crate::misfit::{Fit, Misfit};
 use serde_json::{Map, Value};
@@ -158,14 +160,8 @@ impl Writer<'_> {
         self.long(i64::try_from(length).unwrap_or(i64::MAX));
     }
 
-    /// Appends a variable-length zig-zag number.
     fn long(&mut self, value: i64) {
-        let mut bits = ((value << 1) ^ (value >> 63)) as u64;
-        while bits > 0x7f {
-            self.out.push((bits & 0x7f) as u8 | 0x80);
-            bits >>= 7;
-        }
-        self.out.push(bits as u8);
+        put_long(value, &mut self.out);
     }
 }
 
@@ -264,25 +260,6 @@ fn bytes(value: &Value, logical: Logical) -> Option<Vec<u8>> {
         return pairs.collect();
     }
     text.chars().map(|character| u8::try_from(u32::from(character)).ok()).collect()
-}
-
-/// Returns the unscaled number of a decimal: `-12.5` with scale 2 is -1250.
-fn unscaled(digits: &str, scale: usize) -> Option<i128> {
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let is_number = whole.strip_prefix('-').unwrap_or(whole).bytes().all(|byte| byte.is_ascii_digit())
-        && fraction.bytes().all(|byte| byte.is_ascii_digit());
-    if !is_number || fraction.len() > scale {
-        return None;
-    }
-    format!("{whole}{fraction:0<scale$}").parse().ok()
-}
-
-/// Returns the shortest two's complement form of a number.
-fn shortest(value: i128) -> Vec<u8> {
-    let bytes = value.to_be_bytes();
-    let sign: u8 = if value < 0 { 0xff } else { 0 };
-    let spare = (0..15).take_while(|at| bytes[*at] == sign && (bytes[*at + 1] ^ sign) & 0x80 == 0).count();
-    bytes[spare..].to_vec()
 }
 
 /// Returns the bytes of a fixed. Decimals are extended with their sign.

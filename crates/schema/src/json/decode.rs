@@ -263,6 +263,7 @@ fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: us
             column.pushed();
             Ok(())
         }
+        (Shape::Decimal(precision, scale), b'-' | b'0'..=b'9') => decimal(*precision, *scale, cursor, column),
         (Shape::Text, b'"') => {
             let text = cursor.string()?;
             push_text(&text, column)
@@ -283,6 +284,20 @@ fn push_text(text: &Quoted<'_>, column: &mut Column) -> Fit {
             data.extend_from_slice(text.raw);
         }
         ends.push(end(data.len()));
+    }
+    column.pushed();
+    Ok(())
+}
+
+fn decimal(precision: u8, scale: i8, cursor: &mut Cursor<'_>, column: &mut Column) -> Fit {
+    let start = cursor.at;
+    let value = crate::decimal::unscaled(&String::from_utf8_lossy(cursor.number()?.text), scale.unsigned_abs().into());
+    let Some(value) = value.filter(|value| value.unsigned_abs() < 10u128.pow(precision.into())) else {
+        cursor.at = start;
+        return Err(unlike(&format!("a decimal of at most {precision} digits, {scale} after the point"), cursor));
+    };
+    if let Store::I128(values) = &mut column.store {
+        values.push(value);
     }
     column.pushed();
     Ok(())

@@ -4,7 +4,7 @@
 use super::Parsed;
 use crate::shape::{FieldShape, Shape};
 use crate::text::Json;
-use arrow::datatypes::TimeUnit;
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, TimeUnit};
 
 /// Maximum nesting depth of columns. Deeper values become JSON text, which also covers recursive schemas.
 const DEPTH_MAX: usize = 24;
@@ -47,7 +47,7 @@ impl<'a> Walk<'a> {
         let shape = match types.as_slice() {
             ["boolean"] => Shape::Boolean,
             ["integer"] => Shape::Int64,
-            ["number"] | ["integer", "number"] | ["number", "integer"] => Shape::Float64,
+            ["number"] | ["integer", "number"] | ["number", "integer"] => decimal(schema).unwrap_or(Shape::Float64),
             ["string"] => text(schema),
             ["array"] => self.list(schema, document),
             ["object"] => self.object(schema, document),
@@ -181,6 +181,12 @@ pub(crate) fn type_of(value: &Json) -> &'static str {
         Json::Array(_) => "array",
         Json::Object(_) => "object",
     }
+}
+
+fn decimal(schema: &Json) -> Option<Shape> {
+    let (precision, scale): (u8, u8) = serde_json::from_value(schema.get(crate::decimal::KEYWORD)?.to_value()).ok()?;
+    let is_valid = (1..=DECIMAL128_MAX_PRECISION).contains(&precision) && scale <= precision;
+    is_valid.then_some(Shape::Decimal(precision, i8::try_from(scale).ok()?))
 }
 
 fn text(schema: &Json) -> Shape {

@@ -2,12 +2,16 @@
 
 use super::header::Header;
 use super::spec::StreamSpec;
+use super::wildcard;
 use crate::guard::{check_depth, tokens};
 use crate::query::Context;
 use crate::statement::{parse, refused};
-use crate::topic::layout::{HEADERS, KEY, Layout, OFFSET, PARTITION, TIMESTAMP};
+use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
-use crate::{Error, rows_of_arrays};
+use crate::view::compile::Census;
+use crate::view::options::StateOptions;
+use crate::view::table::ViewTable;
+use crate::{Error, rows_of_arrays, view};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::datasource::source_as_provider;
@@ -16,10 +20,7 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Ident, SelectItem, SetExpr, Statement as Sql, TableFactor, WildcardAdditionalOptions,
-};
-use millstream_schema::json_schema;
+use datafusion::sql::sqlparser::ast::Statement as Sql;
 use std::any::Any;
 use std::sync::Arc;
 
@@ -32,6 +33,8 @@ pub(crate) struct Program {
     pub(crate) steps: Vec<Step>,
     /// Output columns.
     pub(crate) schema: SchemaRef,
+    /// Output columns that become the record key.
+    pub(crate) partition_by: Vec<String>,
 }
 
 /// An operation on the rows of the previous step.
@@ -40,52 +43,63 @@ pub(crate) enum Step {
     Project(Vec<Arc<dyn PhysicalExpr>>, SchemaRef),
 }
 
-/// Parses and plans a `CREATE STREAM` statement.
+/// Parses and plans a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
 pub(crate) async fn spec(state: &SessionState, sql: &str, context: &Arc<Context>) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
-    let program = program(state, &header.query, context).await?;
-    let output = header.topic.unwrap_or_else(|| header.name.clone());
-    if output == program.input {
-        return Err(Error::Invalid {
-            reason: format!(
-                "the stream {:?} would write into {output:?}, the topic it reads, and never end; choose another topic",
-                header.name
-            ),
-        });
+    let plan = logical(state, &header.query, context, header.is_view).await?;
+    let spec = if header.is_view || Census::of(&plan)?.needs_state() {
+        view::compile::spec(state, &plan, &header, context)?
+    } else {
+        let program = chain(state, &plan, context)?;
+        if header.state != StateOptions::default() {
+            return Err(refused("an option for windows or state in a stream without a join", "remove it"));
+        }
+        header.spec(&program.input, &program.schema)?
+    };
+    if spec.inputs().contains(&spec.output) {
+        let (noun, name, output) = (spec.noun(), &spec.name, &spec.output);
+        let reason = format!(
+            "the {noun} {name:?} would write into {output:?}, the topic it reads, and never end; choose another topic"
+        );
+        return Err(Error::Invalid { reason });
     }
-    Ok(StreamSpec {
-        schema: json_schema(&output, &program.schema),
-        name: header.name,
-        sql: sql.trim().trim_end_matches(';').to_owned(),
-        query: header.query,
-        input: program.input,
-        output,
-        partitions: header.partitions,
-        on_error: header.on_error,
-        start_at: header.start_at,
-        guarantee: header.guarantee,
-        shares_topic: false,
-        commit_interval_ms: header.commit_interval_ms,
-    })
+    Ok(StreamSpec { sql: sql.trim().trim_end_matches(';').to_owned(), ..spec })
 }
 
-/// Validates and compiles the query of a stream.
+/// Validates and compiles the query of a stream without state.
 pub(crate) async fn program(state: &SessionState, query: &str, context: &Arc<Context>) -> Result<Program, Error> {
+    chain(state, &logical(state, query, context, false).await?, context)
+}
+
+/// Parses and plans a continuous query, without optimizing it.
+pub(crate) async fn logical(
+    state: &SessionState,
+    query: &str,
+    context: &Context,
+    is_view: bool,
+) -> Result<LogicalPlan, Error> {
     check_depth(&tokens(query)?)?;
     let mut statement = parse(query)?;
     rows_of_arrays::rewrite(&mut statement)?;
-    narrow_wildcard(&mut statement);
+    wildcard::narrow(&mut statement, context, is_view);
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {
-        return Err(refused("a stream without a SELECT", "write CREATE STREAM name AS SELECT ... FROM topic"));
+        return Err(refused(
+            if is_view { "a view without a SELECT" } else { "a stream without a SELECT" },
+            "write AS SELECT ... FROM topic",
+        ));
     }
-    let plan = state.statement_to_plan(statement).await.map_err(|error| context.explain(error))?;
-    check(&plan)?;
-    let plan = state.optimize(&plan).map_err(|error| context.explain(error))?;
+    state.statement_to_plan(statement).await.map_err(|error| context.explain(error))
+}
+
+fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {
+    check(plan)?;
+    let plan = state.optimize(plan).map_err(|error| context.explain(error))?;
     let mut chain = Chain { state, steps: Vec::new(), schema: None };
     let (table, projection) = chain.walk(&plan).map_err(|error| context.explain(error))?;
     let provider = source_as_provider(&table.source).map_err(|error| context.explain(error))?;
     let provider: &dyn Any = provider.as_ref();
-    let Some(topic) = provider.downcast_ref::<TopicTable>() else {
+    let view = provider.downcast_ref::<ViewTable>().map(|view| view.table.as_ref());
+    let Some(topic) = provider.downcast_ref::<TopicTable>().or(view) else {
         return Err(refused(&format!("a stream over {}", table.table_name), "a stream reads a topic"));
     };
     let schema = chain.schema.unwrap_or_else(|| {
@@ -99,24 +113,8 @@ pub(crate) async fn program(state: &SessionState, query: &str, context: &Arc<Con
         projection,
         steps: chain.steps,
         schema,
+        partition_by: Vec::new(),
     })
-}
-
-/// `SELECT *` in a stream selects only the fields, without the partition, offset and other metadata columns.
-fn narrow_wildcard(statement: &mut Statement) {
-    let Statement::Statement(sql) = statement else { return };
-    let Sql::Query(query) = sql.as_mut() else { return };
-    let SetExpr::Select(select) = query.body.as_mut() else { return };
-    let direct = select.from.iter().all(|from| matches!(from.relation, TableFactor::Table { .. }));
-    for item in select.projection.iter_mut().filter(|_| direct) {
-        if let SelectItem::Wildcard(options) = item
-            && *options
-                == (WildcardAdditionalOptions { wildcard_token: options.wildcard_token.clone(), ..Default::default() })
-        {
-            let [first, others @ ..] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS].map(Ident::new);
-            options.opt_except = Some(ExceptSelectItem { first_element: first, additional_elements: others.to_vec() });
-        }
-    }
 }
 
 /// Rejects operations other than filters and projections over one topic, with an error that names the operation.
@@ -133,7 +131,7 @@ fn check(plan: &LogicalPlan) -> Result<(), Error> {
     }
 }
 
-const QUERY_IT: &str = "a stream filters and projects one topic; ask for the rest with a query over its output";
+const QUERY_IT: &str = "a stream filters, projects and joins; use CREATE MATERIALIZED VIEW, or a query over its output";
 
 fn refused_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
     match node {

@@ -1,17 +1,23 @@
-//! The part of a `CREATE STREAM` statement that the SQL parser does not support: name and options.
+//! The part of a `CREATE` statement that the SQL parser does not support: name and options.
 //!
 //! ```text
-//! CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (option = value, ...)] AS query
+//! CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (option = value, ...)] AS query [PARTITION BY column, ...]
+//! CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value, ...)] AS query
 //! ```
 
-use crate::Error;
+use super::rekey;
 use crate::guard::{Placed, check_depth, split_statements, tokens};
-use crate::statement::identifier;
+use crate::statement::{identifier, refused};
+use crate::view::options::{OF_VIEWS, RecordFormat, StateOptions};
+use crate::{Error, StreamSpec};
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use millstream_schema::json_schema;
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 
 /// Name, options and query.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) name: String,
     pub(crate) existing: Existing,
@@ -22,12 +28,17 @@ pub(crate) struct Header {
     pub(crate) guarantee: Guarantee,
     pub(crate) commit_interval_ms: Option<u64>,
     pub(crate) query: String,
+    pub(crate) partition_by: Vec<String>,
+    pub(crate) is_view: bool,
+    pub(crate) format: RecordFormat,
+    pub(crate) state: StateOptions,
 }
 
 /// The effect of a `CREATE STREAM` statement on a stream that already has the name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Existing {
     /// The statement fails.
+    #[default]
     Refuse,
     /// `OR REPLACE`: the stream gets a next generation.
     Replace,
@@ -37,7 +48,7 @@ pub(crate) enum Existing {
 
 /// Maximum length of a topic name in Kafka.
 const NAME_CHARS_MAX: usize = 249;
-const SHAPE: &str = "CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (partitions = 3, on_error = 'fail' | 'skip' | 'dead-letter', topic = 'name', start = 'earliest' | 'latest', processing_guarantee = 'exactly-once' | 'at-least-once', commit_interval_ms = 100)] AS SELECT ...";
+const SHAPE: &str = "CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (partitions = 3, on_error = 'fail' | 'skip' | 'dead-letter', topic = 'name', start = 'earliest' | 'latest', processing_guarantee = 'exactly-once' | 'at-least-once', commit_interval_ms = 100)] AS SELECT ... [PARTITION BY column], or CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value)] AS SELECT ...";
 
 impl Header {
     /// Parses a statement.
@@ -56,31 +67,52 @@ impl Header {
             rest.word("replace")?;
             existing = Existing::Replace;
         }
-        rest.word("stream")?;
+        let is_view = rest.has_word("materialized");
+        let noun: &[&str] = if is_view { &["materialized", "view"] } else { &["stream"] };
+        noun.iter().try_for_each(|word| rest.word(word))?;
         if existing == Existing::Refuse && rest.has_words(&["if", "not", "exists"]) {
             ["if", "not", "exists"].into_iter().try_for_each(|word| rest.word(word))?;
             existing = Existing::Keep;
         }
         let name = rest.name()?;
         check_name(&name)?;
-        let mut header = Self {
-            name,
-            existing,
-            topic: None,
-            partitions: None,
-            on_error: ErrorPolicy::Fail,
-            start_at: StartAt::Earliest,
-            guarantee: Guarantee::ExactlyOnce,
-            commit_interval_ms: None,
-            query: String::new(),
-        };
+        let mut header = Self { name, existing, is_view, ..Self::default() };
         if rest.has_word("with") {
             rest.word("with")?;
             header.options(&mut rest)?;
         }
         rest.word("as")?;
-        header.query = rest.0.first().map_or("", |placed| &statement[placed.at..]).trim().to_owned();
+        let (query, clause) = rest.split_at_partition_by();
+        let end = clause.0.first().map_or(statement.len(), |placed| placed.at);
+        header.query = query.first().map_or("", |placed| &statement[placed.at..end]).trim().to_owned();
+        header.partition_by = clause.partition_by()?;
+        if is_view && !header.partition_by.is_empty() {
+            return Err(refused(
+                "PARTITION BY in a view",
+                "its key is its GROUP BY; use CREATE STREAM to re-key a topic",
+            ));
+        }
         Ok(header)
+    }
+
+    /// Returns the spec of a query over `input` with these result columns, without the statement's text.
+    pub(crate) fn spec(&self, input: &str, columns: &SchemaRef) -> Result<StreamSpec, Error> {
+        rekey::keys(&self.partition_by, &RecordBatch::new_empty(columns.clone()))?;
+        let output = self.topic.clone().unwrap_or_else(|| self.name.clone());
+        Ok(StreamSpec {
+            schema: json_schema(&output, columns),
+            name: self.name.clone(),
+            query: self.query.clone(),
+            input: input.to_owned(),
+            output,
+            partitions: self.partitions,
+            on_error: self.on_error,
+            start_at: self.start_at,
+            guarantee: self.guarantee,
+            commit_interval_ms: self.commit_interval_ms,
+            partition_by: self.partition_by.clone(),
+            ..StreamSpec::default()
+        })
     }
 
     fn options(&mut self, rest: &mut Rest<'_>) -> Result<(), Error> {
@@ -89,7 +121,13 @@ impl Header {
             let option = rest.name()?.to_ascii_lowercase();
             rest.token(&Token::Eq)?;
             let value = rest.value()?;
-            self.set(&option, &value)?;
+            if self.is_view && !OF_VIEWS.contains(&option.as_str()) {
+                let reason = format!("unknown view option {option:?}; the options are {}", OF_VIEWS.join(", "));
+                return Err(Error::Invalid { reason });
+            }
+            if !self.state.set(&option, &value)? {
+                self.set(&option, &value)?;
+            }
             match rest.next() {
                 Some(Token::Comma) => {}
                 Some(Token::RParen) => return Ok(()),
@@ -113,6 +151,9 @@ impl Header {
                     "dead-letter" => ErrorPolicy::DeadLetter,
                     _ => return Err(wrong("'fail', 'skip' or 'dead-letter'")),
                 };
+            }
+            "format" if self.is_view => {
+                self.format = serde_json::from_value(value.into()).map_err(|_| wrong("'json' or 'avro'"))?;
             }
             "topic" => {
                 check_name(value)?;
@@ -139,7 +180,7 @@ impl Header {
             _ => {
                 return Err(Error::Invalid {
                     reason: format!(
-                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, processing_guarantee and commit_interval_ms"
+                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, processing_guarantee and commit_interval_ms, and for joins lateness, idle_timeout, follow_clock and state_bytes"
                     ),
                 });
             }
@@ -174,6 +215,35 @@ impl<'a> Rest<'a> {
         let placed = self.0.get(at);
         self.0 = self.0.get(at + 1..).unwrap_or_default();
         placed.map(|placed| &placed.token)
+    }
+
+    /// Splits the tokens before a `PARTITION BY` outside of parentheses, or at their end.
+    fn split_at_partition_by(&self) -> (&'a [Placed], Self) {
+        let mut depth = 0;
+        let at = (0..self.0.len()).find(|at| {
+            let token = &self.0[*at].token;
+            depth += i32::from(*token == Token::LParen) - i32::from(*token == Token::RParen);
+            let is_partition = matches!(token, Token::Word(word) if word.value.eq_ignore_ascii_case("partition"));
+            depth == 0 && is_partition && Rest(&self.0[*at..]).has_words(&["partition", "by"])
+        });
+        let (before, clause) = self.0.split_at(at.unwrap_or(self.0.len()));
+        (before, Rest(clause))
+    }
+
+    /// Returns the columns of a `PARTITION BY` clause, if there is one.
+    fn partition_by(mut self) -> Result<Vec<String>, Error> {
+        if self.0.is_empty() {
+            return Ok(Vec::new());
+        }
+        ["partition", "by"].into_iter().try_for_each(|word| self.word(word))?;
+        let mut columns = vec![self.name()?];
+        while let Some(token) = self.next() {
+            if *token != Token::Comma {
+                return Err(refused("an expression in PARTITION BY", "add it after SELECT with AS, and use that name"));
+            }
+            columns.push(self.name()?);
+        }
+        Ok(columns)
     }
 
     fn has_word(&self, word: &str) -> bool {
@@ -236,7 +306,8 @@ mod tests {
                 start_at: StartAt::Latest,
                 guarantee: Guarantee::AtLeastOnce,
                 commit_interval_ms: Some(20),
-                query: "select 'as', \"A\" from f".into()
+                query: "select 'as', \"A\" from f".into(),
+                ..Header::default()
             })
         );
         let named = |sql: &str| Header::parse(sql).map(|header| (header.name, header.existing));

@@ -1,10 +1,11 @@
 //! Streams as a kind of deployment.
 
+use super::compile::Program;
 use super::operator::StreamOperator;
 use super::spec::StreamSpec;
 use crate::{Engine, Error};
 use async_trait::async_trait;
-use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Kind, Operator, Plan};
+use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Kind, Operator, Plan, Work};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,9 @@ impl Kind for StreamKind {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let spec = StreamSpec::from_value(&deployment.spec)?;
+        if let Some(state) = &spec.state {
+            return Ok(self.0.stateful_plan(&spec, state).await.map(drop)?);
+        }
         let program = self.0.compile(&spec.query).await?;
         if program.input == spec.output {
             let reason = format!("the stream {:?} would write into {:?}, the topic it reads", spec.name, spec.output);
@@ -38,9 +42,18 @@ impl Kind for StreamKind {
         Ok(())
     }
 
+    async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {
+        let spec = StreamSpec::from_value(&deployment.spec)?;
+        Ok(match &spec.state {
+            Some(state) => Work::Stateful(self.0.stateful_plan(&spec, state).await?),
+            None => Work::Operator(self.plan(deployment).await?),
+        })
+    }
+
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, TaskError> {
         let spec = StreamSpec::from_value(&deployment.spec)?;
-        let program = Arc::new(self.0.compile(&spec.query).await?);
+        let program =
+            Arc::new(Program { partition_by: spec.partition_by.clone(), ..self.0.compile(&spec.query).await? });
         let (schemas, compute) = (self.0.schemas(), self.0.runtime().compute.clone());
         Ok(Plan {
             inputs: vec![program.input.clone()],

@@ -2,6 +2,7 @@
 //! key, timestamp and headers of the input. A tombstone that passes the filter stays a tombstone.
 
 use super::compile::{Program, Step};
+use super::rekey;
 use crate::topic::prune::Scope;
 use crate::topic::rows::Maker;
 use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
@@ -11,7 +12,7 @@ use datafusion::error::DataFusionError;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Compute;
 use millstream_schema::{Encoder, SchemaLookup};
-use millstream_task::{Failure, Operator, OperatorError, Outcome, Output};
+use millstream_task::{Failure, Operator, OperatorError, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::sync::Arc;
 
@@ -58,16 +59,11 @@ impl Program {
         Encoder::new()
             .encode(&batch, &mut values)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-        let mut records = Columns::default();
-        for (row, source) in sources.values().iter().enumerate() {
-            let index = *source as usize;
-            let value = input.values.get(index).and_then(|_| values.get(row));
-            records.push(input.timestamps[index], input.keys.get(index), value, input.headers.get(index));
-        }
+        let keys = rekey::keys(&self.partition_by, &batch).map_err(|error| blame(error.into()))?;
         let quarantine = self.layout.rows == crate::topic::layout::Rows::Bad;
         let failures = made.bad.into_iter().filter(|_| !quarantine);
         Ok(Outcome {
-            outputs: vec![Output { topic: 0, records, inputs: sources.values().to_vec() }],
+            outputs: vec![rekey::output(input, sources.values(), keys.as_ref(), &values)],
             failures: failures.map(|bad| Failure { input: bad.index, message: bad.reason }).collect(),
         })
     }

@@ -53,6 +53,11 @@ pub fn decide(
 ) -> Result<Creation, Error> {
     let header = Header::parse(sql)?;
     let replaced = match (&found.stream, header.existing) {
+        (Some(StreamSpec { view: Some(_), name, .. }), _) => {
+            let reason =
+                format!("{name:?} is a materialized view; choose another name, or DROP MATERIALIZED VIEW first");
+            return Err(Error::Taken { reason });
+        }
         (Some(_), Existing::Keep) => return Ok(Creation::Exists),
         (Some(_), Existing::Refuse) => return Err(exists(&spec.name)),
         (stream, _) => stream.as_ref().filter(|stream| stream.output == spec.output),
@@ -86,7 +91,7 @@ fn exists(name: &str) -> Error {
 }
 
 /// Returns the reason why a topic belongs to others, or `None` for a topic that was created but never used.
-fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> {
+pub(crate) fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> {
     match (topic.writers.first(), topic.has_records, has_schema) {
         (Some(writer), ..) => Some(format!("is written by the {writer}")),
         (None, true, _) => Some("holds records".to_owned()),
@@ -176,6 +181,9 @@ fn reads(reader: &Shape, writer: &Shape) -> bool {
         | (Shape::Float64, Shape::Int64 | Shape::Int32 | Shape::Float32 | Shape::Decimal(..))
         | (Shape::Int64, Shape::Int32)
         | (Shape::Text, Shape::Timestamp(..) | Shape::Date | Shape::Time(_)) => true,
+        (Shape::Decimal(precision, scale), Shape::Decimal(written, fraction)) => {
+            scale >= fraction && i16::from(*precision) - i16::from(*scale) >= i16::from(*written) - i16::from(*fraction)
+        }
         (Shape::List(reader), Shape::List(writer)) | (Shape::Map(reader), Shape::Map(writer)) => reads(reader, writer),
         (Shape::Struct(reader), Shape::Struct(writer)) => writer.iter().all(|field| {
             let same = reader.iter().find(|other| other.name == field.name);
@@ -207,7 +215,6 @@ fn columns(schema: &Registered, topic: &str, schemas: &dyn SchemaLookup) -> Resu
 mod tests {
     use super::*;
     use millstream_schema::MemorySchemas;
-    use millstream_task::{ErrorPolicy, Guarantee};
 
     const PRICES: &str = r#"{"type":"object","properties":{"symbol":{"type":"string"},"price":{"type":"number"}}}"#;
 
@@ -219,12 +226,7 @@ mod tests {
             input: "trades".into(),
             output: output.into(),
             schema: format!(r#"{{"type":"object","properties":{{{properties}}}}}"#),
-            partitions: None,
-            on_error: ErrorPolicy::Fail,
-            start_at: millstream_task::StartAt::Earliest,
-            guarantee: Guarantee::ExactlyOnce,
-            shares_topic: false,
-            commit_interval_ms: None,
+            ..StreamSpec::default()
         }
     }
 

@@ -1,11 +1,12 @@
 //! Spec of a deployed continuous query.
 
-use crate::Error;
+use crate::{Error, StateSpec, ViewSpec};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 
-/// Content of a `CREATE STREAM` statement. Stored as the spec of its deployment: fields are only ever added.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Content of a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement. Stored as the spec of its deployment:
+/// fields are only ever added.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSpec {
     /// Name of the stream.
     pub name: String,
@@ -37,6 +38,21 @@ pub struct StreamSpec {
     /// Commit interval in milliseconds, by default the node's `task.commit.interval.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_interval_ms: Option<u64>,
+    /// All topics that a query with state reads, including `input`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<String>,
+    /// Columns of the new record key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partition_by: Vec<String>,
+    /// Topic for rows that arrive after the allowed lateness.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_topic: Option<String>,
+    /// Set for views, and for streams with a join.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<StateSpec>,
+    /// Set for materialized views.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub view: Option<ViewSpec>,
 }
 
 /// Stored form of the initial position: true for the start of the log.

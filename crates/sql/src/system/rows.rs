@@ -165,6 +165,18 @@ system_tables! {
         lag: Option<u64>,
         last_error: Option<String>,
     }
+    /// Materialized views. They are also rows of `system.streams`, which has their counters.
+    MaterializedViews "materialized_views" MaterializedViewRow {
+        name: String,
+        state: State,
+        sql: String,
+        inputs: Vec<String>,
+        key_columns: Vec<String>,
+        late_topic: Option<String>,
+        state_bytes: Option<u64>,
+        lag: Option<u64>,
+        last_error: Option<String>,
+    }
     /// Rules of event buses.
     Rules "rules" RuleRow {
         name: String,

@@ -5,9 +5,10 @@
 //! and hexadecimal digits, like PostgreSQL does. No record is lost or skipped this way, `_value->>'a'` works, and the
 //! keys of two topics can be joined.
 
+use super::typed_key;
 use crate::Error;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
-use millstream_schema::{FieldShape, SchemaLookup, TableSchema, UTC, value_subject};
+use millstream_schema::{FieldShape, SchemaLookup, TableSchema, UTC, key_subject, value_subject};
 use std::sync::Arc;
 
 /// Partition of the record.
@@ -18,6 +19,8 @@ pub(crate) const OFFSET: &str = "_offset";
 pub(crate) const TIMESTAMP: &str = "_timestamp";
 /// Key of the record.
 pub(crate) const KEY: &str = "_key";
+/// Decoded key of the record, in topics with a key schema.
+pub(crate) const TYPED_KEY: &str = "_typed_key";
 /// Headers of the record.
 pub(crate) const HEADERS: &str = "_headers";
 /// Value of the record, in topics without a schema and in quarantine tables.
@@ -36,6 +39,7 @@ pub(crate) enum Part {
     Offset,
     Timestamp,
     Key,
+    TypedKey,
     Headers,
     /// Whole value as text.
     Value,
@@ -62,6 +66,8 @@ pub(crate) struct Layout {
     pub(crate) parts: Vec<Part>,
     /// Registered schema, if the topic has one.
     pub(crate) values: Option<Arc<TableSchema>>,
+    /// Registered schema of the keys, if the topic has a usable one.
+    pub(crate) keys: Option<Arc<TableSchema>>,
 }
 
 impl Layout {
@@ -88,9 +94,15 @@ impl Layout {
             columns.push((named(REASON, DataType::Utf8, false), Part::Reason));
         }
         columns.extend(beside());
+        let keys = key_schema(topic, schemas).map(Arc::new);
+        columns.extend(keys.iter().map(|keys| (named(TYPED_KEY, typed_key::data_type(keys), true), Part::TypedKey)));
         let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns.into_iter().unzip();
-        Ok(Self { topic: topic.to_owned(), rows, schema: Arc::new(Schema::new(fields)), parts, values })
+        Ok(Self { topic: topic.to_owned(), rows, schema: Arc::new(Schema::new(fields)), parts, values, keys })
     }
+}
+
+pub(crate) fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<TableSchema> {
+    TableSchema::of(&schemas.latest(&key_subject(topic))?, schemas).ok()
 }
 
 /// Returns the columns that every topic has.
@@ -122,7 +134,7 @@ fn named(name: &str, data_type: DataType, nullable: bool) -> FieldRef {
 fn field_of(field: &FieldShape, all: &[FieldShape]) -> FieldRef {
     let arrow = field.arrow();
     let taken = |name: &str| {
-        [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS].contains(&name)
+        [PARTITION, OFFSET, TIMESTAMP, KEY, TYPED_KEY, HEADERS].contains(&name)
             || (name != field.name && all.iter().any(|other| other.name == name))
     };
     let mut name = field.name.clone();

@@ -2,6 +2,7 @@
 
 use super::layout::{Layout, Part, Rows, header_fields, header_item};
 use super::prune::Scope;
+use super::typed_key::KeyDecoder;
 use crate::Error;
 use arrow::array::{
     ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions, StringArray,
@@ -21,6 +22,7 @@ pub(crate) struct Maker {
     schema: SchemaRef,
     /// Decoder of the values, if the topic has a schema.
     decoder: Option<Decoder>,
+    keys: Option<KeyDecoder>,
 }
 
 /// Result of a conversion.
@@ -50,8 +52,9 @@ impl Maker {
             parts.iter().filter_map(|part| if let Part::Field(index) = part { Some(*index) } else { None }).collect();
         let schema =
             Schema::new(projection.iter().map(|index| layout.schema.fields()[*index].clone()).collect::<Vec<_>>());
+        let keys = layout.keys.clone().map(|table| KeyDecoder { table, schemas: schemas.clone() });
         let decoder = layout.values.clone().map(|table| Decoder::new(table, &fields, schemas));
-        Self { rows: layout.rows, parts, schema: Arc::new(schema), decoder }
+        Self { rows: layout.rows, parts, schema: Arc::new(schema), decoder, keys }
     }
 
     /// Returns whether every record is a row without columns, which is sufficient for `count(*)`.
@@ -109,6 +112,10 @@ impl Maker {
                 }
                 Part::Key => Arc::new(texts(each(chosen, count).map(|index| records.keys.get(index)))),
                 Part::Value => Arc::new(texts(each(chosen, count).map(|index| records.values.get(index)))),
+                Part::TypedKey => match &self.keys {
+                    Some(decoder) => decoder.decode(&records.keys, each(chosen, count))?,
+                    None => return Err(Error::Internal { reason: "a typed key has no schema".to_owned() }),
+                },
                 Part::Headers => Arc::new(headers(records, each(chosen, count))?),
                 Part::Tombstone => {
                     let tombstones = each(chosen, count).map(|index| Some(records.values.get(index).is_none()));

@@ -19,12 +19,10 @@ pub(super) async fn prepare(
     let mut ids = Vec::new();
     for output in &plan.outputs {
         check_not_internal(&output.topic)?;
-        let topic = context.topics.topic(&output.topic);
-        let expected = checkpoint.filter(|_| is_view && ids.is_empty()).map(|checkpoint| checkpoint.output);
-        if expected.is_some() && expected != topic.as_ref().map(|topic| topic.id) {
-            return Err(results_deleted(&output.topic));
+        if let Some(checkpoint) = checkpoint.filter(|_| is_view && ids.is_empty()) {
+            check_results(context, output, checkpoint.output)?;
         }
-        ids.push(match topic {
+        ids.push(match context.topics.topic(&output.topic) {
             None => context.topics.create(&output.topic, output.partitions, &output.configs).await?.id,
             Some(topic) if is_view && checkpoint.is_none() => clear(context, output, &topic).await?,
             Some(topic) => topic.id,
@@ -33,22 +31,30 @@ pub(super) async fn prepare(
     ids.first().copied().ok_or_else(|| Error::new(ErrorKind::Invalid, "it has no output topic"))
 }
 
-pub(super) fn results_deleted(topic: &str) -> Error {
-    let message = format!("the topic {topic:?} with the results was deleted: reset to earliest to compute them again");
-    Error::new(ErrorKind::NotFound, message)
+/// Checks that the topic of a view still has all results, and that every key stays in its partition.
+pub(super) fn check_results(context: &Context, output: &StatefulOutput, id: TopicId) -> Result<(), Error> {
+    let change = match context.topics.topic(&output.topic).filter(|topic| topic.id == id) {
+        Some(topic) if topic.partitions == output.partitions => return Ok(()),
+        Some(_) => "got more partitions",
+        None => "was deleted",
+    };
+    let message =
+        format!("the topic {:?} with the results {change}: reset to earliest to compute them again", output.topic);
+    Err(Error::new(ErrorKind::Invalid, message))
 }
 
 /// Removes all results. Consumers of a compacted topic get tombstones; any other topic is created again.
 async fn clear(context: &Context, output: &StatefulOutput, topic: &TopicView) -> Result<TopicId, Error> {
     let is_compacted = output.configs.get("cleanup.policy").is_some_and(|policy| policy == "compact");
+    let has_grown = topic.partitions != output.partitions;
     for partition in topic.topic_partitions() {
         let bounds = context.topics.bounds(partition).await?;
-        if is_compacted {
+        if is_compacted && !has_grown {
             let reader = RangeReader::new(topic.name.clone(), partition, bounds.log_start..bounds.high_watermark);
             delete_keys(context, partition, reader).await?;
-        } else if bounds.high_watermark > Offset::ZERO {
+        } else if has_grown || bounds.high_watermark > Offset::ZERO {
             context.topics.delete(topic).await?;
-            return Ok(context.topics.create(&topic.name, topic.partitions, &topic.configs).await?.id);
+            return Ok(context.topics.create(&topic.name, output.partitions, &topic.configs).await?.id);
         }
     }
     Ok(topic.id)

@@ -3,7 +3,7 @@
 use super::bisect::{Applied, apply};
 use super::changelog::Checkpoint;
 use super::cursors::{Cursor, take_oldest};
-use super::outputs::results_deleted;
+use super::outputs::check_results;
 use super::store::Store;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt};
 use crate::context::Halt;
@@ -225,8 +225,8 @@ impl StatefulTask<'_> {
     /// Writes flushed records. The error policy does not apply to them, because no single input record causes them.
     async fn write(&self, records: &Columns) -> Result<(), Halt> {
         let (topic, context, outlet) = (&self.job.outputs[0], &self.job.context, &self.cursors[0].outlet);
-        if self.plan.mode == StatefulMode::View && context.topics.topic(topic).map(|now| now.id) != Some(self.output) {
-            return Err(results_deleted(topic).into());
+        if self.plan.mode == StatefulMode::View {
+            check_results(context, &self.plan.outputs[0], self.output)?;
         }
         let now = context.runtime.clock.now().0;
         let refused = outlet.writer().write(&Write { topic, records, keyless: 0, timestamp: &|_| now }).await?;

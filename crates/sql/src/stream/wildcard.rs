@@ -1,0 +1,62 @@
+//! `*` in a continuous query selects only the fields of topics, without their metadata columns.
+
+use crate::query::Context;
+use crate::statement::identifier;
+use crate::topic::latest::LATEST;
+use crate::topic::layout::{HEADERS, KEY, OFFSET, PARTITION, QUARANTINE, TIMESTAMP, TYPED_KEY, key_schema};
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{
+    ExceptSelectItem, Ident, ObjectName, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql,
+    TableFactor, WildcardAdditionalOptions,
+};
+
+/// A topic after FROM.
+struct Relation {
+    alias: String,
+    has_typed_key: bool,
+}
+
+/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. Streams without state leave `t.*`
+/// as it is, because stored ones rely on its columns.
+pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool) {
+    let Statement::Statement(sql) = statement else { return };
+    let Sql::Query(query) = sql.as_mut() else { return };
+    let SetExpr::Select(select) = query.body.as_mut() else { return };
+    let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
+    let factors: Vec<&TableFactor> = select.from.iter().map(|from| &from.relation).chain(joined).collect();
+    let topics: Vec<Relation> = factors.iter().filter_map(|factor| relation(factor, context)).collect();
+    for item in &mut select.projection {
+        let (qualifier, options) = match item {
+            SelectItem::Wildcard(options) => (None, options),
+            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options)
+                if is_view || factors.len() > 1 =>
+            {
+                (last_name(name), options)
+            }
+            _ => continue,
+        };
+        let selected = topics.iter().filter(|topic| qualifier.as_ref().is_none_or(|name| *name == topic.alias));
+        let plain = WildcardAdditionalOptions { wildcard_token: options.wildcard_token.clone(), ..Default::default() };
+        if let Some(has_typed_key) = selected.map(|topic| topic.has_typed_key).max().filter(|_| *options == plain) {
+            let others = [OFFSET, TIMESTAMP, KEY, HEADERS].into_iter().chain(has_typed_key.then_some(TYPED_KEY));
+            let additional_elements = others.map(Ident::new).collect();
+            options.opt_except = Some(ExceptSelectItem { first_element: Ident::new(PARTITION), additional_elements });
+        }
+    }
+}
+
+fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
+    let TableFactor::Table { name, alias, args: None, .. } = factor else { return None };
+    let name = last_name(name).filter(|name| context.materialized.spec(name).is_none())?;
+    let topic = context.log.topic(name.trim_end_matches(LATEST).trim_end_matches(QUARANTINE))?;
+    let has_typed_key = key_schema(&topic.name, context.schemas.as_ref()).is_some();
+    Some(Relation { alias: alias.as_ref().map_or(name, |alias| normalized(&alias.name)), has_typed_key })
+}
+
+fn last_name(name: &ObjectName) -> Option<String> {
+    name.0.last()?.as_ident().map(normalized)
+}
+
+fn normalized(name: &Ident) -> String {
+    identifier(&name.value, name.quote_style.is_some())
+}

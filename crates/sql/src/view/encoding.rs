@@ -1,0 +1,94 @@
+//! Encodes the rows of a view as the keys and values of records.
+
+use super::options::RecordFormat;
+use crate::dataflow::{Changes, Key};
+use crate::{Error, StreamSpec};
+use arrow::array::{Int64Array, RecordBatch, RecordBatchOptions};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
+use arrow::error::ArrowError;
+use millstream_record::BinaryColumn;
+use millstream_schema::{Encoder, UTC, avro_schema, encode_avro, json_schema};
+use std::sync::Arc;
+
+/// Last key column of a view without unique columns. It numbers equal rows.
+const COPY: &str = "_copy";
+
+/// Encoder for the keys or the values of a topic.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RowEncoder {
+    Json,
+    Avro { schema_id: i32 },
+}
+
+impl RowEncoder {
+    pub(super) fn of(spec: &StreamSpec, subject: &str) -> Self {
+        let avro = spec.view.as_ref().filter(|view| view.format == RecordFormat::Avro);
+        avro.and_then(|view| view.schema_ids.get(subject)).map_or(Self::Json, |id| Self::Avro { schema_id: *id })
+    }
+
+    pub(super) fn encode(self, rows: &RecordBatch) -> Result<BinaryColumn, Error> {
+        let (rows, mut values) = (stored(rows).map_err(unwritable)?, BinaryColumn::new());
+        match self {
+            Self::Json => Encoder::new().encode(&rows, &mut values).map_err(unwritable)?,
+            Self::Avro { schema_id } => encode_avro(schema_id, &rows, &mut values).map_err(unwritable)?,
+        }
+        Ok(values)
+    }
+
+    /// Returns the start of all keys whose first columns have the values of `row`.
+    pub(super) fn prefix(self, row: &RecordBatch, is_whole_key: bool) -> Result<Vec<u8>, Error> {
+        let mut prefix = self.encode(row)?.data().to_vec();
+        if let (Self::Json, Some(brace), false) = (self, prefix.last_mut(), is_whole_key) {
+            *brace = b',';
+        }
+        Ok(prefix)
+    }
+}
+
+/// Returns the schema of rows like these. Fails if they cannot be encoded.
+pub(super) fn schema_text(format: RecordFormat, name: &str, rows: &RecordBatch) -> Result<String, Error> {
+    let schema = stored(rows).map_err(unwritable)?.schema();
+    match format {
+        RecordFormat::Json => RowEncoder::Json.encode(rows).map(|_| json_schema(name, &schema)),
+        RecordFormat::Avro => avro_schema(name, &schema).map_err(|error| Error::Invalid {
+            reason: format!("{error}; rename it with AS, cast it, or use WITH (format = 'json')"),
+        }),
+    }
+}
+
+/// Returns the key columns of changes, or `None` if the rows have no key.
+pub(super) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatch>, Error> {
+    let rows = match key {
+        Key::Append => return Ok(None),
+        Key::Columns(columns) => changes.rows.project(columns),
+        Key::Row => {
+            let (mut fields, mut columns) = (changes.rows.schema().fields().to_vec(), changes.rows.columns().to_vec());
+            fields.push(Arc::new(Field::new(COPY, DataType::Int64, true)));
+            columns.push(Arc::new(Int64Array::from_iter_values(changes.copies.iter().map(|copy| i64::from(*copy)))));
+            RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
+        }
+    };
+    rows.map(Some).map_err(unwritable)
+}
+
+/// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same key as the writer.
+fn stored(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+    let (mut fields, mut columns) = (Vec::new(), Vec::new());
+    for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
+        let data_type = match field.data_type() {
+            DataType::Timestamp(unit, _) => DataType::Timestamp((*unit).max(TimeUnit::Millisecond), Some(UTC.into())),
+            DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
+            integer if integer.is_integer() => DataType::Int64,
+            other => other.clone(),
+        };
+        columns.push(cast_with_options(column, &data_type, &CastOptions { safe: false, ..CastOptions::default() })?);
+        fields.push(field.as_ref().clone().with_data_type(data_type));
+    }
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+    RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)
+}
+
+pub(super) fn unwritable(error: impl std::fmt::Display) -> Error {
+    Error::Invalid { reason: format!("the result can't be written as records: {error}") }
+}

@@ -1,0 +1,183 @@
+//! Follows a filter and projection of one view or topic: its current rows, then every committed change, as JSON lines.
+//!
+//! ```text
+//! {"op":"upsert","key":{"user":"ada"},"row":{"user":"ada","total":7}}
+//! {"op":"delete","key":{"user":"ada"}}
+//! {"op":"insert","row":{"user":"ada","amount":3}}          rows without a key
+//! ```
+
+use super::encoding::{RowEncoder, unwritable};
+use super::index::{Entry, FOLLOWERS_MAX, Snapshot, decode, next_records};
+use crate::query::Context;
+use crate::statement::refused;
+use crate::stream::compile::Program;
+use crate::topic::rows::Maker;
+use crate::{Engine, Error};
+use bytes::Bytes;
+use futures::future::select_all;
+use futures::{Stream, stream};
+use millstream_record::{BinaryColumn, Columns};
+use millstream_runtime::Runtime;
+use millstream_schema::{Decoder, SchemaType};
+use millstream_task::{Output, Topics};
+use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Interval at which a waiting follower looks for new partitions.
+const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A compiled query to follow. It reads only as fast as its client.
+pub struct Follower {
+    context: Arc<Context>,
+    topics: Arc<dyn Topics>,
+    topic_id: Option<TopicId>,
+    runtime: Runtime,
+    program: Program,
+    maker: Maker,
+    /// Keys of the rows that the client has, at most those of the view; `None` if rows have no key.
+    delivered: Option<HashSet<Vec<u8>>>,
+    /// Rows of the first snapshot that are not delivered yet.
+    current: std::vec::IntoIter<Entry>,
+    /// Next offset of each partition. The partition that was read last is at the back.
+    positions: VecDeque<(TopicPartition, Offset)>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Engine {
+    /// Compiles a query to follow. Nothing is read until [`Follower::lines`] is polled.
+    ///
+    /// # Errors
+    /// The query is more than a filter and projection of one view or topic, or too many clients follow changes.
+    pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
+        let context = self.context();
+        let permit = context.materialized.followers.clone().try_acquire_owned().map_err(|_| Error::Log {
+            kind: ErrorKind::Throttled,
+            message: format!("{FOLLOWERS_MAX} clients follow changes, which is the limit; consume the topic instead"),
+        })?;
+        let program = self.compile(query).await.map_err(|error| match error {
+            Error::Unsupported { .. } => refused(
+                "following more than SELECT columns FROM name WHERE condition",
+                "create a materialized view of the query, and follow that",
+            ),
+            other => other,
+        })?;
+        let key = context.materialized.spec(&program.input).and_then(|spec| spec.view?.key_schema);
+        Ok(Follower {
+            topic_id: context.log.topic(&program.input).map(|topic| topic.id),
+            maker: Maker::new(&program.layout, &program.projection, self.schemas()),
+            topics: self.topics(),
+            runtime: self.runtime().clone(),
+            delivered: key.map(|_| HashSet::new()),
+            current: Vec::new().into_iter(),
+            positions: VecDeque::new(),
+            context,
+            program,
+            _permit: permit,
+        })
+    }
+}
+
+impl Follower {
+    /// Returns the topic that the query reads.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.program.input
+    }
+
+    /// Returns chunks of whole lines. The stream ends only with an error.
+    pub fn lines(self) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+        stream::try_unfold(self, |mut follower| async move {
+            let (compute, shutdown) = (follower.runtime.compute.clone(), follower.runtime.tasks.shutdown());
+            let next = compute.run(async move { follower.next_lines().await.map(|lines| Some((lines, follower))) });
+            tokio::select! {
+                biased;
+                () = shutdown.requested() => Err(Error::Stopping),
+                next = next => next.map_err(|lost| Error::Lost { reason: lost.to_string() })?,
+            }
+        })
+    }
+
+    async fn next_lines(&mut self) -> Result<Bytes, Error> {
+        loop {
+            self.add_partitions().await?;
+            let (partition, records) = match next_records(&mut self.current) {
+                Some(records) => (0, records),
+                None => self.read().await?,
+            };
+            let outcome = self.program.run(&mut self.maker, &records, partition);
+            let mut outcome = outcome.map_err(|error| Error::Invalid { reason: error.message })?;
+            let lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
+            if !lines.is_empty() {
+                return Ok(lines.into());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Starts a view with its snapshot, and any other partition at its first record.
+    async fn add_partitions(&mut self) -> Result<(), Error> {
+        let Some(topic) = self.topics.topic(self.topic()).filter(|topic| Some(topic.id) == self.topic_id) else {
+            return Err(Error::Log { kind: ErrorKind::NotFound, message: format!("{:?} was deleted", self.topic()) });
+        };
+        if self.positions.is_empty() && self.delivered.is_some() {
+            let Snapshot { entries, next } =
+                self.context.materialized.read(&self.context, &topic, &[], usize::MAX).await?;
+            (self.current, self.positions) = (entries.into_iter(), topic.topic_partitions().zip(next).collect());
+        }
+        self.positions.extend(topic.topic_partitions().skip(self.positions.len()).map(|one| (one, Offset::ZERO)));
+        Ok(())
+    }
+
+    /// Returns the next records of any partition with its index, or no records after some time.
+    async fn read(&mut self) -> Result<(i32, Columns), Error> {
+        let waits: Vec<_> = self.positions.iter().map(|(one, next)| self.topics.readable(*one, *next)).collect();
+        let at = tokio::select! {
+            biased;
+            (readable, at, _) = select_all(waits) => readable.map(|()| at)?,
+            () = self.runtime.clock.sleep(TOPOLOGY_INTERVAL) => return Ok((0, Columns::default())),
+        };
+        let (partition, from) = self.positions[at];
+        let (records, next) =
+            decode(self.topics.read(partition, from, self.context.limits.read_bytes_max).await?, from)?;
+        self.positions.remove(at);
+        self.positions.push_back((partition, next));
+        Ok((partition.partition.0, records))
+    }
+
+    /// Returns the lines for records of which `selected` passed the filter. A row that no longer passes is deleted.
+    fn render(&mut self, records: &Columns, selected: &Output) -> Result<Vec<u8>, Error> {
+        let keys = if self.delivered.is_some() { self.json_keys(&records.keys)? } else { BinaryColumn::new() };
+        let mut rows = selected.inputs.iter().zip(selected.records.values.iter()).peekable();
+        let mut lines = Vec::new();
+        let mut line = |parts: &[&[u8]]| parts.iter().for_each(|part| lines.extend_from_slice(part));
+        for at in 0..records.len() {
+            let row = rows.next_if(|(input, _)| **input as usize == at).and_then(|(_, row)| row);
+            let Some(delivered) = &mut self.delivered else {
+                row.into_iter().for_each(|row| line(&[br#"{"op":"insert","row":"#, row, b"}\n"]));
+                continue;
+            };
+            let Some(key) = keys.get(at) else { continue };
+            if let Some(row) = row {
+                delivered.insert(key.to_vec());
+                line(&[br#"{"op":"upsert","key":"#, key, br#","row":"#, row, b"}\n"]);
+            } else if delivered.remove(key) {
+                line(&[br#"{"op":"delete","key":"#, key, b"}\n"]);
+            }
+        }
+        Ok(lines)
+    }
+
+    fn json_keys(&self, keys: &BinaryColumn) -> Result<BinaryColumn, Error> {
+        let avro = self.program.layout.keys.clone().filter(|table| table.schema_type() == SchemaType::Avro);
+        let Some(table) = avro else { return Ok(keys.clone()) };
+        let fields = Vec::from_iter(0..if table.is_record() { table.fields().len() } else { 0 });
+        let decoded = Decoder::new(table, &fields, self.context.schemas.clone()).decode(keys).map_err(unwritable)?;
+        match decoded.bad.first() {
+            Some(bad) => Err(Error::Schema { topic: self.topic().to_owned(), reason: bad.reason.clone() }),
+            None => RowEncoder::Json.encode(&decoded.batch),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The stored views, and an index of the current rows of each view that queries read.
+//!
+//! An index has the newest committed record of each key of the view's topic. The first query builds it, and later ones
+//! apply only the records that were committed since.
+
+use crate::query::Context;
+use crate::{Error, StreamSpec};
+use millstream_record::{Columns, Limits, split};
+use millstream_runtime::Clock;
+use millstream_task::{Deployment, Fetched, TopicView};
+use millstream_types::{ErrorKind, Offset, TopicId};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
+
+/// An index that no query has used for this time is dropped.
+const UNUSED_MAX: Duration = Duration::from_secs(3600);
+/// Estimated memory of an entry without its key and value.
+const ENTRY_BYTES: usize = 96;
+/// Maximum number of clients that follow changes.
+pub(super) const FOLLOWERS_MAX: usize = 64;
+
+/// Key and value of a record.
+pub(super) type Entry = (Arc<[u8]>, Arc<[u8]>);
+
+/// The materialized views of an engine.
+pub(crate) struct MaterializedViews {
+    pub(crate) deployments: OnceLock<watch::Receiver<Vec<Deployment>>>,
+    pub(super) followers: Arc<Semaphore>,
+    indexes: Mutex<HashMap<TopicId, Cached>>,
+    clock: Arc<dyn Clock>,
+}
+
+struct Cached {
+    topic: String,
+    expires_at: Duration,
+    index: Arc<AsyncMutex<Index>>,
+}
+
+/// Rows of a view at a commit.
+pub(super) struct Snapshot {
+    pub(super) entries: Vec<Entry>,
+    /// Offset of the next change in each partition.
+    pub(super) next: Vec<Offset>,
+}
+
+impl MaterializedViews {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        let followers = Arc::new(Semaphore::new(FOLLOWERS_MAX));
+        Self { deployments: OnceLock::new(), followers, indexes: Mutex::default(), clock }
+    }
+
+    /// Returns the spec of the view with this name.
+    pub(crate) fn spec(&self, name: &str) -> Option<StreamSpec> {
+        let deployments = self.deployments.get()?.borrow();
+        deployments
+            .iter()
+            .filter(|one| one.key.name == name)
+            .find_map(StreamSpec::of)
+            .filter(|spec| spec.view.is_some())
+    }
+
+    /// Returns at most `limit` of the current rows whose key starts with `prefix`.
+    pub(super) async fn read(
+        &self,
+        context: &Context,
+        topic: &TopicView,
+        prefix: &[u8],
+        limit: usize,
+    ) -> Result<Snapshot, Error> {
+        let options = self.spec(&topic.name).and_then(|spec| spec.state).map(|state| state.options);
+        let bytes_max = options.unwrap_or_default().state_bytes.max(context.limits.memory_bytes_max);
+        let mut index = self.index(topic).lock_owned().await;
+        index.catch_up(context, topic, bytes_max).await?;
+        let rows = index.rows.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let rows = rows.take_while(|(key, _)| key.starts_with(prefix)).take(limit);
+        let entries = rows.map(|(key, value)| (key.clone(), value.clone())).collect();
+        Ok(Snapshot { entries, next: index.unread.iter().map(|unread| unread.end).collect() })
+    }
+
+    /// Drops the indexes that have expired or whose topic was deleted.
+    pub(crate) fn evict(&self, topic_id: impl Fn(&str) -> Option<TopicId>) {
+        let now = self.clock.elapsed();
+        self.indexes.lock().retain(|id, cached| now < cached.expires_at && topic_id(&cached.topic) == Some(*id));
+    }
+
+    fn index(&self, topic: &TopicView) -> Arc<AsyncMutex<Index>> {
+        // An index that is older than the retention of tombstones could miss a deletion.
+        let retention = topic.configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok());
+        let expires_at = self.clock.elapsed() + retention.map_or(UNUSED_MAX, Duration::from_millis).min(UNUSED_MAX);
+        let mut indexes = self.indexes.lock();
+        let new = || Cached { topic: topic.name.clone(), expires_at, index: Arc::default() };
+        let cached = indexes.entry(topic.id).or_insert_with(new);
+        cached.expires_at = expires_at;
+        cached.index.clone()
+    }
+}
+
+#[derive(Default)]
+struct Index {
+    rows: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
+    bytes: usize,
+    /// Offsets of each partition that must be applied before the next read. They end at a commit, so the next query
+    /// completes a transaction that a cancelled one has applied in part.
+    unread: Vec<std::ops::Range<Offset>>,
+}
+
+impl Index {
+    async fn catch_up(&mut self, context: &Context, topic: &TopicView, bytes_max: usize) -> Result<(), Error> {
+        for (at, partition) in topic.topic_partitions().enumerate() {
+            let bounds = context.log.bounds(partition).await?;
+            match self.unread.get_mut(at) {
+                Some(unread) => unread.end = unread.end.max(bounds.high_watermark),
+                None => self.unread.push(bounds.log_start..bounds.high_watermark),
+            }
+        }
+        for (at, partition) in topic.topic_partitions().enumerate() {
+            while !self.unread[at].is_empty() {
+                let std::ops::Range { start, end } = self.unread[at];
+                let fetched = context.log.read(partition, start, context.limits.read_bytes_max).await?;
+                context.counters.add_read(fetched.batches.iter().map(bytes::Bytes::len).sum());
+                let (records, next) = decode(fetched, start)?;
+                self.apply(&records, end);
+                self.unread[at].start = next.min(end);
+                if self.bytes > bytes_max {
+                    *self = Self::default();
+                    return Err(too_large(&topic.name, bytes_max));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, records: &Columns, end: Offset) {
+        for at in (0..records.len()).take_while(|at| records.offsets[*at] < end.0) {
+            let (Some(key), value) = (records.keys.get(at), records.values.get(at)) else { continue };
+            let old = match value {
+                Some(value) => self.rows.insert(key.into(), value.into()),
+                None => self.rows.remove(key),
+            };
+            let size = |value: &[u8]| key.len() + value.len() + ENTRY_BYTES;
+            self.bytes = self.bytes + value.map_or(0, size) - old.as_deref().map_or(0, size);
+        }
+    }
+}
+
+fn too_large(view: &str, limit: usize) -> Error {
+    let message = format!(
+        "the rows of the view {view:?} need more than {limit} bytes of memory; raise its option state_bytes, or consume its topic"
+    );
+    Error::Log { kind: ErrorKind::Exhausted, message }
+}
+
+/// Returns the records of a read from an offset below the end of a partition, and the next offset.
+pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
+    let corrupt = |error: millstream_record::Error| Error::Log { kind: error.kind(), message: error.to_string() };
+    let (mut records, mut next) = (Columns::default(), from.max(fetched.bounds.log_start));
+    for bytes in fetched.batches {
+        for batch in split(bytes).map_err(corrupt)? {
+            if !batch.is_control() {
+                records.append_batch(&batch, from, &Limits::default()).map_err(corrupt)?;
+            }
+            next = next.max(batch.next_offset());
+        }
+    }
+    if next == from {
+        let message = format!("offset {from} is not readable at the moment; run the query again");
+        return Err(Error::Log { kind: ErrorKind::Unavailable, message });
+    }
+    Ok((records, next))
+}
+
+/// Takes the next entries as records, as many as fit one batch of rows.
+pub(super) fn next_records(entries: &mut impl Iterator<Item = Entry>) -> Option<Columns> {
+    let mut records = Columns::default();
+    while records.len() < crate::limits::ROWS_TOGETHER_MAX
+        && records.payload_bytes() < crate::limits::RESULT_BYTES_MAX
+        && let Some((key, value)) = entries.next()
+    {
+        records.push(0, Some(&key), Some(&value), []);
+    }
+    (!records.is_empty()).then_some(records)
+}

@@ -1,0 +1,110 @@
+//! A dataflow as the operator of a stateful task: converts records to rows, and changes to records.
+
+use super::encoding::{RowEncoder, key_rows};
+use super::late;
+use crate::dataflow::{Changes, Dataflow, Input, Program};
+use crate::stream::rekey;
+use crate::topic::prune::Scope;
+use crate::topic::rows::Maker;
+use crate::{Error, StreamSpec};
+use arrow::array::RecordBatch;
+use millstream_record::Columns;
+use millstream_schema::{SchemaLookup, key_subject};
+use millstream_task::{Error as TaskError, Failure, InputPartition, Output, Rejection, StateSink, StatefulOperator};
+use millstream_types::TimestampMs;
+use std::sync::Arc;
+
+pub(super) struct DataflowOperator {
+    spec: StreamSpec,
+    program: Arc<Program>,
+    dataflow: Dataflow,
+    /// Converter for each source of the program.
+    makers: Vec<Maker>,
+    schemas: Arc<dyn SchemaLookup>,
+    /// Error after a successful push. The state contains records without their output, so it must not be committed.
+    broken: Option<Error>,
+}
+
+impl DataflowOperator {
+    pub(super) fn new(spec: StreamSpec, program: Arc<Program>, schemas: Arc<dyn SchemaLookup>) -> Result<Self, Error> {
+        let sources = program.sources.iter();
+        let makers = sources.map(|source| Maker::new(&source.layout, &source.projection, schemas.clone())).collect();
+        Ok(Self { dataflow: Dataflow::new(program.clone())?, spec, program, makers, schemas, broken: None })
+    }
+
+    /// Converts the rows of a stream. `inputs` has the index of each row's record.
+    fn appended(&self, input: &Columns, rows: &RecordBatch, inputs: &[u32]) -> Result<Output, Error> {
+        let keys = rekey::keys(&self.spec.partition_by, rows)?;
+        Ok(rekey::output(input, inputs, keys.as_ref(), &RowEncoder::Json.encode(rows)?))
+    }
+
+    fn changed(&self, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
+        let values = RowEncoder::of(&self.spec, &self.spec.subject()).encode(&changes.rows)?;
+        let keys = match key_rows(&self.program.key, changes)? {
+            Some(rows) => Some(RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode(&rows)?),
+            None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
+        };
+        let mut records = Columns::default();
+        for (row, is_deleted) in changes.deleted.iter().enumerate() {
+            let key = keys.as_ref().and_then(|keys| keys.get(row));
+            records.push(now.0, key, values.get(row).filter(|_| !is_deleted), []);
+        }
+        Ok(records)
+    }
+}
+
+impl StatefulOperator for DataflowOperator {
+    fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TaskError> {
+        Ok(self.dataflow.restore(key, value)?)
+    }
+
+    fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
+        self.dataflow.set_idle(partition.input, partition.partition, is_idle);
+    }
+
+    fn process(&mut self, from: InputPartition, records: &Columns, now: TimestampMs) -> Result<Vec<Output>, Rejection> {
+        let InputPartition { input: source, partition } = from;
+        let made = self.makers[source].make(records, partition, &Scope::ALL).map_err(rejection)?;
+        if !made.bad.is_empty() {
+            let failures = made.bad.into_iter().map(|bad| Failure { input: bad.index, message: bad.reason });
+            return Err(Rejection::Records(failures.collect()));
+        }
+        let tombstones: Vec<bool> = records.values.iter().map(|value| value.is_none()).collect();
+        let input = Input { source, partition, rows: &made.batch, tombstones: &tombstones, now_ms: now.0 };
+        let pushed = self.dataflow.push(input).map_err(rejection)?;
+        let appended = pushed.appended.map(|(rows, inputs)| self.appended(records, &rows, &inputs));
+        let layout = &self.program.sources[source].layout;
+        let late = (!pushed.late.is_empty())
+            .then(|| late::output(layout, (partition, records), &pushed.late, &self.schemas, now.0));
+        let outputs: Result<_, Error> = appended.into_iter().chain(late).collect();
+        outputs.map_err(|error| Rejection::Fatal(self.broken.insert(error).clone().into()))
+    }
+
+    fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, TaskError> {
+        self.broken.clone().map_or(Ok(()), Err)?;
+        let follows_clock = self.spec.state.as_ref().is_some_and(|state| state.options.follows_clock);
+        self.dataflow.advance(follows_clock.then_some(now.0))?;
+        let changes = self.dataflow.take_changes()?;
+        self.dataflow.take_state(state);
+        Ok(self.changed(&changes, now)?)
+    }
+
+    fn commit(&mut self) {
+        self.dataflow.commit();
+    }
+
+    fn abort(&mut self) {
+        self.dataflow.abort();
+    }
+
+    fn state_bytes(&self) -> usize {
+        self.dataflow.state_bytes()
+    }
+}
+
+fn rejection(error: Error) -> Rejection {
+    match error {
+        Error::Invalid { reason } => Rejection::Batch(reason),
+        other => Rejection::Fatal(other.into()),
+    }
+}

@@ -1,0 +1,101 @@
+//! Options in `WITH (...)` of views, and of streams with a join.
+
+use crate::Error;
+use crate::dataflow::{Emit, Options};
+use serde::{Deserialize, Serialize};
+
+/// Names of the options of a view.
+pub(crate) const OF_VIEWS: [&str; 10] = [
+    "lateness",
+    "emit",
+    "retention",
+    "idle_timeout",
+    "follow_clock",
+    "state_bytes",
+    "format",
+    "partitions",
+    "on_error",
+    "commit_interval_ms",
+];
+
+/// Ten years, so that sums of times do not overflow.
+const DURATION_MS_MAX: i64 = 3650 * 86_400_000;
+
+/// Format of the keys and values of a view's topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RecordFormat {
+    #[default]
+    Json,
+    Avro,
+}
+
+/// Stored with the deployment: fields are only ever added.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StateOptions {
+    pub(crate) lateness_ms: Option<i64>,
+    pub(crate) emits_final: bool,
+    pub(crate) retention_ms: Option<i64>,
+    pub(crate) idle_timeout_ms: i64,
+    pub(crate) follows_clock: bool,
+    pub(crate) state_bytes: usize,
+}
+
+impl Default for StateOptions {
+    fn default() -> Self {
+        Self {
+            lateness_ms: None,
+            emits_final: false,
+            retention_ms: None,
+            idle_timeout_ms: 5000,
+            follows_clock: false,
+            state_bytes: Options::default().state_bytes_max,
+        }
+    }
+}
+
+impl StateOptions {
+    /// Sets an option. Returns false if it is not one of these.
+    pub(crate) fn set(&mut self, option: &str, value: &str) -> Result<bool, Error> {
+        let wrong =
+            |expected: &str| Error::Invalid { reason: format!("the option {option} = {value:?} is not {expected}") };
+        let duration =
+            || duration_ms(value).ok_or_else(|| wrong("a duration such as '500 ms', '10 seconds' or '1 day'"));
+        match option {
+            "lateness" => self.lateness_ms = Some(duration()?),
+            "retention" => self.retention_ms = Some(duration()?),
+            "idle_timeout" => self.idle_timeout_ms = duration()?,
+            "emit" if matches!(value, "changes" | "final") => self.emits_final = value == "final",
+            "emit" => return Err(wrong("'changes' or 'final'")),
+            "follow_clock" => self.follows_clock = value.parse().map_err(|_| wrong("true or false"))?,
+            "state_bytes" => self.state_bytes = value.parse().map_err(|_| wrong("a number of bytes"))?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn of_dataflow(&self, name: &str) -> Options {
+        Options {
+            name: name.to_owned(),
+            emit: if self.emits_final { Emit::Final } else { Emit::Changes },
+            lateness_ms: self.lateness_ms,
+            retention_ms: self.retention_ms,
+            state_bytes_max: self.state_bytes,
+            ..Options::default()
+        }
+    }
+}
+
+fn duration_ms(text: &str) -> Option<i64> {
+    let (count, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
+    let unit_ms = match unit.trim().to_ascii_lowercase().as_str() {
+        "ms" | "millisecond" | "milliseconds" => 1,
+        "s" | "second" | "seconds" => 1000,
+        "m" | "min" | "minute" | "minutes" => 60_000,
+        "h" | "hour" | "hours" => 3_600_000,
+        "d" | "day" | "days" => 86_400_000,
+        _ => return None,
+    };
+    count.parse::<i64>().ok()?.checked_mul(unit_ms).filter(|total| *total <= DURATION_MS_MAX)
+}

@@ -1,0 +1,83 @@
+//! Decides the effect of `CREATE MATERIALIZED VIEW`. A view never shares its topic, because its records are the rows.
+
+use crate::stream::header::{Existing, Header};
+use crate::stream::ownership::in_use;
+use crate::{Error, ExistingNames, StreamSpec};
+use millstream_schema::SchemaLookup;
+use std::collections::BTreeSet;
+
+/// The effect of a `CREATE MATERIALIZED VIEW` statement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ViewCreation {
+    /// `IF NOT EXISTS` leaves the view as it is.
+    Exists,
+    /// The view is new. Its topic is missing or was never used.
+    New,
+    /// The view gets a next generation, which writes to the same topic.
+    Replace,
+    /// The records of the old view have another form, so it must be dropped first.
+    Recreate,
+}
+
+/// Decides about a statement that compiled to `spec`. `all` has the stored streams and views.
+///
+/// # Errors
+/// The name is in use, or the view would read its own results.
+pub fn decide(
+    spec: &StreamSpec,
+    found: &ExistingNames,
+    all: &[StreamSpec],
+    schemas: &dyn SchemaLookup,
+) -> Result<ViewCreation, Error> {
+    let name = &spec.name;
+    let taken = |reason: String| Err(Error::Taken { reason });
+    let Some(old) = &found.stream else {
+        return match found.topic.as_ref().and_then(|topic| in_use(topic, schemas.latest(&spec.subject()).is_some())) {
+            Some(reason) => taken(format!(
+                "the topic {name:?} already exists and {reason}, and the view would write into it; choose another name, or delete the topic"
+            )),
+            None => check_acyclic(spec, all).map(|()| ViewCreation::New),
+        };
+    };
+    let form = |spec: &StreamSpec| {
+        (spec.schema.clone(), spec.output_topic().partitions, spec.view.clone().map(|view| view.key_schema))
+    };
+    match Header::parse(&spec.sql)?.existing {
+        _ if old.view.is_none() => taken(format!("{name:?} is a stream; choose another name, or DROP STREAM first")),
+        Existing::Keep => Ok(ViewCreation::Exists),
+        Existing::Refuse => taken(format!(
+            "the materialized view {name:?} already exists; write CREATE OR REPLACE MATERIALIZED VIEW to give it this query"
+        )),
+        Existing::Replace if form(old) == form(spec) => check_acyclic(spec, all).map(|()| ViewCreation::Replace),
+        Existing::Replace => Ok(ViewCreation::Recreate),
+    }
+}
+
+/// Refuses to delete the topics of a view that other deployments read. `readers` are like `function "enrich"`.
+///
+/// # Errors
+/// There is a reader.
+pub fn check_unread(view: &str, readers: &[String]) -> Result<(), Error> {
+    if readers.is_empty() {
+        return Ok(());
+    }
+    let reason = format!(
+        "the materialized view {view:?} can't be dropped or get other columns, because it is read by the {}; drop every reader first",
+        readers.join(" and the ")
+    );
+    Err(Error::Taken { reason })
+}
+
+fn check_acyclic(spec: &StreamSpec, all: &[StreamSpec]) -> Result<(), Error> {
+    let (mut seen, mut open) = (BTreeSet::new(), Vec::from_iter(spec.inputs()));
+    while let Some(topic) = open.pop() {
+        if *topic == spec.output {
+            let reason = format!("the view {topic:?} would read its own results through other views or streams");
+            return Err(Error::Invalid { reason });
+        }
+        if seen.insert(topic) {
+            open.extend(all.iter().filter(|writer| writer.output == *topic).flat_map(StreamSpec::inputs));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! A materialized view as a table of its current rows. Equalities on the first key columns become a lookup.
+
+use super::encoding::RowEncoder;
+use super::index::next_records;
+use super::spec::PinnedSchemas;
+use crate::query::Context;
+use crate::topic::layout::{Layout, Rows};
+use crate::topic::prune::Scope;
+use crate::topic::rows::Maker;
+use crate::topic::table::TopicTable;
+use crate::{Error, StreamSpec};
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::datatypes::{DataType, Schema, SchemaRef};
+use async_trait::async_trait;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::error::DataFusionError;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown, TableType};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use futures::{TryFutureExt, stream};
+use millstream_schema::{JSON_TEXT, key_subject};
+use millstream_task::TopicView;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(crate) struct ViewTable {
+    /// The view's topic. Its first columns are those of the view.
+    pub(crate) table: Arc<TopicTable>,
+    schema: SchemaRef,
+    spec: StreamSpec,
+}
+
+impl ViewTable {
+    pub(crate) fn new(context: Arc<Context>, topic: TopicView, spec: StreamSpec) -> Result<Self, Error> {
+        let ids = spec.view.iter().flat_map(|view| &view.schema_ids).map(|(subject, id)| (subject.clone(), Some(*id)));
+        let schemas = PinnedSchemas { registry: context.schemas.clone(), ids: ids.collect() };
+        let mut layout = Layout::of(&topic.name, Rows::Good, &schemas)?;
+        let Some(schema) = layout.values.as_ref().map(|table| table.arrow()) else {
+            let reason = "it was deleted; repeat the view's statement with CREATE OR REPLACE".to_owned();
+            return Err(Error::Schema { topic: topic.name, reason });
+        };
+        // A view can have a column such as `_key`. It keeps its name, and the hidden metadata column gets another.
+        let mut fields = schema.fields().to_vec();
+        for field in &layout.schema.fields()[schema.fields().len()..] {
+            let suffix = if schema.index_of(field.name()).is_ok() { "$record" } else { "" };
+            fields.push(Arc::new(field.as_ref().clone().with_name(format!("{}{suffix}", field.name()))));
+        }
+        layout.schema = Arc::new(Schema::new(fields));
+        Ok(Self { table: Arc::new(TopicTable { context, topic, layout: Arc::new(layout) }), schema, spec })
+    }
+
+    /// Returns whether rows can change. Otherwise every record of the topic is a row.
+    pub(crate) fn has_key(&self) -> bool {
+        self.spec.view.as_ref().is_some_and(|view| view.key_schema.is_some())
+    }
+
+    fn key_columns(&self) -> &[String] {
+        self.spec.view.as_ref().map_or(&[], |view| &view.key_columns)
+    }
+
+    /// Returns the value that `filter` requires of a column, if equal values of its type have equal encodings.
+    fn required(&self, column: &str, filter: &Expr) -> Option<ArrayRef> {
+        let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
+        let (Expr::Column(named), Expr::Literal(value, _)) = (left.as_ref(), right.as_ref()) else { return None };
+        let field = self.schema.field_with_name(column).ok().filter(|_| named.name == column)?;
+        let is_exact = match field.data_type() {
+            DataType::Utf8 => !field.metadata().contains_key(JSON_TEXT),
+            DataType::Int64 | DataType::Date32 | DataType::Timestamp(..) | DataType::Decimal128(..) => true,
+            _ => false,
+        };
+        value.to_array().ok().filter(|value| is_exact && value.data_type() == field.data_type())
+    }
+
+    /// Returns the start of the keys of all rows that can match the filters.
+    fn key_prefix(&self, filters: &[Expr]) -> Result<Vec<u8>, DataFusionError> {
+        let value = |name: &str| filters.iter().find_map(|filter| self.required(name, filter));
+        let known: Vec<_> = self.key_columns().iter().map_while(|name| Some((name, value(name)?))).collect();
+        if known.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_whole_key = known.len() == self.key_columns().len();
+        let encoder = RowEncoder::of(&self.spec, &key_subject(&self.spec.output));
+        Ok(encoder.prefix(&RecordBatch::try_from_iter(known)?, is_whole_key)?)
+    }
+}
+
+#[async_trait]
+impl TableProvider for ViewTable {
+    fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::View
+    }
+
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>, DataFusionError> {
+        let answer = |filter: &&Expr| match self.key_columns().iter().any(|name| self.required(name, filter).is_some())
+        {
+            true => TableProviderFilterPushDown::Inexact,
+            false => TableProviderFilterPushDown::Unsupported,
+        };
+        Ok(filters.iter().map(answer).collect())
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let projection = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        if !self.has_key() {
+            return self.table.scan(state, Some(&projection), &[], limit).await;
+        }
+        let schema = Arc::new(self.schema.project(&projection)?);
+        let (prefix, limit) = (self.key_prefix(filters)?, limit.filter(|_| filters.is_empty()).unwrap_or(usize::MAX));
+        let scan = ViewScan { table: self.table.clone(), schema: schema.clone(), projection, prefix, limit };
+        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, None)?))
+    }
+}
+
+#[derive(Debug, Clone)]
+struct ViewScan {
+    table: Arc<TopicTable>,
+    schema: SchemaRef,
+    projection: Vec<usize>,
+    prefix: Vec<u8>,
+    limit: usize,
+}
+
+impl PartitionStream for ViewScan {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, task: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let Self { table, schema, projection, prefix, limit } = self.clone();
+        let rows = async move {
+            let context = table.context.clone();
+            let mut entries =
+                context.materialized.read(&context, &table.topic, &prefix, limit).await?.entries.into_iter();
+            let reservation = MemoryConsumer::new(format!("reading {}", table.topic.name)).register(task.memory_pool());
+            let (mut maker, mut left_out) = (Maker::new(&table.layout, &projection, context.schemas.clone()), 0);
+            let bytes = size_of_val(entries.as_slice());
+            let batches = std::iter::from_fn(move || next_records(&mut entries)).map(move |records| {
+                reservation.try_resize(bytes + records.payload_bytes())?;
+                let made = maker.make(&records, 0, &Scope::ALL)?;
+                left_out += made.bad.len() as u64;
+                context.counters.add_rows(made.batch.num_rows(), made.bad.len());
+                context.counters.leave_out(&table.topic.name, 0, left_out);
+                Ok(made.batch)
+            });
+            Ok::<_, DataFusionError>(stream::iter(batches))
+        };
+        Box::pin(RecordBatchStreamAdapter::new(schema, rows.try_flatten_stream()))
+    }
+}
