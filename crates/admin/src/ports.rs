@@ -383,6 +383,8 @@ pub trait Sql: Send + Sync + 'static {
     async fn query(&self, sql: &str, format: Format) -> Result<QueryAnswer, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
     async fn create_stream(&self, sql: &str) -> Result<(String, u32), Error>;
+    /// Compiles a query to follow. Returns the topic that it reads, and its rows and their changes as JSON lines.
+    async fn follow(&self, query: &str) -> Result<(String, BoxStream<'static, Result<Bytes, Error>>), Error>;
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
     async fn condition(&self, topic: &str, text: &str) -> Result<Arc<dyn Condition>, Error>;
 }

@@ -44,7 +44,12 @@ pub fn routes() -> Api {
     let ask = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
     let statement = json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
     let create_about = About::new("Create a stream from a `CREATE STREAM` statement.");
+    let follow_about =
+        About::new("Stream the rows of a query over one view or topic, and then their changes, as JSON lines.")
+            .takes::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
+            .text("application/x-ndjson", "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n");
     Api::default()
+        .post("/v1/sql/follow", follow, follow_about)
         .post("/v1/sql", query, query_about.takes::<Query>(ask).text("application/x-ndjson", "{\"orders\":3}\n"))
         .post(
             "/v1/streams",
@@ -74,6 +79,13 @@ struct Create {
     sql: String,
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Follow {
+    /// `SELECT columns FROM name WHERE condition`.
+    query: String,
+}
+
 pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
     let without = || {
         Refusal(Error::new(ErrorKind::Invalid, "this binary was built without SQL; build it with the feature `sql`"))
@@ -84,6 +96,12 @@ pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
 async fn query(State(node): State<Arc<Node>>, Body(query): Body<Query>) -> Answer<Response> {
     let answer = engine(&node)?.query(&query.query, query.format).await?;
     respond(node.runtime.clock.as_ref(), answer, query.format).await
+}
+
+async fn follow(State(node): State<Arc<Node>>, Body(follow): Body<Follow>) -> Answer<Response> {
+    let (_topic, lines) = engine(&node)?.follow(&follow.query).await?;
+    let body = axum::body::Body::new(StreamBody::new(frames(lines, Format::Json, Box::new(Vec::new))));
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
 async fn respond(clock: &dyn Clock, answer: QueryAnswer, format: Format) -> Answer<Response> {

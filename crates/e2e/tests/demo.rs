@@ -92,6 +92,7 @@ fn the_demo_ends_well_and_answers_as_duckdb_does() {
     let temporary = tempfile::tempdir().unwrap();
     let text = demo(&[], temporary.path());
     assert!(text.contains("328521 flights, 8255 cancelled, 0 rejected"), "{text}");
+    assert!(text.contains("late_airlines now: "), "the view should be shown while records arrive:\n{text}");
     let took =
         text.lines().find_map(|line| line.strip_prefix("All of it took ")?.strip_suffix(" s.")?.parse::<f64>().ok());
     assert!(took.is_some_and(|seconds| seconds < 60.0), "a newcomer waits for less than a minute:\n{text}");

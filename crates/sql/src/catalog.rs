@@ -6,6 +6,7 @@ use crate::system::SystemSchema;
 use crate::topic::latest::{LATEST, LatestTable};
 use crate::topic::layout::{Layout, QUARANTINE, Rows};
 use crate::topic::table::TopicTable;
+use crate::view::table::ViewTable;
 use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
@@ -55,6 +56,9 @@ impl SchemaProvider for Public {
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>, DataFusionError> {
         let (topic, rows) = Self::split(name);
         let Some(view) = self.0.log.topic(topic) else { return Ok(None) };
+        if let Some(spec) = self.0.materialized.spec(name) {
+            return Ok(Some(Arc::new(ViewTable::new(self.0.clone(), view, spec)?)));
+        }
         let layout = Arc::new(Layout::of(topic, rows, self.0.schemas.as_ref())?);
         let table = TopicTable { context: self.0.clone(), topic: view, layout };
         Ok(Some(if name.ends_with(LATEST) { Arc::new(LatestTable { table }) } else { Arc::new(table) }))

@@ -13,6 +13,8 @@ use crate::stream::{StreamSpec, compile};
 use crate::topic::latest::LatestTable;
 use crate::topic::partial::physical_rules;
 use crate::topic::table::TopicTable;
+use crate::view::index::MaterializedViews;
+use crate::view::table::ViewTable;
 use crate::{Error, Limits, SystemTables, functions};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -30,7 +32,7 @@ use datafusion::sql::parser::Statement;
 use futures::future::{FutureExt, select};
 use millstream_runtime::Runtime;
 use millstream_schema::{SchemaLookup, UTC};
-use millstream_task::Topics;
+use millstream_task::{Deployment, Topics};
 use std::any::Any;
 use std::pin::pin;
 use std::sync::Arc;
@@ -50,6 +52,7 @@ pub struct EngineConfig {
 /// Plans and runs statements.
 pub struct Engine {
     config: EngineConfig,
+    materialized: Arc<MaterializedViews>,
     /// Functions, rules and options that all queries share.
     base: SessionState,
     running: Arc<Semaphore>,
@@ -64,7 +67,8 @@ impl Engine {
         let base = base(config.limits.memory_bytes_max)
             .map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
         let running = Arc::new(Semaphore::new(config.limits.queries_max));
-        Ok(Self { config, base, running })
+        let materialized = Arc::new(MaterializedViews::new(config.runtime.clock.clone()));
+        Ok(Self { config, materialized, base, running })
     }
 
     /// Runs one statement that returns rows: SELECT, WITH, VALUES, EXPLAIN, SHOW or DESCRIBE. The query reads up to the
@@ -127,6 +131,15 @@ impl Engine {
         planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
     }
 
+    /// Makes the materialized views among these deployments known to queries. Only the first call has an effect.
+    pub fn watch_views(&self, deployments: tokio::sync::watch::Receiver<Vec<Deployment>>) {
+        self.materialized.deployments.get_or_init(|| deployments);
+    }
+
+    pub(crate) fn topics(&self) -> Arc<dyn Topics> {
+        self.config.topics.clone()
+    }
+
     pub(crate) const fn runtime(&self) -> &Runtime {
         &self.config.runtime
     }
@@ -136,11 +149,13 @@ impl Engine {
     }
 
     pub(crate) fn context(&self) -> Arc<Context> {
+        self.materialized.evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
         let compute = &self.config.runtime.compute;
         Arc::new(Context {
             log: Log::new(self.config.topics.clone(), compute.clone()),
             schemas: self.config.schemas.clone(),
             system: Arc::new(SharedSystem { inner: self.config.system.clone(), compute: compute.clone() }),
+            materialized: self.materialized.clone(),
             counters: Arc::new(Counters::default()),
             limits: self.config.limits.clone(),
         })
@@ -205,7 +220,7 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
         if let LogicalPlan::TableScan(scan) = node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
-            found |= provider.is::<TopicTable>() || provider.is::<LatestTable>();
+            found |= provider.is::<TopicTable>() || provider.is::<LatestTable>() || provider.is::<ViewTable>();
         }
         Ok(TreeNodeRecursion::Continue)
     })?;

@@ -38,7 +38,7 @@ pub use guard::split_statements;
 pub use limits::Limits;
 pub use output::{Format, encode};
 pub use query::QueryStream;
-pub use statement::{StatementKind, drop_stream_name, is_statement_ddl, statement_kind};
+pub use statement::{StatementKind, drop_stream_name, drops_view, is_statement_ddl, statement_kind};
 pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
 pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, check_unread, decide as decide_view};

@@ -5,6 +5,7 @@ use crate::counters::{Counters, LeftOut, Stats};
 use crate::error_messages::{ErrorContext, rewrite};
 use crate::limits::{BATCHES_AHEAD, RESULT_BYTES_MAX};
 use crate::log::Log;
+use crate::view::index::MaterializedViews;
 use crate::watch::Watch;
 use crate::{Error, Limits, SystemTables};
 use arrow::datatypes::SchemaRef;
@@ -25,6 +26,7 @@ pub(crate) struct Context {
     pub(crate) log: Log,
     pub(crate) schemas: Arc<dyn SchemaLookup>,
     pub(crate) system: Arc<dyn SystemTables>,
+    pub(crate) materialized: Arc<MaterializedViews>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) limits: Limits,
 }

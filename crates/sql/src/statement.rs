@@ -15,9 +15,9 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 pub enum StatementKind {
     /// Returns rows: `Engine::query`.
     Query,
-    /// `CREATE STREAM`: `Engine::create_stream_spec`.
+    /// `CREATE STREAM` or `CREATE MATERIALIZED VIEW`: `Engine::create_stream_spec`.
     CreateStream,
-    /// `DROP STREAM`: `drop_stream_name`.
+    /// `DROP STREAM` or `DROP MATERIALIZED VIEW`: `drop_stream_name`.
     DropStream,
 }
 
@@ -30,7 +30,8 @@ pub fn statement_kind(sql: &str) -> Result<StatementKind, Error> {
     let words = words(&tokens);
     Ok(match words.iter().take(4).map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["create", "stream", ..] | ["create", "or", "replace", "stream"] => StatementKind::CreateStream,
-        ["drop", "stream", ..] => StatementKind::DropStream,
+        ["create", "materialized", ..] | ["create", "or", "replace", "materialized"] => StatementKind::CreateStream,
+        ["drop", "stream" | "materialized", ..] => StatementKind::DropStream,
         _ => StatementKind::Query,
     })
 }
@@ -55,7 +56,15 @@ fn words(tokens: &[Placed]) -> Vec<String> {
         .collect()
 }
 
-/// Parses `DROP STREAM [IF EXISTS] name`. Returns the name, and true with `IF EXISTS`.
+/// Returns whether a statement is `DROP MATERIALIZED VIEW`.
+///
+/// # Errors
+/// As for [`statement_kind`].
+pub fn drops_view(sql: &str) -> Result<bool, Error> {
+    Ok(words(&tokens(sql)?).iter().take(3).eq(["drop", "materialized", "view"]))
+}
+
+/// Parses `DROP STREAM | MATERIALIZED VIEW [IF EXISTS] name`. Returns the name, and true with `IF EXISTS`.
 ///
 /// # Errors
 /// The statement has another form.
@@ -67,15 +76,17 @@ pub fn drop_stream_name(sql: &str) -> Result<(String, bool), Error> {
         .filter(|token| !matches!(token, Token::Whitespace(_) | Token::SemiColon))
         .collect();
     let is = |token: &Token, text: &str| matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(text));
-    let expected = || Error::Syntax { reason: "expected DROP STREAM [IF EXISTS] name".to_owned() };
-    let (rest, if_exists) = match solid.as_slice() {
-        [drop, stream, yes, exists, rest @ ..]
-            if is(drop, "drop") && is(stream, "stream") && is(yes, "if") && is(exists, "exists") =>
-        {
-            (rest, true)
-        }
-        [drop, stream, rest @ ..] if is(drop, "drop") && is(stream, "stream") => (rest, false),
+    let expected = || Error::Syntax {
+        reason: "expected DROP STREAM [IF EXISTS] name, or the same with MATERIALIZED VIEW".to_owned(),
+    };
+    let rest = match solid.as_slice() {
+        [drop, stream, rest @ ..] if is(drop, "drop") && is(stream, "stream") => rest,
+        [_, _, _, rest @ ..] if drops_view(sql)? => rest,
         _ => return Err(expected()),
+    };
+    let (rest, if_exists) = match rest {
+        [yes, exists, rest @ ..] if is(yes, "if") && is(exists, "exists") => (rest, true),
+        _ => (rest, false),
     };
     match rest {
         [Token::Word(name)] => Ok((identifier(&name.value, name.quote_style.is_some()), if_exists)),

@@ -5,6 +5,7 @@ mod nodes;
 mod questions;
 mod show;
 mod steps;
+mod view;
 
 use crate::commands::serve::environment;
 use crate::error::Error;
@@ -15,7 +16,7 @@ use show::Show;
 use std::path::{Path, PathBuf};
 
 /// Run every part of the platform on real data, in one process: a connector reads all departures from New York in 2013, a Wasm function checks
-/// and routes them, a continuous query and a rule process the result, closed segments move to an object store, and SQL queries all of it.
+/// and routes them, a continuous query, a view and a rule process the result, closed segments move to an object store, and SQL queries all of it.
 #[derive(Args)]
 pub struct Demo {
     /// Keep the node running afterwards, on the default ports, so that other commands can use it.
@@ -63,7 +64,14 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         &format!("Kafka's protocol at {kafka}, HTTP at {}, data in {}", bound.http, folder.display()),
     );
     let client = Client::new(&bound.http.to_string());
-    let mut mission = steps::DemoRun { client, data: folder.join("data"), folder: folder.clone(), files, nodes: None };
+    let mut mission = steps::DemoRun {
+        client,
+        data: folder.join("data"),
+        folder: folder.clone(),
+        files,
+        nodes: None,
+        view: Default::default(),
+    };
     let outcome = mission.run(&mut show).await;
     if outcome.is_ok() {
         show.next(&kafka, &bound.http.to_string(), command.keep);
@@ -89,7 +97,8 @@ async fn on_several_nodes(count: usize, folder: &Path, files: Vec<data::File>, s
         &format!("each in its own process, with all data on all of them: {kafka}"),
     );
     let (client, data) = (nodes.client(), folder.join("node1"));
-    let mut mission = steps::DemoRun { client, data, folder: folder.to_owned(), files, nodes: Some(nodes) };
+    let mut mission =
+        steps::DemoRun { client, data, folder: folder.to_owned(), files, nodes: Some(nodes), view: Default::default() };
     mission.run(show).await?;
     show.next(&kafka, &http, false);
     Ok(())

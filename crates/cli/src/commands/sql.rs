@@ -24,6 +24,10 @@ pub struct Sql {
     /// Run the statements in this file and exit.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Print the rows of the query and then every change as JSON lines, until Ctrl-C. The query selects from one
+    /// materialized view or topic: `--follow -c 'SELECT * FROM revenue WHERE amount > 100'`.
+    #[arg(long, requires = "command")]
+    follow: bool,
 }
 
 /// Runs the command.
@@ -31,6 +35,13 @@ pub async fn run(command: Sql) -> Result<(), Error> {
     let client = Client::new(&command.node.http);
     let format = command.node.output;
     if let Some(query) = &command.command {
+        if command.follow {
+            return tokio::select! {
+                biased;
+                interrupted = crate::commands::serve::interrupted() => interrupted.map(drop),
+                ended = follow(&client, query) => ended,
+            };
+        }
         return execute(&client, format, query).await;
     }
     if let Some(path) = &command.file {
@@ -78,6 +89,23 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
     out.flush()?;
     skipped_records(&fields).iter().for_each(|sentence| eprintln!("{sentence}"));
     cause.map_or(Ok(()), |cause| Err(Error::Node(cause)))
+}
+
+/// Prints changes until the node ends the response with an error.
+async fn follow(client: &Client, query: &str) -> Result<(), Error> {
+    let mut response =
+        client.send(client.request(Method::POST, "/v1/sql/follow").json(&json!({"query": query}))).await?;
+    let mut pending = Vec::new();
+    while let Ok(Some(chunk)) = response.chunk().await {
+        pending.extend_from_slice(&chunk);
+        let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        for line in pending[..whole].split_inclusive(|byte| *byte == b'\n') {
+            cause(Format::Json, line).map_or(Ok(()), |cause| Err(Error::Node(cause)))?;
+            std::io::stdout().write_all(line)?;
+        }
+        pending.drain(..whole);
+    }
+    Err(Error::Node("the connection to the node was lost; run the command again for the current rows".to_owned()))
 }
 
 /// Returns a sentence for each topic with records that the query skipped. The header's form is `orders=6, payments=1`.

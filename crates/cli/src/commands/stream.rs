@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
-/// Continuous SQL: create and operate streams.
+/// Continuous SQL: create and operate streams and materialized views.
 #[derive(Args)]
 pub struct Stream {
     #[command(flatten)]

@@ -1,5 +1,6 @@
 //! SQL on this node: queries for the HTTP API, streams as deployments, and the system tables.
 
+mod materialized_views;
 mod measured;
 mod segments;
 mod streams;
@@ -8,7 +9,7 @@ mod system;
 pub use system::System;
 
 use self::measured::Meter;
-use self::streams::{Created, Streams};
+use self::streams::Streams;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::{Error, Settings};
 use async_trait::async_trait;
@@ -18,10 +19,8 @@ use futures::{StreamExt, TryStreamExt};
 use millstream_admin::{Condition, Format, LeftOut, Matches, QueryAnswer, Sql};
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, Tasks};
-use millstream_sql::{
-    Engine, EngineConfig, Limits, StatementKind, StreamKind, drop_stream_name, split_statements, statement_kind,
-};
-use millstream_task::{DeploymentKey, DeploymentKind, Error as TaskError, Host, Topics};
+use millstream_sql::{Engine, EngineConfig, Limits, StatementKind, StreamKind, split_statements, statement_kind};
+use millstream_task::{Error as TaskError, Host, Topics};
 use millstream_telemetry::Metrics;
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -61,9 +60,11 @@ pub fn start(runtime: &Runtime, settings: &Settings, parts: Parts) -> Result<Arc
         limits,
     };
     let engine = Arc::new(Engine::new(config).map_err(|error| Error::Part { what: "SQL", reason: error.to_string() })?);
+    engine.watch_views(host.watch());
     host.register(Arc::new(StreamKind::new(engine.clone())));
     let (clock, results_wait) = (runtime.clock.clone(), settings.sql_time);
-    let streams = Streams { engine: engine.clone(), topics, schemas, host, clock, results_wait };
+    let streams =
+        Streams { engine: engine.clone(), topics, schemas, host, clock, results_wait, changing: Default::default() };
     Ok(Arc::new(Statements { engine, streams, meter: Meter::new(runtime, &metrics) }))
 }
 
@@ -97,21 +98,13 @@ impl Statements {
         };
         match statement_kind(sql).map_err(|error| failed(&error))? {
             StatementKind::CreateStream => {
-                let Created { name, generation, existed } = self.streams.create(sql).await?;
-                if !is_last {
-                    self.streams.wait_for_results(&name, generation).await?;
+                let created = self.streams.create(sql).await?;
+                if !is_last || created.is_view {
+                    self.streams.wait_for_results(&created.name, created.generation).await?;
                 }
-                let done = if existed { "already exists" } else { "created" };
-                Ok(said(format!("stream {name} {done}, generation {generation}")))
+                Ok(said(created.sentence()))
             }
-            StatementKind::DropStream => {
-                let (name, if_exists) = drop_stream_name(sql).map_err(|error| failed(&error))?;
-                let key = DeploymentKey { kind: DeploymentKind::Stream, name: name.clone() };
-                match self.streams.host.delete(&key).await {
-                    Err(error) if !(if_exists && error.kind == ErrorKind::NotFound) => Err(error),
-                    Ok(()) | Err(_) => Ok(said(format!("stream {name} dropped"))),
-                }
-            }
+            StatementKind::DropStream => Ok(said(self.streams.drop(sql).await?)),
             StatementKind::Query => {
                 let mut measured = self.meter.begin();
                 let query = self.engine.query(sql).await.map_err(|error| measured.failed(&error))?;
@@ -180,6 +173,11 @@ impl Sql for Statements {
     async fn create_stream(&self, sql: &str) -> Result<(String, u32), TaskError> {
         let created = self.streams.create(sql).await?;
         Ok((created.name, created.generation))
+    }
+
+    async fn follow(&self, query: &str) -> Result<(String, BoxStream<'static, Result<Bytes, TaskError>>), TaskError> {
+        let follower = self.engine.follow(query).await?;
+        Ok((follower.topic().to_owned(), follower.lines().err_into().boxed()))
     }
 
     async fn condition(&self, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {

@@ -34,11 +34,7 @@ pub enum Creation {
     /// The stream exists, and `IF NOT EXISTS` leaves it as it is.
     Exists,
     /// The stream must be deployed.
-    Deploy {
-        spec: Box<StreamSpec>,
-        /// True if the schema of the spec must be registered before the deployment.
-        registers: bool,
-    },
+    Deploy { spec: Box<StreamSpec> },
 }
 
 /// Decides the effect of a statement whose query compiled to `spec`.
@@ -79,7 +75,7 @@ pub fn decide(
         let has_records = found.topic.as_ref().is_some_and(|topic| topic.has_records);
         spec.schema = with_earlier_columns(&spec, &latest, has_records, schemas)?;
     }
-    Ok(Creation::Deploy { spec: Box::new(spec), registers: !shares_topic })
+    Ok(Creation::Deploy { spec: Box::new(spec) })
 }
 
 fn exists(name: &str) -> Error {
@@ -257,7 +253,7 @@ mod tests {
         assert_eq!(decide("CREATE STREAM IF NOT EXISTS st AS SELECT 1"), Ok(Creation::Exists));
         assert!(matches!(
             decide("CREATE OR REPLACE STREAM st AS SELECT 1"),
-            Ok(Creation::Deploy { registers: true, .. })
+            Ok(Creation::Deploy { spec }) if !spec.shares_topic
         ));
     }
 
@@ -277,7 +273,7 @@ mod tests {
                 assert!(text.contains(words) && text.contains("WITH (topic = 'prices')"), "{text}");
             }
             let named = decide("CREATE STREAM prices WITH (topic = 'prices') AS SELECT 1");
-            let Ok(Creation::Deploy { spec, registers: false }) = named else { panic!("{named:?}") };
+            let Ok(Creation::Deploy { spec }) = named else { panic!("{named:?}") };
             assert!(spec.shares_topic);
         }
     }
@@ -287,7 +283,7 @@ mod tests {
         let found = ExistingNames { stream: None, topic: Some(ExistingTopic::default()) };
         let made =
             decide("CREATE STREAM p AS SELECT 1", spec("p", "p", PRICE), &found, &MemorySchemas::new()).expect("made");
-        assert!(matches!(made, Creation::Deploy { registers: true, spec } if !spec.shares_topic));
+        assert!(matches!(made, Creation::Deploy { spec } if !spec.shares_topic));
     }
 
     #[test]

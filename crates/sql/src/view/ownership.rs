@@ -49,7 +49,7 @@ pub fn decide(
             "the materialized view {name:?} already exists; write CREATE OR REPLACE MATERIALIZED VIEW to give it this query"
         )),
         Existing::Replace if form(old) == form(spec) => check_acyclic(spec, all).map(|()| ViewCreation::Replace),
-        Existing::Replace => Ok(ViewCreation::Recreate),
+        Existing::Replace => check_acyclic(spec, all).map(|()| ViewCreation::Recreate),
     }
 }
 

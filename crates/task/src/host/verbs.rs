@@ -141,6 +141,8 @@ impl Host {
         let entry = self.entry(&current);
         let mut slot = entry.slot.lock().await;
         self.inner.halt_held(&mut slot).await;
+        // A new deployment with this name can take over the entry, and must not appear to have caught up.
+        entry.board().state(State::Starting);
         let deleted = match self.inner.forget_progress(key).await {
             Ok(()) => self.inner.store.delete(key).await,
             Err(error) => Err(error),

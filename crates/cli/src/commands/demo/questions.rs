@@ -6,7 +6,7 @@ pub struct Question {
     pub sql: &'static str,
 }
 
-pub const QUESTIONS: [Question; 4] = [
+pub const QUESTIONS: [Question; 5] = [
     Question {
         words: "Which airlines are late most often? (flights joined with airlines)",
         sql: "SELECT a.name, count(*) AS flights, round(100.0 * sum(CASE WHEN f.dep_delay > 15 THEN 1 ELSE 0 END) / count(*), 1) AS late_percent
@@ -28,5 +28,9 @@ pub const QUESTIONS: [Question; 4] = [
     Question {
         words: "The longest delays, from the continuous query's own topic",
         sql: "SELECT carrier, flight, route, dep_delay FROM long_delays ORDER BY dep_delay DESC, carrier, flight, route LIMIT 5",
+    },
+    Question {
+        words: "Which airlines have the most long delays? (the materialized view has the answer ready)",
+        sql: "SELECT name, long_delays, longest FROM late_airlines ORDER BY long_delays DESC, name LIMIT 5",
     },
 ];

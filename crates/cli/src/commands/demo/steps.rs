@@ -4,6 +4,7 @@ use super::data::{FUNCTION, File, SCHEMAS};
 use super::nodes::{Failover, Nodes};
 use super::questions::QUESTIONS;
 use super::show::Show;
+use super::view::{self, ViewWatch};
 use crate::error::Error;
 use crate::http::{Client, rows};
 use reqwest::Method;
@@ -42,6 +43,7 @@ pub struct DemoRun {
     pub files: Vec<File>,
     /// The nodes, if there are several. The home node is killed on the way.
     pub nodes: Option<Nodes>,
+    pub view: tokio::sync::Mutex<ViewWatch>,
 }
 
 impl DemoRun {
@@ -103,6 +105,8 @@ impl DemoRun {
         let sql = "CREATE STREAM long_delays AS SELECT carrier, flight, route, dep_delay, time_hour FROM flights WHERE dep_delay > 120";
         self.post("/v1/streams", json!({"sql": sql})).await?;
         show.step("A continuous query", sql);
+        self.post("/v1/streams", json!({"sql": view::STATEMENT})).await?;
+        show.step("A materialized view", view::STATEMENT);
         let rule = json!({"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 600]}]}, "target": {"topic": "alerts"}});
         self.post("/v1/rules", json!({"name": "very-late", "spec": rule})).await?;
         show.step("A rule", "departures more than ten hours late go to the topic alerts");
@@ -150,7 +154,7 @@ impl DemoRun {
             self.count("departures-rejected").await?
         );
         show.step("Through the function", &detail);
-        for follower in ["stream-long_delays", "rule-very-late"] {
+        for follower in ["stream-long_delays", "stream-late_airlines", "rule-very-late"] {
             self.committed(follower).await?;
         }
         self.idle("connectors").await?;
@@ -255,8 +259,9 @@ impl DemoRun {
         }
     }
 
-    /// Fails if a deployment has failed, so that no step waits for it.
+    /// Fails if a deployment has failed, so that no step waits for it. Prints a change of the view.
     async fn check_deployments(&self) -> Result<(), Error> {
+        self.view.lock().await.poll(&self.client).await;
         for kind in ["functions", "streams", "connectors", "rules"] {
             for one in rows(self.client.get(&format!("/v1/{kind}")).await?) {
                 if one["state"] == "failed" {

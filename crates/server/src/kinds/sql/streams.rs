@@ -1,15 +1,18 @@
-//! Creation of streams: registers the schema of the output topic, then deploys the stream.
+//! Creation and deletion of streams. The schemas of the output are registered before the stream is deployed.
 
-use super::failed;
 use crate::adapters::schemas::QuorumSchemas;
 use millstream_admin::{Schemas, SchemasError};
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_runtime::Clock;
 use millstream_schema::SchemaLookup;
-use millstream_sql::{Creation, Engine, ExistingNames, ExistingTopic, StreamSpec, decide_stream};
-use millstream_task::{DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics};
+use millstream_sql::{
+    Creation, Engine, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream, drop_stream_name,
+    drops_view,
+};
+use millstream_task::{DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics, check_not_internal};
 use millstream_types::ErrorKind;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +29,8 @@ pub struct Streams {
     pub clock: Arc<dyn Clock>,
     /// Longest wait for the results of a new stream.
     pub results_wait: Duration,
+    /// Held during a statement, because its checks and changes take several steps.
+    pub changing: tokio::sync::Mutex<()>,
 }
 
 /// Result of a `CREATE STREAM` statement.
@@ -34,34 +39,109 @@ pub struct Created {
     pub generation: u32,
     /// True if the stream existed before and was not changed.
     pub existed: bool,
+    pub is_view: bool,
+}
+
+impl Created {
+    /// Returns the answer to the statement.
+    pub fn sentence(&self) -> String {
+        let noun = if self.is_view { "materialized view" } else { "stream" };
+        let done = if self.existed { "already exists" } else { "created" };
+        format!("{noun} {} {done}, generation {}", self.name, self.generation)
+    }
+}
+
+pub(super) fn key_of(name: &str) -> DeploymentKey {
+    DeploymentKey { kind: DeploymentKind::Stream, name: name.to_owned() }
+}
+
+pub(super) fn schemas_failed(error: SchemasError) -> TaskError {
+    match error {
+        SchemasError::Metadata(error) => TaskError::new(error.kind(), error.to_string()),
+        SchemasError::Other(error) => error,
+    }
 }
 
 impl Streams {
-    /// Runs one `CREATE STREAM` statement.
+    /// Runs one `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
     pub async fn create(&self, sql: &str) -> Result<Created, TaskError> {
-        let spec = self.engine.create_stream_spec(sql).await.map_err(|error| failed(&error))?;
-        let key = DeploymentKey { kind: DeploymentKind::Stream, name: spec.name.clone() };
-        let subject = spec.subject();
-        let checked = self.schemas.latest(&subject).map(|latest| latest.version);
-        let found = self.found(&key, &spec.output).await?;
-        let creation = decide_stream(sql, spec, &found, self.schemas.as_ref()).map_err(|error| failed(&error))?;
-        let Creation::Deploy { spec, registers } = creation else {
-            let generation = self.host.deployment(&key).map_or(0, |stored| stored.generation);
-            return Ok(Created { name: key.name, generation, existed: true });
-        };
-        let value =
-            serde_json::to_value(&spec).map_err(|error| TaskError::new(ErrorKind::Internal, error.to_string()))?;
-        self.host.validate(&key, value.clone()).await?;
-        if registers {
-            let schema = Content { schema_type: SchemaType::Json, text: spec.schema, references: Vec::new() };
-            let register = Register { subject, schema, checked_against: Some(checked) };
-            self.schemas.register(register).await.map_err(|error| match error {
-                SchemasError::Metadata(error) => TaskError::new(error.kind(), error.to_string()),
-                SchemasError::Other(error) => error,
-            })?;
+        let spec = self.engine.create_stream_spec(sql).await?;
+        let _alone = self.changing.lock().await;
+        if spec.view.is_some() {
+            return self.create_view(spec).await;
         }
-        let stored = self.host.deploy(key, value).await?;
-        Ok(Created { name: stored.key.name, generation: stored.generation, existed: false })
+        let checked = self.schemas.latest(&spec.subject()).map(|latest| latest.version);
+        let found = self.found(&key_of(&spec.name), &spec.output).await?;
+        let Creation::Deploy { spec, .. } = decide_stream(sql, spec.clone(), &found, self.schemas.as_ref())? else {
+            return Ok(self.existing(&spec));
+        };
+        self.check(&spec, found.stream.as_ref()).await?;
+        self.deploy(*spec, checked).await
+    }
+
+    /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.
+    pub async fn drop(&self, sql: &str) -> Result<String, TaskError> {
+        let (name, if_exists) = drop_stream_name(sql)?;
+        let noun = if drops_view(sql)? { "materialized view" } else { "stream" };
+        let _alone = self.changing.lock().await;
+        let stored = self.host.deployment(&key_of(&name));
+        match stored.as_ref().and_then(StreamSpec::of) {
+            None if if_exists => {}
+            None => {
+                let message = format!("{noun} {name:?} does not exist: `millstream stream list` shows all");
+                return Err(TaskError::new(ErrorKind::NotFound, message));
+            }
+            Some(spec) if spec.noun() != noun => {
+                let message = format!("{name:?} is a {}: write DROP {}", spec.noun(), spec.noun().to_uppercase());
+                return Err(TaskError::new(ErrorKind::Invalid, message));
+            }
+            Some(spec) if spec.view.is_some() => self.drop_view(&spec).await?,
+            Some(_) => self.host.delete(&key_of(&name)).await?,
+        }
+        Ok(format!("{noun} {name} dropped"))
+    }
+
+    /// Returns the stored streams and views.
+    pub(super) fn specs(&self) -> Vec<StreamSpec> {
+        self.host.deployments().iter().filter_map(StreamSpec::of).collect()
+    }
+
+    pub(super) fn existing(&self, spec: &StreamSpec) -> Created {
+        let generation = self.host.deployment(&key_of(&spec.name)).map_or(0, |stored| stored.generation);
+        Created { name: spec.name.clone(), generation, existed: true, is_view: spec.view.is_some() }
+    }
+
+    /// Validates a spec that replaces `old`, before anything is changed.
+    pub(super) async fn check(&self, spec: &StreamSpec, old: Option<&StreamSpec>) -> Result<(), TaskError> {
+        check_not_internal(&spec.output)?;
+        if spec.view.is_none() && self.specs().iter().any(|other| other.view.is_some() && other.output == spec.output) {
+            let message = format!("only the materialized view {:?} writes to its topic; choose another", spec.output);
+            return Err(TaskError::new(ErrorKind::Conflict, message));
+        }
+        let new_late = spec.late_topic.as_ref().filter(|_| old.is_none_or(|old| old.late_topic.is_none()));
+        if let Some(topic) = new_late.filter(|topic| self.topics.topic(topic).is_some()) {
+            let message =
+                format!("the topic {topic:?} for late rows already exists; delete it, or choose another name");
+            return Err(TaskError::new(ErrorKind::Conflict, message));
+        }
+        self.host.validate(&key_of(&spec.name), json!(spec)).await
+    }
+
+    /// Registers the schemas and deploys. `checked` is the version of the output's schema that the spec is based on.
+    pub(super) async fn deploy(&self, mut spec: StreamSpec, checked: Option<i32>) -> Result<Created, TaskError> {
+        for OwnedSchema { subject, schema_type, text } in spec.owned_schemas() {
+            let is_avro = schema_type == millstream_schema::SchemaType::Avro;
+            let schema_type = if is_avro { SchemaType::Avro } else { SchemaType::Json };
+            let schema = Content { schema_type, text, references: Vec::new() };
+            let checked_against = (subject == spec.subject()).then_some(checked);
+            let register = Register { subject: subject.clone(), schema, checked_against };
+            let registered = self.schemas.register(register).await.map_err(schemas_failed)?;
+            if let Some(view) = &mut spec.view {
+                view.schema_ids.insert(subject, registered.id);
+            }
+        }
+        let generation = self.host.deploy(key_of(&spec.name), json!(spec)).await?.generation;
+        Ok(Created { name: spec.name, generation, existed: false, is_view: spec.view.is_some() })
     }
 
     /// Waits until a new stream has processed the records that already exist, so that its topic exists and has their
@@ -70,28 +150,29 @@ impl Streams {
     /// # Errors
     /// The stream failed, or it needs too long.
     pub async fn wait_for_results(&self, name: &str, generation: u32) -> Result<(), TaskError> {
-        let key = DeploymentKey { kind: DeploymentKind::Stream, name: name.to_owned() };
+        let key = key_of(name);
+        let noun = self.host.deployment(&key).as_ref().and_then(StreamSpec::of).map_or("stream", |spec| spec.noun());
         let deadline = self.clock.elapsed() + self.results_wait;
         while self.clock.elapsed() < deadline {
             let status = self.host.status_one(&key).filter(|status| status.generation == generation);
             match status {
                 Some(status) if status.state == State::Failed => {
                     let error = status.error.map_or_else(String::new, |error| format!(": {}", error.message));
-                    let message = format!("the stream {name:?} failed before the next statement{error}");
+                    let message = format!("the {noun} {name:?} exists, but has failed{error}");
                     return Err(TaskError::new(ErrorKind::Invalid, message));
                 }
-                Some(status) if status.caught_up => return Ok(()),
+                Some(status) if status.caught_up || status.state == State::Paused => return Ok(()),
                 _ => self.clock.sleep(LOOK).await,
             }
         }
         let message = format!(
-            "the stream {name:?} was created and still processes existing records; send the next statements when it has caught up"
+            "the {noun} {name:?} was created and still processes existing records; send the next statements when it has caught up"
         );
         Err(TaskError::new(ErrorKind::Timeout, message))
     }
 
     /// Looks up the existing stream `key` and the topic `output`.
-    async fn found(&self, key: &DeploymentKey, output: &str) -> Result<ExistingNames, TaskError> {
+    pub(super) async fn found(&self, key: &DeploymentKey, output: &str) -> Result<ExistingNames, TaskError> {
         let stream = self.host.deployment(key).map(|stored| StreamSpec::from_value(&stored.spec)).transpose()?;
         let Some(view) = self.topics.topic(output) else { return Ok(ExistingNames { stream, topic: None }) };
         let mut has_records = false;

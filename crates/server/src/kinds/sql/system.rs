@@ -47,6 +47,10 @@ impl SystemTables for System {
             SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function)),
             SystemTable::Connectors => Ok(self.deployments(DeploymentKind::Connector)),
             SystemTable::Streams => Ok(self.deployments(DeploymentKind::Stream)),
+            SystemTable::MaterializedViews => {
+                let row = |one| super::materialized_views::system_row(&self.host, &one).map(Row::from);
+                Ok(self.host.deployments().into_iter().filter_map(row).collect())
+            }
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule)),
         }
     }

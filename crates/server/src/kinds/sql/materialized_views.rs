@@ -1,0 +1,88 @@
+//! Creation and deletion of materialized views with their topics and schemas.
+
+use super::streams::{Created, Streams, key_of, schemas_failed};
+use millstream_admin::Schemas;
+use millstream_schema::{SchemaLookup, key_subject, value_subject};
+use millstream_sql::system_rows::MaterializedViewRow;
+use millstream_sql::{StreamSpec, ViewCreation, check_unread, decide_view};
+use millstream_task::{Deployment, Error, Host};
+
+impl Streams {
+    /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
+    pub(super) async fn create_view(&self, mut spec: StreamSpec) -> Result<Created, Error> {
+        let found = self.found(&key_of(&spec.name), &spec.output).await?;
+        spec.partitions = spec.partitions.or(found.stream.as_ref().and_then(|old| old.partitions));
+        let creation = decide_view(&spec, &found, &self.specs(), self.schemas.as_ref())?;
+        if creation == ViewCreation::Exists {
+            return Ok(self.existing(&spec));
+        }
+        self.check(&spec, found.stream.as_ref()).await?;
+        match &found.stream {
+            None => self.adopt_topic(&mut spec).await?,
+            Some(old) if creation == ViewCreation::Recreate => self.drop_view(old).await?,
+            Some(_) => {}
+        }
+        let unused = found.stream.and_then(|old| old.late_topic).filter(|_| spec.late_topic.is_none());
+        let checked = self.schemas.latest(&spec.subject()).map(|latest| latest.version);
+        let created = self.deploy(spec, checked).await?;
+        if let Some(topic) = unused {
+            self.delete_topic(&topic).await?;
+        }
+        Ok(created)
+    }
+
+    /// Deletes a view with its state, results and late rows. Its dead letters remain.
+    pub(super) async fn drop_view(&self, view: &StreamSpec) -> Result<(), Error> {
+        let topics: Vec<&String> = std::iter::once(&view.output).chain(&view.late_topic).collect();
+        let reader = |deployment: &Deployment| {
+            let (noun, inputs) = match StreamSpec::of(deployment) {
+                Some(spec) => (spec.noun(), spec.inputs().to_vec()),
+                None => (deployment.key.kind.word(), self.host.status_one(&deployment.key)?.inputs),
+            };
+            inputs.iter().any(|input| topics.contains(&input)).then(|| format!("{noun} {:?}", deployment.key.name))
+        };
+        check_unread(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
+        self.host.delete(&key_of(&view.name)).await?;
+        for topic in topics {
+            self.delete_topic(topic).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates an unused topic with the view's name again, with the cleanup policy that the view needs.
+    async fn adopt_topic(&self, spec: &mut StreamSpec) -> Result<(), Error> {
+        let Some(mut topic) = self.topics.topic(&spec.output) else { return Ok(()) };
+        let partitions = *spec.partitions.get_or_insert(topic.partitions);
+        topic.configs.extend(spec.output_topic().configs);
+        self.topics.delete(&topic).await?;
+        self.topics.create(&topic.name, partitions, &topic.configs).await.map(drop)
+    }
+
+    async fn delete_topic(&self, name: &str) -> Result<(), Error> {
+        if let Some(topic) = self.topics.topic(name) {
+            self.topics.delete(&topic).await?;
+        }
+        for subject in [key_subject(name), value_subject(name)] {
+            if self.schemas.latest(&subject).is_some() {
+                self.schemas.delete_subject(&subject, false).await.map_err(schemas_failed)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the row of `system.materialized_views` if the deployment is a view.
+pub(super) fn system_row(host: &Host, deployment: &Deployment) -> Option<MaterializedViewRow> {
+    let (spec, status) = (StreamSpec::of(deployment)?, host.status_one(&deployment.key)?);
+    Some(MaterializedViewRow {
+        key_columns: spec.view?.key_columns,
+        name: spec.name,
+        state: status.state,
+        sql: spec.sql,
+        inputs: spec.inputs,
+        late_topic: spec.late_topic,
+        state_bytes: status.state_bytes,
+        lag: status.lag.map(|lag| lag.amount),
+        last_error: status.last_error.map(|error| error.message),
+    })
+}
