@@ -90,6 +90,7 @@ const LONG: &[Check] = &[
         &[("MILLSTREAM_SEEDS", "250")],
         &["cargo", "test", "--workspace", "--test", "handlers", "simulation"],
     ),
+    long("all-view-kills", &[("MILLSTREAM_VIEW_KILLS", "50")], &["cargo", "test", "--workspace", "--test", "views"]),
     long("all-crash", &[("MILLSTREAM_CRASH_ROUNDS", "50")], &["cargo", "test", "--workspace", "--test", "crash"]),
     long(
         "all-streams",

@@ -31,6 +31,8 @@ QUESTIONS = (
        GROUP BY p.name ORDER BY cancelled DESC, p.name LIMIT 5""",
     """SELECT carrier, flight, origin || '-' || dest AS route, dep_delay FROM flights WHERE dep_delay > 120
        ORDER BY dep_delay DESC, carrier, flight, route LIMIT 5""",
+    """SELECT a.name, count(*) AS n, max(f.dep_delay) FROM flights f JOIN airlines a ON a.carrier = f.carrier
+       WHERE f.dep_delay > 120 GROUP BY a.name ORDER BY n DESC, a.name LIMIT 5""",
 )
 for question in QUESTIONS:
     print(json.dumps([[str(cell) for cell in row] for row in database.execute(question).fetchall()]))

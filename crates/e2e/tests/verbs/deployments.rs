@@ -175,6 +175,7 @@ pub fn streams(shell: &Shell<'_>) {
     assert_eq!(shell.ok(&["stream", "create", &statement("n"), "--timeout", "60"]), "copied: created, generation 1\n");
     let first = shell.settled("stream", "copied", "running")["spec"].clone();
     assert_eq!(shell.lines_of("copied", 2), ["{\"n\":\"1\"}", "{\"n\":\"2\"}"]);
+    shell.start(&["sql", "--follow", "-c", "SELECT n FROM copied"], r#"{"op":"insert","row":{"n":"2"}}"#).stop();
     shared_verbs(shell, "stream", "copied");
     assert_eq!(shell.lines_of("copied", 4).len(), 4);
     let again = shell.fails(&["stream", "create", &statement("m")]);

@@ -111,6 +111,11 @@ impl<'a> Shell<'a> {
         self.typed(args, "")
     }
 
+    /// Starts a command that runs until it is stopped, and waits for a line that starts with `ready`.
+    pub fn start(&self, args: &[&str], ready: &str) -> Running<'a> {
+        Running::start(self.line, args, &[("MILLSTREAM_HTTP", &self.http)], &self.folder.join("command.log"), ready)
+    }
+
     /// Runs a command and returns the rows that it prints.
     pub fn rows(&self, args: &[&str]) -> Vec<Value> {
         let text = self.ok(&[args, &["-o", "json"]].concat());
