@@ -95,6 +95,8 @@ pub struct Settings {
     pub tier_interval: Duration,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
+    /// Memory limit of all queries together.
+    pub sql_total_memory_bytes: usize,
     /// Time limit of one query.
     pub sql_time: Duration,
     /// Maximum number of concurrent queries.
@@ -190,6 +192,7 @@ impl Settings {
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
+            sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),

@@ -1,5 +1,6 @@
 //! PostgreSQL's dialect without a rule that doubles the parser's work with every level of nested calls.
 
+use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -27,6 +28,19 @@ impl Dialect for Postgres {
     /// in `f(f(f(1)))` eight times. The functions of this engine need only plain names, which the parser reads once.
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
         false
+    }
+
+    /// The parser would read `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`.
+    fn parse_infix(&self, parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+        use Keyword::{DISTINCT, FROM, IS, NOT};
+        let comparison = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
+            Expr::IsDistinctFrom
+        } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
+            Expr::IsNotDistinctFrom
+        } else {
+            return None;
+        };
+        Some(parser.parse_subexpr(precedence).map(|right| comparison(Box::new(left.clone()), Box::new(right))))
     }
 
     fn identifier_quote_style(&self, identifier: &str) -> Option<char> {

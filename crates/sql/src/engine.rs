@@ -1,5 +1,6 @@
 //! The SQL engine: plans statements and runs queries. Each query has its own session, which sees the current topics.
 
+use crate::admission::Admission;
 use crate::bounded::{Bounds, bounded, constant_bytes_max, watch_joins};
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::column_names::{is_repeated_name, number_columns};
@@ -7,6 +8,7 @@ use crate::counters::Counters;
 use crate::guarded::{ROWS_OF_ENDS, guarded, reads_ends};
 use crate::limits::{CONSTANTS_BYTES_MAX, ROWS_TOGETHER_MAX, SMALL_ROWS_TOGETHER_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
+use crate::memory_pool::QueryPool;
 use crate::query::{Context, QueryStream, Threads};
 use crate::statement::parse_query;
 use crate::stream::{StreamSpec, compile};
@@ -19,7 +21,6 @@ use datafusion::config::Dialect;
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{FunctionRegistry, SendableRecordBatchStream, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
@@ -33,7 +34,7 @@ use millstream_task::Topics;
 use std::any::Any;
 use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use std::sync::atomic::AtomicUsize;
 
 /// Services and limits of an engine.
 pub struct EngineConfig {
@@ -51,7 +52,9 @@ pub struct Engine {
     config: EngineConfig,
     /// Functions, rules and options that all queries share.
     base: SessionState,
-    running: Arc<Semaphore>,
+    admission: Admission,
+    /// Reserved memory of all queries.
+    memory_bytes: Arc<AtomicUsize>,
 }
 
 impl Engine {
@@ -62,8 +65,8 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
         let base = base(config.limits.memory_bytes_max)
             .map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
-        let running = Arc::new(Semaphore::new(config.limits.queries_max));
-        Ok(Self { config, base, running })
+        let admission = Admission::new(config.runtime.clock.clone(), config.limits.queries_max, config.limits.idle_max);
+        Ok(Self { config, base, admission, memory_bytes: Arc::default() })
     }
 
     /// Runs one statement that returns rows: SELECT, WITH, VALUES, EXPLAIN, SHOW or DESCRIBE. The query reads up to the
@@ -73,8 +76,7 @@ impl Engine {
     /// The statement cannot be parsed or planned, refers to something that does not exist, or too many queries are
     /// running.
     pub async fn query(&self, sql: &str) -> Result<QueryStream, Error> {
-        let limit = self.config.limits.queries_max;
-        let permit = self.running.clone().try_acquire_owned().map_err(|_| Error::Busy { limit })?;
+        let permit = self.admission.admit()?;
         let mut end = self.end().boxed();
         let context = self.context();
         let (state, sql, inner) = (self.session(&context)?, sql.to_owned(), context.clone());
@@ -148,7 +150,7 @@ impl Engine {
     /// Creates the session of one query, with its own memory pool and catalog.
     pub(crate) fn session(&self, context: &Arc<Context>) -> Result<SessionState, Error> {
         let internal = |error: DataFusionError| Error::Internal { reason: error.strip_backtrace() };
-        let memory = Arc::new(GreedyMemoryPool::new(self.config.limits.memory_bytes_max));
+        let memory = Arc::new(QueryPool::new(&self.config.limits, self.memory_bytes.clone()));
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let env = RuntimeEnvBuilder::new()
             .with_memory_pool(memory)
@@ -228,7 +230,7 @@ async fn physical(
         }
         planned => planned?,
     };
-    let optimized = watch_joins(state.optimize(&logical)?)?;
+    let optimized = watch_joins(functions::parse_json_once(state.optimize(&logical)?)?)?;
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
     let most = if reads_topics(&optimized)? { ROWS_TOGETHER_MAX } else { SMALL_ROWS_TOGETHER_MAX };
     let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, most);

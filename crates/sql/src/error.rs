@@ -66,6 +66,11 @@ pub enum Error {
         /// Operator that needed more memory.
         reason: String,
     },
+    /// The running queries together exceeded their memory limit.
+    #[error(
+        "the running queries together need more than {limit} bytes of memory; run this one later, or raise sql.memory.total.bytes"
+    )]
+    TotalMemory { limit: usize },
     /// A query exceeded its time limit.
     #[error(
         "the query ran longer than {limit_ms} ms and was stopped; narrow it by _timestamp or _offset, or raise sql.time.ms"
@@ -105,7 +110,7 @@ impl Error {
             | Self::Schema { .. } => ErrorKind::Invalid,
             Self::Taken { .. } => ErrorKind::Conflict,
             Self::UnknownTable { .. } => ErrorKind::NotFound,
-            Self::Memory { .. } => ErrorKind::Exhausted,
+            Self::Memory { .. } | Self::TotalMemory { .. } => ErrorKind::Exhausted,
             Self::Time { .. } => ErrorKind::Timeout,
             Self::Busy { .. } => ErrorKind::Throttled,
             Self::Log { kind, .. } => *kind,

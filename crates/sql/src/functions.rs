@@ -4,6 +4,8 @@ mod age;
 mod arithmetic;
 mod comparison;
 mod difference;
+mod json_members;
+mod json_order;
 mod json_path;
 mod json_values;
 mod modulo;
@@ -13,6 +15,8 @@ mod sum;
 mod template;
 mod to_char;
 mod widened;
+
+pub(crate) use json_members::parse_json_once;
 
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
@@ -52,6 +56,7 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         let function = state.udaf(name)?.as_ref().clone();
         state.register_udaf(Arc::new(function.with_aliases(aliases.iter().copied())))?;
     }
+    state.add_analyzer_rule(Arc::new(json_order::JsonOrder));
     state.add_analyzer_rule(Arc::new(arithmetic::Arithmetic));
     Ok(())
 }

@@ -6,6 +6,7 @@
 //! `"topic$quarantine"`. A tombstone is a row whose fields are all null. All reads go through
 //! [`millstream_task::Topics`], so this crate does not depend on the location of records.
 
+mod admission;
 mod bounded;
 mod catalog;
 mod column_names;
@@ -20,6 +21,7 @@ mod guard;
 mod guarded;
 mod limits;
 mod log;
+mod memory_pool;
 mod output;
 mod query;
 mod rows_of_arrays;

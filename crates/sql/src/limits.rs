@@ -8,6 +8,10 @@ pub struct Limits {
     /// Memory limit of one query for joins, sorts, groups and buffered data. A query that exceeds it fails; nothing is
     /// spilled to disk.
     pub memory_bytes_max: usize,
+    /// Memory limit of all queries together. It is never below that of one query.
+    pub total_memory_bytes_max: usize,
+    /// A query whose client has not read for this long loses its slot if another query needs it.
+    pub idle_max: Duration,
     /// Time limit of one query.
     pub time_max: Duration,
     /// Maximum number of concurrent queries.
@@ -18,7 +22,14 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { memory_bytes_max: 1 << 30, time_max: Duration::from_secs(300), queries_max: 16, read_bytes_max: 1 << 20 }
+        Self {
+            memory_bytes_max: 1 << 30,
+            total_memory_bytes_max: 2 << 30,
+            idle_max: Duration::from_secs(3),
+            time_max: Duration::from_secs(300),
+            queries_max: 16,
+            read_bytes_max: 1 << 20,
+        }
     }
 }
 

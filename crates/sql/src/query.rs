@@ -1,5 +1,6 @@
 //! A running query: a stream of rows with time and memory limits, computed on dedicated threads.
 
+use crate::admission::Permit;
 use crate::bounded::volume;
 use crate::counters::{Counters, LeftOut, Stats};
 use crate::error_messages::{ErrorContext, rewrite};
@@ -11,14 +12,14 @@ use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, select};
 use futures::{Stream, StreamExt};
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 /// State and services of one query.
 pub(crate) struct Context {
@@ -82,7 +83,7 @@ pub struct QueryStream {
     end: BoxFuture<'static, Error>,
     ended: bool,
     threads: Threads,
-    _permit: OwnedSemaphorePermit,
+    permit: Arc<Permit>,
 }
 
 impl QueryStream {
@@ -91,12 +92,16 @@ impl QueryStream {
         context: Arc<Context>,
         plan: SendableRecordBatchStream,
         end: BoxFuture<'static, Error>,
-        permit: OwnedSemaphorePermit,
+        permit: Arc<Permit>,
     ) -> Self {
         let (sender, batches) = mpsc::channel(BATCHES_AHEAD);
         let schema = plan.schema();
-        let pump = threads.run(pump(plan, sender, context.clone(), threads.watch.value_bytes_max())).boxed();
-        Self { schema, context, batches, pump: Some(pump), end, ended: false, threads, _permit: permit }
+        let pump = pump(plan, sender, context.clone(), threads.watch.value_bytes_max()).map(Ok).boxed();
+        // The eviction runs on the threads of the query, so that it frees the memory of the plan without the client.
+        let pump = select(permit.evicted().map(Err).boxed(), pump).map(|first| first.factor_first().0);
+        let pump = threads.run(pump).map(Result::flatten).boxed();
+        permit.set_idle(true);
+        Self { schema, context, batches, pump: Some(pump), end, ended: false, threads, permit }
     }
 
     #[must_use]
@@ -137,6 +142,7 @@ impl QueryStream {
 
     fn finish<T>(&mut self, last: T) -> Poll<T> {
         self.ended = true;
+        self.permit.set_idle(true);
         self.pump = None;
         self.batches.close();
         self.threads.watch.stop();
@@ -209,7 +215,9 @@ impl Stream for QueryStream {
                 return self.finish(Some(Err(error)));
             }
         }
-        match self.batches.poll_recv(task) {
+        let received = self.batches.poll_recv(task);
+        self.permit.set_idle(received.is_ready());
+        match received {
             Poll::Pending => Poll::Pending,
             Poll::Ready(None) if self.pump.is_some() => Poll::Pending,
             Poll::Ready(None) => self.finish(None),

@@ -49,6 +49,7 @@ pub fn start(runtime: &Runtime, settings: &Settings, parts: Parts) -> Result<Arc
     let Parts { topics, schemas, system, host, metrics, queries } = parts;
     let limits = Limits {
         memory_bytes_max: settings.sql_memory_bytes,
+        total_memory_bytes_max: settings.sql_total_memory_bytes,
         time_max: settings.sql_time,
         queries_max: settings.sql_concurrency,
         ..Limits::default()

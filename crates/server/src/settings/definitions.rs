@@ -105,7 +105,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "",
         "File with initial users, one NAME:PASSWORD per line. Only the node should be able to read it.",
     ),
-    ConfigDef::new("sql.concurrency", Int, "8", "Maximum number of concurrent queries. Further queries are refused with a request to retry later.").min(1),
+    ConfigDef::new("sql.concurrency", Int, "8", "Maximum number of concurrent queries. A further query replaces one whose client has stopped reading, or is refused.").min(1),
     ConfigDef::new(
         "sql.memory.bytes",
         Long,
@@ -113,6 +113,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Maximum memory of one query in bytes; a single value or row can take an eighth of it. A higher value allows larger joins and sorts.",
     )
     .min(1_048_576),
+    ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory for the joins, sorts and groups of all queries together in bytes; at least sql.memory.bytes. Beyond it, large queries fail.").min(1_048_576),
     ConfigDef::new("sql.time.ms", Long, "300000", "Queries are cancelled after this many milliseconds.").min(1),
     ConfigDef::new(
         "ssl.client.auth",

@@ -1,6 +1,7 @@
 //! Comparisons for which DataFusion's type coercion has another result than PostgreSQL, or none.
 
 use super::difference::length;
+use super::json_order::{exact_number, float, is_json, needs_exact_number};
 use super::postgres_semantics::text;
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
@@ -32,7 +33,12 @@ fn aligned<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> 
     let sides: Vec<&Expr> = sides.into_iter().collect();
     let types = sides.iter().map(|side| side.get_type(schema).ok()).collect::<Option<Vec<_>>>()?;
     let has = |is: fn(&DataType) -> bool| types.iter().any(is);
-    let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(DataType::is_floating) && has(DataType::is_decimal) {
+    let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(is_json) && has(DataType::is_numeric) {
+        match sides.iter().zip(&types).any(|(side, of_side)| needs_exact_number(side, of_side)) {
+            true => |side, of_side| is_json(of_side).then(|| exact_number(side)),
+            false => |side, of_side| is_json(of_side).then(|| float(side)).or_else(|| decimal_to_float(side, of_side)),
+        }
+    } else if has(DataType::is_floating) && has(DataType::is_decimal) {
         decimal_to_float
     } else if has(|side| matches!(side, DataType::Timestamp(..))) {
         |side, _| text(side).and_then(with_seconds).map(lit)

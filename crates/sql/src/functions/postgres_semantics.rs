@@ -2,6 +2,7 @@
 
 use super::comparison::{comparison, with_seconds};
 use super::difference::part_of_difference;
+use super::json_order::{exact_number, float, is_json};
 use super::template::Template;
 use super::{json_values, modulo};
 use crate::Error;
@@ -153,6 +154,11 @@ fn real_and_exact(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
 /// A cast to an integer rounds. Halves of DOUBLE PRECISION round to the nearest even number, those of constants away
 /// from zero.
 fn rounded(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
+    if to.is_numeric() && matches!(expr, Expr::Column(_)) && is_json(&expr.get_type(schema).ok()?) {
+        // The cast of a column with results of `->` would read only its integers, or only its other numbers.
+        let number = if to.is_floating() { float(expr) } else { exact_number(expr) };
+        return rounded(&number, to, schema).or(Some(number));
+    }
     if !to.is_integer() {
         return None;
     }

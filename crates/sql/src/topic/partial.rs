@@ -1,7 +1,4 @@
-//! Exception to a DataFusion rule for aggregates such as `max(_offset)`.
-//!
-//! Only a partial aggregate publishes a dynamic filter ([`super::needed`]). For a topic with one partition, DataFusion combines the partial
-//! and the final aggregate into one operator without such a filter.
+//! Exceptions to DataFusion's physical optimizer rules.
 
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode;
@@ -10,43 +7,59 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
-/// Returns DataFusion's physical optimizer rules with the exception.
+/// Returns DataFusion's physical optimizer rules with the exceptions.
 pub(crate) fn physical_rules() -> Vec<Rule> {
     let rules = PhysicalOptimizer::new().rules.into_iter();
     let except = |rule: Rule| match rule.name() {
-        "CombinePartialFinalAggregate" => Arc::new(ExceptForEnds(rule)) as Rule,
+        "CombinePartialFinalAggregate" => Arc::new(Unless { rule, skips: asks_for_ends }) as Rule,
+        "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(Unless { rule, skips: repeats_column_name }),
         _ => rule,
     };
     rules.map(except).collect()
 }
 
+/// A rule that is not applied to plans with an operator for which `skips` is true.
 #[derive(Debug)]
-struct ExceptForEnds(Rule);
+struct Unless {
+    rule: Rule,
+    skips: fn(&dyn ExecutionPlan) -> bool,
+}
 
-impl PhysicalOptimizerRule for ExceptForEnds {
+impl PhysicalOptimizerRule for Unless {
     fn optimize(
         &self,
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let asks_for_ends = plan.exists(|node| Ok(node.downcast_ref::<AggregateExec>().is_some_and(asks_for_ends)))?;
-        if asks_for_ends { Ok(plan) } else { self.0.optimize(plan, config) }
+        if plan.exists(|node| Ok((self.skips)(node.as_ref())))? { Ok(plan) } else { self.rule.optimize(plan, config) }
     }
 
     fn name(&self) -> &str {
-        self.0.name()
+        self.rule.name()
     }
 
     fn schema_check(&self) -> bool {
-        self.0.schema_check()
+        self.rule.schema_check()
     }
 }
 
-fn asks_for_ends(aggregate: &AggregateExec) -> bool {
+/// DataFusion finds the columns of a pushed filter by name. Above a join of tables with equal column names, the filter
+/// would be applied to the wrong table. The logical plan has already pushed the filters that are known in advance.
+fn repeats_column_name(node: &dyn ExecutionPlan) -> bool {
+    let schema = node.schema();
+    let mut names = HashSet::new();
+    !schema.fields().iter().all(|field| names.insert(field.name()))
+}
+
+/// Matches aggregates such as `max(_offset)`. Only a partial aggregate publishes a dynamic filter ([`super::needed`]).
+/// For a topic with one partition, DataFusion would combine it with the final aggregate.
+fn asks_for_ends(node: &dyn ExecutionPlan) -> bool {
+    let Some(aggregate) = node.downcast_ref::<AggregateExec>() else { return false };
     let is_end = |name: &str| name == "min" || name == "max";
     *aggregate.mode() == AggregateMode::Partial
         && aggregate.group_expr().is_empty()

@@ -101,7 +101,7 @@ async fn time_is_bounded_per_query() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_at_once_are_bounded() {
-    let harness = Harness::limited(Limits { queries_max: 2, ..Limits::default() });
+    let harness = Harness::limited(Limits { queries_max: 2, idle_max: Duration::MAX, ..Limits::default() });
     let first = harness.engine.query("SELECT 1").await.expect("the first");
     let _second = harness.engine.query("SELECT 1").await.expect("the second");
     let error = harness.fails("SELECT 1").await;
@@ -126,4 +126,12 @@ async fn an_expression_that_fails_is_an_error_in_words() {
         error.to_string().contains("UA") || error.to_string().contains("AA") || error.to_string().contains("B6"),
         "{error}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_does_not_read_loses_its_slot() {
+    let harness = Harness::limited(Limits { queries_max: 1, idle_max: Duration::ZERO, ..Limits::default() });
+    let mut idle = harness.engine.query("SELECT * FROM generate_series(1, 100000000)").await.expect("a query");
+    assert_eq!(harness.rows("SELECT 1").await.len(), 1);
+    assert!(idle.collect_all().await.expect_err("evicted").to_string().contains("stopped reading"));
 }

@@ -11,6 +11,7 @@ mod conditions;
 mod ends;
 mod functions;
 mod harness;
+mod json;
 mod limits;
 mod memory;
 mod outputs;

@@ -1,0 +1,101 @@
+#!/usr/bin/env python3
+"""Measures batch SQL over a topic beside DuckDB over the same JSON lines as a file, and compares the answers.
+
+    sql.py [--records 1000000] [--runs 5]
+
+Both engines use all cores and run in turn; the table has the medians after one warm-up. The topic is queried with a schema and without one.
+
+Environment: MILLSTREAM_BINARY (built with --release) and BENCH_DIR as for broker.py. Needs `pip install duckdb`.
+"""
+import argparse
+import json
+import math
+import os
+import random
+import statistics
+import subprocess
+import time
+import urllib.request
+
+import duckdb
+
+import broker
+import functions
+
+COLUMNS = {"id": "BIGINT", "who": "VARCHAR", "kind": "VARCHAR", "region": "VARCHAR", "amount": "DOUBLE", "ts": "BIGINT", "ok": "BOOLEAN"}
+JSON_TYPES = {"BIGINT": "integer", "VARCHAR": "string", "DOUBLE": "number", "BOOLEAN": "boolean"}
+KINDS = ["view", "click", "cart", "purchase", "refund", "search", "login", "logout"]
+QUERIES = {
+    "count": "SELECT count(*) FROM {table}",
+    "filter": "SELECT count(*), sum({amount}) FROM {table} WHERE {amount} >= 500 AND {kind} = 'purchase'",
+    "group by": "SELECT {kind}, count(*), avg({amount}) FROM {table} GROUP BY 1 ORDER BY 1",
+    "top users": "SELECT {who}, count(*), sum({amount}) FROM {table} GROUP BY 1 ORDER BY 3 DESC, 1 LIMIT 10",
+}
+TYPED = {"table": "typed", **{name: name for name in COLUMNS}}
+PLAIN = {"table": "plain", "who": "_value->>'who'", "kind": "_value->>'kind'", "amount": "(_value->>'amount')::float"}
+
+
+def write_events(path, records):
+    draw = random.Random(1)
+    with open(path, "w") as lines:
+        for number in range(records):
+            values = (number, f"user-{draw.randrange(10_000)}", draw.choice(KINDS), f"r{draw.randrange(16)}", draw.randrange(100_000) / 100,
+                      1_700_000_000_000 + number, draw.random() < 0.9)
+            print(json.dumps(dict(zip(COLUMNS, values)), separators=(",", ":")), file=lines)
+
+
+def load(node, path):
+    def run(*words, **options):
+        subprocess.run([node.binary, *words], env={**os.environ, "MILLSTREAM_HTTP": node.http}, check=True, stdout=subprocess.DEVNULL, **options)
+
+    for topic in ("typed", "plain"):
+        run("topic", "create", topic, "--partitions", "4")
+        with open(path) as lines:
+            run("topic", "produce", topic, stdin=lines)
+    schema = {"type": "object", "properties": {name: {"type": JSON_TYPES[kind]} for name, kind in COLUMNS.items()}}
+    node.call("POST", "/subjects/typed-value/versions", {"schemaType": "JSON", "schema": json.dumps(schema)})
+
+
+def ask(node, sql):
+    request = urllib.request.Request(f"http://{node.http}/v1/sql", json.dumps({"query": sql}).encode(), {"content-type": "application/json"})
+    with urllib.request.urlopen(request, timeout=300) as answer:
+        return [json.loads(line).values() for line in answer]
+
+
+def measure(engines, runs):
+    """Returns the median seconds of each engine. Fails if their answers differ."""
+    seconds = [[] for _ in engines]
+    for _ in range(runs + 1):
+        answers = []
+        for engine, times in zip(engines, seconds):
+            start = time.perf_counter()
+            answers.append([value for row in engine() for value in row])
+            times.append(time.perf_counter() - start)
+        for expected, *values in zip(*answers, strict=True):
+            assert all(value == expected or math.isclose(value, expected) for value in values), answers
+    return [statistics.median(times[1:]) for times in seconds]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--records", type=int, default=1_000_000)
+    parser.add_argument("--runs", type=int, default=5)
+    args = parser.parse_args()
+    node, path, peer = functions.Node(), broker.DIR / "events.jsonl", duckdb.connect()
+    node.start()
+    try:
+        write_events(path, args.records)
+        load(node, path)
+        peer.execute(f"CREATE VIEW typed AS SELECT * FROM read_json('{path}', format = 'newline_delimited', columns = {COLUMNS})")
+        print(f"| query | DuckDB {duckdb.__version__}, s | with a schema, s | ratio | without a schema, s | ratio |\n" + "|---" * 6 + "|")
+        for name, query in QUERIES.items():
+            typed, plain = query.format(**TYPED), query.format(**PLAIN)
+            theirs, *ours = measure([lambda: peer.execute(typed).fetchall(), lambda: ask(node, typed), lambda: ask(node, plain)], args.runs)
+            print(f"| {name} | {theirs:.3f} |" + "".join(f" {seconds:.3f} | {seconds / theirs:.2f} |" for seconds in ours))
+    finally:
+        node.wipe()
+        path.unlink(missing_ok=True)
+
+
+if __name__ == "__main__":
+    main()
