@@ -29,9 +29,9 @@ async fn expressions_answer_as_in_postgresql() {
         ("(sum(id) + 1) / 2 = 3.5 FROM t", json!(true)),
         ("sum(id * 2 + 1)::int FROM t", json!(15)),
         ("2147483647 + 1", json!(2_147_483_648_i64)),
-        ("count(*) FROM t WHERE id IS DISTINCT FROM 1 AND id < 3", json!(1)),
-        ("true IS NOT DISTINCT FROM false OR 1 + 1 IS DISTINCT FROM 1 + 2", json!(true)),
-        ("false IS NOT DISTINCT FROM true AND false", json!(false)),
+        ("count(*) FROM t WHERE id is distinct from 1 AND id < 3", json!(1)),
+        ("true is not distinct from false OR 1 + 1 is distinct from 1 + 2", json!(true)),
+        ("false is not distinct from true AND false", json!(false)),
         (
             "max(b.id) FROM t a RIGHT JOIN t b ON a.id = b.id + 1 WHERE a.amount IS NULL AND b.amount IS NOT NULL",
             json!(3),
