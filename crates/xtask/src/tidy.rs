@@ -89,6 +89,7 @@ fn check_file(name: &str, text: &str, breaches: &mut String) {
 }
 
 /// A function ends at the closing brace with its own indentation. rustfmt guarantees this, and CI runs it first.
+/// A table that says so with `#[expect(clippy::too_many_lines)]` may be longer (`docs/style.md`).
 fn check_functions(name: &str, text: &str, breaches: &mut String) {
     let mut open: Option<(usize, usize, String)> = None;
     for (number, line) in text.lines().enumerate() {
@@ -99,7 +100,9 @@ fn check_functions(name: &str, text: &str, breaches: &mut String) {
             }
             Some((start, at, signature)) if indent == *at && line.trim() == "}" => {
                 let lines = number - start + 1;
-                if lines > FUNCTION_LINES_MAX {
+                let is_table =
+                    || text.lines().take(*start).last().is_some_and(|above| above.contains("clippy::too_many_lines"));
+                if lines > FUNCTION_LINES_MAX && !is_table() {
                     breach(
                         breaches,
                         format_args!("{name}:{}: {lines} lines; {FUNCTION_LINES_MAX} at most: {signature}", start + 1),

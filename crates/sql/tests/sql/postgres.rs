@@ -29,15 +29,6 @@ async fn expressions_answer_as_in_postgresql() {
         ("(sum(id) + 1) / 2 = 3.5 FROM t", json!(true)),
         ("sum(id * 2 + 1)::int FROM t", json!(15)),
         ("2147483647 + 1", json!(2_147_483_648_i64)),
-        ("count(*) FROM t WHERE id is distinct from 1 AND id < 3", json!(1)),
-        ("true is not distinct from false OR 1 + 1 is distinct from 1 + 2", json!(true)),
-        ("false is not distinct from true AND false", json!(false)),
-        (
-            "max(b.id) FROM t a RIGHT JOIN t b ON a.id = b.id + 1 WHERE a.amount IS NULL AND b.amount IS NOT NULL",
-            json!(3),
-        ),
-        ("max(a.big) FROM t a LEFT JOIN t b ON a.id + 1 = b.id JOIN t c ON c.id = a.id WHERE b.big IS NULL", json!(1)),
-        ("b._offset + 10 * a._offset FROM t a JOIN t b ON a.id + b.id = 4 ORDER BY b._offset DESC LIMIT 1", json!(2)),
         ("2.7::int", json!(3)),
         ("2.5::int", json!(3)),
         ("(-2.5)::int", json!(-3)),
@@ -80,6 +71,22 @@ async fn expressions_answer_as_in_postgresql() {
         ("CASE WHEN 2 BETWEEN 1 AND 3 THEN 'in' ELSE 'out' END", json!("in")),
     ];
     answers(&harness, &table).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_apply_to_the_right_operands() {
+    let table = [
+        ("count(*) FROM t WHERE id is distinct from 1 AND id < 3", json!(1)),
+        ("true is not distinct from false OR 1 + 1 is distinct from 1 + 2", json!(true)),
+        ("false is not distinct from true AND false", json!(false)),
+        (
+            "max(b.id) FROM t a RIGHT JOIN t b ON a.id = b.id + 1 WHERE a.amount IS NULL AND b.amount IS NOT NULL",
+            json!(3),
+        ),
+        ("max(a.big) FROM t a LEFT JOIN t b ON a.id + 1 = b.id JOIN t c ON c.id = a.id WHERE b.big IS NULL", json!(1)),
+        ("b._offset + 10 * a._offset FROM t a JOIN t b ON a.id + b.id = 4 ORDER BY b._offset DESC LIMIT 1", json!(2)),
+    ];
+    answers(&orders().await, &table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

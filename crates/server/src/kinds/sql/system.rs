@@ -169,6 +169,7 @@ impl System {
         statuses.map(|status| self.deployment(status)).collect()
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one row type per kind")]
     fn deployment(&self, status: DeploymentStatus) -> Row {
         let spec = self.host.deployment(&status.key).map_or(Value::Null, |stored| secret::hide(&stored.spec));
         let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
