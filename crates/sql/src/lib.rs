@@ -12,6 +12,7 @@ mod catalog;
 mod column_names;
 mod condition;
 mod counters;
+mod dataflow;
 mod dialect;
 mod engine;
 mod error;
@@ -31,6 +32,7 @@ mod system;
 mod topic;
 mod view;
 mod watch;
+mod windows;
 
 pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};
