@@ -42,13 +42,19 @@ pub enum Rejection {
 /// Receiver of state entries: a key with its value, or with `None` if the entry was deleted.
 pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
-/// Operator with state. All methods are called on compute threads.
+/// Operator with state. Methods that change it are called on compute threads.
 pub trait StatefulOperator: Send {
     /// Applies an entry of the changelog. All entries are restored before the first record is processed.
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error>;
 
     /// Declares a partition before its first records, and reports when it becomes idle or active.
     fn set_idle(&mut self, partition: InputPartition, is_idle: bool);
+
+    /// Returns the event time that a partition has reached. The task prefers the partition that is furthest behind, so
+    /// that windows close early and the state stays small.
+    fn event_time(&self, _partition: InputPartition) -> Option<i64> {
+        None
+    }
 
     /// Processes records atomically: after an error the state is unchanged.
     fn process(&mut self, from: InputPartition, records: &Columns, now: TimestampMs) -> Result<Vec<Output>, Rejection>;

@@ -31,7 +31,7 @@ QUESTIONS = (
        GROUP BY p.name ORDER BY cancelled DESC, p.name LIMIT 5""",
     """SELECT carrier, flight, origin || '-' || dest AS route, dep_delay FROM flights WHERE dep_delay > 120
        ORDER BY dep_delay DESC, carrier, flight, route LIMIT 5""",
-    """SELECT a.name, count(*) AS n, max(f.dep_delay) FROM flights f JOIN airlines a ON a.carrier = f.carrier
+    """SELECT a.name, count(*) AS n, max(f.dep_delay) FROM flights f JOIN (SELECT DISTINCT * FROM airlines) a ON a.carrier = f.carrier
        WHERE f.dep_delay > 120 GROUP BY a.name ORDER BY n DESC, a.name LIMIT 5""",
 )
 for question in QUESTIONS:

@@ -26,7 +26,10 @@ fn a_view_follows_both_sides_of_its_join() {
 
     node.ok(&["stream", "pause", "revenue"]);
     assert_eq!(shop.rows("SELECT amount FROM revenue WHERE country = 'NO'"), ["3.5", "8.0"]);
-    assert_eq!(shop.rows("SELECT amount FROM revenue WHERE minute = '2020-01-01T10:01:00Z' AND country = 'NO'"), ["8.0"]);
+    assert_eq!(
+        shop.rows("SELECT amount FROM revenue WHERE minute = '2020-01-01T10:01:00Z' AND country = 'NO'"),
+        ["8.0"]
+    );
     node.ok(&["stream", "resume", "revenue"]);
 
     let narrower = REVENUE.replace("GROUP BY", "WHERE o.amount > 5 GROUP BY");
@@ -50,7 +53,10 @@ fn decimals_stay_exact_in_json_and_avro() {
     for format in ["json", "avro"] {
         shop.sql(&format!("CREATE MATERIALIZED VIEW as_{format} WITH (format = '{format}') AS {query}"));
         assert_eq!(shop.rows(&format!("SELECT * FROM as_{format}")), shop.rows(query));
-        assert_eq!(shop.rows(&format!("SELECT total FROM as_{format} WHERE customer_id = 1")), ["90071992547409930.30"]);
+        assert_eq!(
+            shop.rows(&format!("SELECT total FROM as_{format} WHERE customer_id = 1")),
+            ["90071992547409930.30"]
+        );
     }
     let mut consumer = Command::new(clients_folder().join("python/bin/python"));
     consumer.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/avro_view.py"));
@@ -64,7 +70,8 @@ fn final_windows_close_and_late_rows_can_be_queried() {
     let node = Node::start(&[]);
     let shop = Shop::create(&node);
     shop.produce("orders", &[order(1, 0, 1.0), order(1, 0, 2.0), order(1, 5, 4.0)].concat());
-    let query = "SELECT date_bin(INTERVAL '1 minute', created_at) AS minute, sum(amount) AS amount FROM orders GROUP BY 1";
+    let query =
+        "SELECT date_bin(INTERVAL '1 minute', created_at) AS minute, sum(amount) AS amount FROM orders GROUP BY 1";
     let options = "lateness = '1 minute', emit = 'final', idle_timeout = '200 ms'";
     shop.sql(&format!("CREATE MATERIALIZED VIEW closed WITH ({options}) AS {query}"));
     shop.sql(&format!("CREATE MATERIALIZED VIEW clocked WITH ({options}, follow_clock = true) AS {query}"));
@@ -93,7 +100,9 @@ fn a_follower_gets_the_rows_and_then_their_changes() {
         shop.produce("orders", &order(1, 0, 1.0));
     }
     assert_eq!(next(), json!({"op": "delete", "key": {"id": 1}}));
-    assert!(node.fails(&["sql", "--follow", "-c", "SELECT count(*) FROM orders"]).contains("create a materialized view"));
+    assert!(
+        node.fails(&["sql", "--follow", "-c", "SELECT count(*) FROM orders"]).contains("create a materialized view")
+    );
     shop.sql("DROP MATERIALIZED VIEW counts");
     let ended = follower.wait_with_output().unwrap();
     assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("deleted"), "{ended:?}");

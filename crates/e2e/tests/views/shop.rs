@@ -61,7 +61,8 @@ impl<'a> Shop<'a> {
 
     /// Returns the sorted rows of a query as CSV.
     pub fn rows(&self, sql: &str) -> Vec<String> {
-        let mut rows: Vec<String> = self.0.ok(&["sql", "-o", "csv", "-c", sql]).lines().skip(1).map(Into::into).collect();
+        let mut rows: Vec<String> =
+            self.0.ok(&["sql", "-o", "csv", "-c", sql]).lines().skip(1).map(Into::into).collect();
         rows.sort();
         rows
     }

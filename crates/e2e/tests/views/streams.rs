@@ -34,7 +34,8 @@ fn streams_change_keys_and_join_two_topics_within_an_interval() {
     assert_eq!(shop.rows("SELECT keyed._typed_key + 1, amount FROM latest(keyed)"), ["2,3.0"]);
     assert_eq!(shop.rows("SELECT count(*), count(_typed_key) FROM orders"), ["3,0"]);
     shop.refuses("CREATE STREAM s AS SELECT amount FROM orders PARTITION BY customer_id", "not a column of the result");
-    let join = "SELECT a.amount AS earlier, b.amount AS later FROM orders a JOIN keyed b ON a.customer_id = b.customer_id";
+    let join =
+        "SELECT a.amount AS earlier, b.amount AS later FROM orders a JOIN keyed b ON a.customer_id = b.customer_id";
     shop.refuses(&format!("CREATE STREAM pairs AS {join}"), "latest(");
     let interval = "b.created_at > a.created_at AND b.created_at <= a.created_at + INTERVAL '2 minutes'";
     node.ok(&["stream", "create", &format!("CREATE STREAM pairs WITH (lateness = '1 hour') AS {join} AND {interval}")]);

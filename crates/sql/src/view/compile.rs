@@ -11,7 +11,6 @@ use crate::statement::refused;
 use crate::stream::compile::logical;
 use crate::stream::header::Header;
 use crate::topic::latest::LatestTable;
-use crate::topic::layout::Rows;
 use crate::{Engine, Error, StreamSpec};
 use arrow::array::RecordBatch;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -103,9 +102,6 @@ fn program(
     let program = dataflow::compile(state, plan, options).map_err(|error| context.explain(error))?;
     if !is_view && !matches!(program.key, Key::Append) {
         return Err(refused("a stream whose rows can change", "use CREATE MATERIALIZED VIEW"));
-    }
-    if program.sources.iter().any(|source| source.layout.rows == Rows::Bad) {
-        return Err(refused("a quarantine table in a view or join", "copy it to a topic with CREATE STREAM first"));
     }
     let mut names = BTreeSet::new();
     if let Some(field) = program.schema.fields().iter().find(|field| !names.insert(field.name())) {

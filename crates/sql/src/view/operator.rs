@@ -62,6 +62,10 @@ impl StatefulOperator for DataflowOperator {
         self.dataflow.set_idle(partition.input, partition.partition, is_idle);
     }
 
+    fn event_time(&self, partition: InputPartition) -> Option<i64> {
+        self.dataflow.event_time_ms(partition.input, partition.partition)
+    }
+
     fn process(&mut self, from: InputPartition, records: &Columns, now: TimestampMs) -> Result<Vec<Output>, Rejection> {
         let InputPartition { input: source, partition } = from;
         let made = self.makers[source].make(records, partition, &Scope::ALL).map_err(rejection)?;

@@ -57,7 +57,7 @@ impl ViewTable {
         self.spec.view.as_ref().is_some_and(|view| view.key_schema.is_some())
     }
 
-    fn key_columns(&self) -> &[String] {
+    pub(crate) fn key_columns(&self) -> &[String] {
         self.spec.view.as_ref().map_or(&[], |view| &view.key_columns)
     }
 

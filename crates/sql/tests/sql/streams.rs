@@ -143,7 +143,10 @@ async fn what_streams_cannot_do_is_named() {
         ("SELECT count(*) FROM flights", "an aggregate"),
         ("SELECT carrier FROM flights GROUP BY carrier", "GROUP BY"),
         ("SELECT DISTINCT carrier FROM flights", "DISTINCT"),
-        ("SELECT f.carrier FROM flights f JOIN airlines a ON f.carrier = a.carrier", "a join"),
+        (
+            "SELECT f.carrier FROM flights f JOIN airlines a ON f.carrier = a.carrier",
+            "keep every record of both sides for ever",
+        ),
         ("SELECT carrier FROM flights ORDER BY 1", "ORDER BY"),
         ("SELECT carrier FROM flights LIMIT 1", "LIMIT"),
         ("SELECT carrier FROM flights UNION ALL SELECT carrier FROM airlines", "UNION"),

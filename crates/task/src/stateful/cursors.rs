@@ -18,6 +18,8 @@ pub(super) struct Cursor {
     pub position: InputPosition,
     /// Idleness as the operator knows it; `None` until the partition is declared.
     pub is_idle: Option<bool>,
+    /// Event time that the operator reported after the last batch.
+    pub event_time: Option<i64>,
     buffer: Option<Batch>,
     /// Number of records of `buffer` that were taken.
     taken: usize,
@@ -39,6 +41,7 @@ impl Cursor {
             outlet,
             position,
             is_idle: None,
+            event_time: None,
             buffer: None,
             taken: 0,
             end: offset,
@@ -101,8 +104,11 @@ impl Cursor {
 /// Takes the oldest buffered records and returns them with the index of their cursor. With equal timestamps a table is
 /// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise batches stay whole.
 pub(super) fn take_oldest(cursors: &mut [Cursor], is_exact: bool) -> Option<(usize, Batch)> {
-    let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| Some((cursor.head()?, !cursor.is_table, at)));
-    let (_, is_stream, at) = heads.min()?;
+    let heads = cursors
+        .iter()
+        .enumerate()
+        .filter_map(|(at, cursor)| Some((cursor.event_time, cursor.head()?, !cursor.is_table, at)));
+    let (_, _, is_stream, at) = heads.min()?;
     let opposite = cursors.iter().filter(|cursor| is_exact && cursor.is_table == is_stream);
     let time_max = opposite.filter_map(Cursor::head).min().map(|head| head.saturating_sub(i64::from(is_stream)));
     Some((at, cursors[at].take(time_max.unwrap_or(i64::MAX))?))

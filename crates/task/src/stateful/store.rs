@@ -1,7 +1,7 @@
 //! An operator with the checkpoint of its state: restore, commit, and the return to the last commit after an error.
 
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
-use super::{StatefulOperator, StatefulPlan, halt};
+use super::{InputPartition, StatefulOperator, StatefulPlan, halt};
 use crate::context::{Context, Halt};
 use crate::outlet::Job;
 use crate::transaction::Transaction;
@@ -54,6 +54,10 @@ impl Store {
         self.compute.run(async move { call(operator.lock().as_mut()) }).await.map_err(|lost| {
             Error::new(ErrorKind::Internal, format!("the operator was lost: {lost}; resume to restore its state"))
         })
+    }
+
+    pub fn event_time(&self, partition: InputPartition) -> Option<i64> {
+        self.operator.lock().event_time(partition)
     }
 
     /// Returns the pending output and the changelog records of the operator.

@@ -165,6 +165,8 @@ impl StatefulTask<'_> {
             None => self.process_records(cursor, batch.records).await?,
         };
         let offset = stop.as_ref().map_or(batch.next, |(offset, _)| *offset);
+        let id = cursor.id;
+        self.cursors[at].event_time = self.store.event_time(id);
         self.cursors[at].position = InputPosition { offset, epoch: batch.epoch };
         Ok(stop.map(|(_, error)| error))
     }

@@ -155,9 +155,9 @@ async fn errors_and_aborts_neither_count_twice_nor_restore() {
     state(&host, &key(), State::Running).await;
     let faults = [Operation::Append, Operation::End, Operation::Ended, Operation::Read];
     for round in 1..=48 {
-        node.topics.fail_next(faults[round % 4], 1 + round % 3, ErrorKind::Timeout);
         node.produce("in", i32::from(round % 5 == 0), &["a", "b"]).await;
         node.produce("more", 0, &["a"]).await;
+        node.topics.fail_next(faults[round % 4], 1 + round % 3, ErrorKind::Timeout);
         expect(&node, json!({"a": 2 * round, "b": round})).await;
     }
     assert_eq!(kind.operators.load(Ordering::SeqCst), 1);

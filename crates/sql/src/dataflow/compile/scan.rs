@@ -8,6 +8,7 @@ use crate::dataflow::operator::scan::{Latest, Scan};
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, Part, Rows};
 use crate::topic::table::TopicTable;
+use crate::view::table::ViewTable;
 use datafusion::common::Result;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::TableScan;
@@ -33,7 +34,8 @@ impl Compiler<'_> {
             self.sources[source].projection.push(index);
         }
         self.sources[source].projection.extend(&columns);
-        let keys = unique_key(layout, &columns, is_latest).into_iter().collect();
+        let of_view = provider.as_ref().and_then(|provider| view_key(provider.as_ref(), scan));
+        let keys = of_view.or_else(|| unique_key(layout, &columns, is_latest)).into_iter().collect();
         let is_log = !is_latest;
         let properties = Properties { is_append_only: is_log, is_log, reads_records: is_log, keys, times: Vec::new() };
         Ok((Operator::Scan(Scan { source, latest }), properties))
@@ -54,7 +56,14 @@ impl Compiler<'_> {
 /// Returns the topic behind a table provider, and true if only the newest record of each key counts.
 fn topic_of(provider: &dyn Any) -> Option<(&TopicTable, bool)> {
     let latest = provider.downcast_ref::<LatestTable>().map(|latest| (&latest.table, true));
-    latest.or_else(|| Some((provider.downcast_ref::<TopicTable>()?, false)))
+    let view = provider.downcast_ref::<ViewTable>().map(|view| (view.table.as_ref(), view.has_key()));
+    latest.or(view).or_else(|| Some((provider.downcast_ref::<TopicTable>()?, false)))
+}
+
+/// Returns the positions of the key columns of a view, if the scan reads them.
+fn view_key(provider: &dyn Any, scan: &TableScan) -> Option<Vec<usize>> {
+    let view = provider.downcast_ref::<ViewTable>().filter(|view| view.has_key())?;
+    view.key_columns().iter().map(|name| scan.projected_schema.as_arrow().index_of(name).ok()).collect()
 }
 
 /// Returns the positions in `columns` that identify a row, if the scan reads them.
