@@ -102,13 +102,13 @@ impl Cursor {
 }
 
 /// Takes the oldest buffered records and returns them with the index of their cursor. With equal timestamps a table is
-/// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise batches stay whole.
+/// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise tables are always
+/// first, so that a window does not close before its rows have found their partners.
 pub(super) fn take_oldest(cursors: &mut [Cursor], is_exact: bool) -> Option<(usize, Batch)> {
-    let heads = cursors
-        .iter()
-        .enumerate()
-        .filter_map(|(at, cursor)| Some((cursor.event_time, cursor.head()?, !cursor.is_table, at)));
-    let (_, _, is_stream, at) = heads.min()?;
+    let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| {
+        Some((is_exact || !cursor.is_table, cursor.event_time, cursor.head()?, !cursor.is_table, at))
+    });
+    let (.., is_stream, at) = heads.min()?;
     let opposite = cursors.iter().filter(|cursor| is_exact && cursor.is_table == is_stream);
     let time_max = opposite.filter_map(Cursor::head).min().map(|head| head.saturating_sub(i64::from(is_stream)));
     Some((at, cursors[at].take(time_max.unwrap_or(i64::MAX))?))
