@@ -9,6 +9,8 @@ mod cluster;
 mod history;
 #[path = "partitions/node.rs"]
 mod node;
+#[path = "replication/restarts.rs"]
+mod restarts;
 #[path = "replication/stuck_disk.rs"]
 mod stuck_disk;
 
