@@ -2,13 +2,13 @@
 //!
 //! The rules are those of Kafka's `PartitionChangeBuilder` with eligible leader replicas (KIP-966), with these
 //! differences: the home broker is preferred as leader, and the last in-sync replica stays in the list while it is
-//! fenced, so that the list is empty only after its disk was replaced.
+//! fenced, so that the list is empty only after that replica has lost records.
 //!
 //! A replica that leaves the in-sync replicas has all committed records at that moment. It stays eligible as long as
 //! the high watermark does not move, which is while fewer replicas than `min.insync.replicas` are in sync.
 
 use crate::record::{EligibleLeaders, PartitionChange};
-use crate::{Image, Partition, Record, Topic};
+use crate::{Image, Partition, Record, Topic, log_reports};
 use millstream_types::{BrokerId, PartitionIndex};
 
 /// Records that a broker has lost since it was in sync.
@@ -17,7 +17,7 @@ pub(crate) enum Lost {
     None,
     /// The broker's machine failed, so the newest records may be missing.
     Newest(BrokerId),
-    /// The broker has an empty data folder.
+    /// The broker has an empty data folder, or files of the log are missing.
     All(BrokerId),
 }
 
@@ -75,6 +75,9 @@ impl<'a> Election<'a> {
         if next.leader != now.leader {
             next.leader_epoch = now.leader_epoch.next();
         }
+        if !next.isr.is_empty() {
+            next.log_reports.clear();
+        }
         if next != *now {
             next.partition_epoch = now.partition_epoch + 1;
         }
@@ -85,6 +88,8 @@ impl<'a> Election<'a> {
     fn keep_last(&self, now: &Partition, next: &mut Partition) {
         if !next.elr.is_empty() {
             next.isr = vec![next.elr.remove(0)];
+        } else if let Some(complete) = log_reports::most_complete(next) {
+            next.isr = vec![complete];
         } else if !matches!(self.lost, Lost::All(_)) || next.replicas.len() == 1 {
             // No replica is known to be better, so the one that lost its newest records is the best candidate.
             next.isr = now.isr.iter().copied().filter(|one| next.replicas.contains(one)).take(1).collect();
@@ -135,5 +140,10 @@ pub(crate) fn changes(topic: &Topic, index: PartitionIndex, now: &Partition, nex
         partition: index,
         replicas: next.elr,
     }));
-    std::iter::once(change).chain(eligible).collect()
+    let reports = (next.log_reports != now.log_reports).then_some(Record::LogReports {
+        topic: topic.id,
+        partition: index,
+        reports: next.log_reports,
+    });
+    std::iter::once(change).chain(eligible).chain(reports).collect()
 }

@@ -5,7 +5,7 @@ mod replay;
 mod snapshot;
 
 use crate::quotas::Entity;
-use crate::record::{BrokerRecord, Listener, SchemaReference, SchemaType};
+use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
 use crate::{Error, Map};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
@@ -129,7 +129,7 @@ impl Topic {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Partition {
     /// Leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
@@ -139,11 +139,13 @@ pub struct Partition {
     pub partition_epoch: i32,
     /// Replicas. The first one is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// In-sync replicas, which have all acknowledged records. Empty after the disk of the last one was replaced.
+    /// In-sync replicas, which have all acknowledged records. Empty after the last one has lost records.
     pub isr: Vec<BrokerId>,
     /// Eligible leader replicas (KIP-966). They are not in sync but have all committed records, because the leader must
     /// not move the high watermark while this list is not empty.
     pub elr: Vec<BrokerId>,
+    /// Logs of the replicas, collected for an election after the last eligible replica has lost records.
+    pub log_reports: Vec<LogReport>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

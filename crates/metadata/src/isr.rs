@@ -1,13 +1,13 @@
 //! Changes of in-sync replicas that a leader asks for (Kafka's AlterPartition with KIP-841 and KIP-903).
 
 use crate::election::{Election, changes};
-use crate::{Decision, Error, Image, Partition, Record, brokers};
+use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Request of a leader to change the in-sync replicas of its partitions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AlterIsr {
     /// Leader of the partitions.
     pub broker: BrokerId,
@@ -17,7 +17,7 @@ pub struct AlterIsr {
 }
 
 /// New in-sync replicas of one partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IsrChange {
     pub partition: TopicPartition,
     /// Epoch in which the sender leads the partition.
@@ -65,9 +65,25 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
             true => next(image, request.broker, change),
             false => Err(IsrRefused::Invalid { reason: format!("{} is named twice", change.partition) }),
         };
+        if matches!(outcome, Err(IsrRefused::Ineligible { .. })) {
+            records.push(outdate(change));
+        }
         outcomes.push((change.partition, outcome.map(|change| records.extend(change))));
     }
     Ok(Decision::new(records, outcomes))
+}
+
+/// Raises the partition epoch, so that a refusal is final. The leader stops waiting for a refused replica, but an earlier
+/// attempt of the same request can still arrive after its time limit, when the broker is not fenced any more.
+fn outdate(change: &IsrChange) -> Record {
+    Record::PartitionChange(PartitionChange {
+        topic: change.partition.topic,
+        partition: change.partition.partition,
+        partition_epoch: change.partition_epoch + 1,
+        leader: None,
+        isr: None,
+        replicas: None,
+    })
 }
 
 fn next(image: &Image, sender: BrokerId, change: &IsrChange) -> Result<Vec<Record>, IsrRefused> {

@@ -19,6 +19,7 @@ mod image;
 mod isr;
 mod join;
 pub mod leaders;
+mod log_reports;
 mod map;
 pub mod partitions;
 mod placement;
@@ -38,7 +39,9 @@ pub use error::Error;
 pub use image::{Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic};
 pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
+pub use log_reports::ReportLogs;
 pub use map::Map;
+pub use record::LogReport;
 pub use record::{
     BrokerConfigRecord, BrokerRecord, CLUSTER_LISTENER, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,
     EligibleLeaders, GroupConfigRecord, Listener, PartitionChange, PartitionRecord, Record, SchemaRecord,

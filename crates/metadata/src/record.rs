@@ -8,7 +8,8 @@ use crate::Error;
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, PartitionIndex, ProducerId, TopicId,
+    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerId,
+    TopicId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,6 +61,9 @@ pub enum Record {
     /// Replaces the eligible leader replicas of a partition (KIP-966).
     #[serde(rename = "eligible-leaders.1")]
     EligibleLeaders(EligibleLeaders),
+    /// Replaces the reports of a partition whose last eligible replica has lost records.
+    #[serde(rename = "log-reports.1")]
+    LogReports { topic: TopicId, partition: PartitionIndex, reports: Vec<LogReport> },
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },
@@ -211,6 +215,19 @@ pub struct PartitionChange {
     /// New replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Vec<BrokerId>>,
+}
+
+/// Log of one replica, as its broker has described it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LogReport {
+    pub broker: BrokerId,
+    /// Leader epoch of the last record.
+    pub last_epoch: LeaderEpoch,
+    pub log_end: Offset,
+    pub high_watermark: Offset,
+    /// Set if files of the log were deleted or cut.
+    pub has_lost_records: bool,
 }
 
 /// Eligible leader replicas of a partition.

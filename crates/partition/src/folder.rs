@@ -41,6 +41,8 @@ pub(crate) struct Folder {
     pub(crate) writing: tokio::sync::Mutex<()>,
     /// Serializes writes of the other checkpoint files.
     pub(crate) checkpointing: tokio::sync::Mutex<()>,
+    /// Notified when the high watermark of a partition with several replicas has moved.
+    pub(crate) high_watermark_moved: tokio::sync::Notify,
     /// Number of logs that could not be written at the last check.
     pub(crate) offline: AtomicUsize,
     /// Set after a failed write. The next check tests whether the folder takes writes.
@@ -78,6 +80,7 @@ impl Folder {
             place,
             writing: tokio::sync::Mutex::new(()),
             checkpointing: tokio::sync::Mutex::new(()),
+            high_watermark_moved: tokio::sync::Notify::new(),
             offline: AtomicUsize::new(0),
             is_suspect: AtomicBool::new(false),
             refused_bytes: AtomicU64::new(0),

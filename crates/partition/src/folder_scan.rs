@@ -5,9 +5,9 @@ use crate::Error;
 use crate::checkpoint::{self, CLEANED, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID};
 use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
-use crate::moving;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
+use crate::{high_watermarks, moving};
 use millstream_metadata::Image;
 use millstream_runtime::EntryKind;
 use millstream_storage::{folder_name, parse_folder_name, parse_future_folder_name, remove_deleted, topic_of};
@@ -26,7 +26,8 @@ pub(crate) async fn begin(shared: &Arc<Shared>, image: &Image, folder: &Arc<Fold
     let stored = checkpoint::read_if_usable(disk, &path.join(HIGH_WATERMARKS), consequence).await;
     shared.high_watermarks.lock().extend(stored);
     let consequence = "partitions whose folder is missing are created again, empty";
-    let by_id = checkpoint::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
+    let mut by_id = checkpoint::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
+    by_id.extend(high_watermarks::read(shared, folder).await?);
     for (replica, offset) in by_id {
         let mut known = shared.known_ends.lock();
         let end = known.entry(replica).or_default();

@@ -3,7 +3,7 @@
 use crate::folder::Folder;
 use crate::partition::{Partition, Parts};
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, folder_scan, roles};
+use crate::{Error, Meter, PartitionHandle, folder_scan, lost_records, roles};
 use futures::StreamExt;
 use millstream_metadata::Topic;
 use millstream_storage::{Error as LogError, Log, LogId, Recovery};
@@ -62,6 +62,7 @@ pub(crate) async fn in_trips(
     for error in outcomes.into_iter().filter_map(Result::err) {
         tracing::error!(%error, "opening partitions panicked; some are not served; this is a bug in Millstream");
     }
+    lost_records::report_losses(shared).await;
     usable.load(Ordering::Relaxed)
 }
 
@@ -96,10 +97,7 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
         None => open_somewhere(&shared, &topic, index, left).await.map(PartitionHandle),
     };
     let slot = match opened {
-        Ok(replica) => {
-            roles::give_role(&shared, &replica.0);
-            Slot::Open(replica)
-        }
+        Ok(replica) => Slot::Open(replica),
         Err(error) => {
             // An offline folder is logged once, not for each of its partitions.
             if !matches!(error, Error::FolderOffline { .. } | Error::FolderGone { .. }) {
@@ -112,6 +110,13 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
         Slot::Open(replica) => Some(replica.0.clone()),
         Slot::Failed(_) => None,
     };
+    // The files of a log that has only moved were open all the time.
+    if !matches!(left, ShutdownState::New | ShutdownState::Known(Recovery::CLEAN)) {
+        lost_records::note(&shared, &topic, id, &slot);
+    }
+    if let Some(replica) = &opened {
+        roles::give_role(&shared, replica);
+    }
     shared.partitions.write().insert(id, slot);
     // An image that came before the insertion was not applied to this replica.
     if let Some(replica) = &opened {
@@ -186,9 +191,12 @@ async fn open_partition(
     if log.unflushed_records() >= log.config().flush_messages {
         log.flush().await.map_err(failed)?;
     }
-    let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0)).unwrap_or_default();
+    let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0));
     // A partition that was assigned to this broker after its start has no files yet.
-    if !matches!(left, ShutdownState::New) && log.log_end() < known_end {
+    let known_end = known_end.filter(|_| !matches!(left, ShutdownState::New));
+    if let Some(known_end) = known_end
+        && log.log_end() < known_end
+    {
         let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
         continue_log(&log, known_end, (recovery, replicas)).await.map_err(failed)?;
     }
@@ -202,7 +210,7 @@ async fn open_partition(
         meter: Meter::new(&shared.metrics, &topic.name),
         local: shared.config.local,
         isr_changes: shared.isr_changes.clone(),
-        high_watermark: stored.unwrap_or(Offset::ZERO),
+        high_watermark: known_end.or(stored).unwrap_or(Offset::ZERO),
     });
     let partition = partition.await?;
     if !is_anew {

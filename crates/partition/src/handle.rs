@@ -112,14 +112,14 @@ impl PartitionHandle {
         Appending::begin(partition, batches, &options)
     }
 
-    /// Waits until every in-sync replica has all records before `next`, for at most `limit` after `begun`.
-    pub(crate) async fn confirmed(&self, next: Offset, begun: Duration, limit: Duration) -> Result<(), Error> {
+    /// Waits until every in-sync replica has the appended records, for at most `limit` after `begun`.
+    pub(crate) async fn confirmed(&self, appended: &Appended, begun: Duration, limit: Duration) -> Result<(), Error> {
         let partition = &self.0;
         let confirmed = async {
             loop {
-                let mut waiting = partition.waiting_appends.add(next);
+                let mut waiting = partition.waiting_appends.add(appended.next_offset);
                 partition.check_open()?;
-                if self.is_committed(next)? {
+                if self.is_committed(appended)? {
                     return Ok(());
                 }
                 waiting.woken().await;
@@ -134,10 +134,16 @@ impl PartitionHandle {
         }
     }
 
-    /// Returns whether every in-sync replica has all records before `next`.
-    pub(crate) fn is_committed(&self, next: Offset) -> Result<bool, Error> {
+    /// Returns whether every in-sync replica has the appended records.
+    pub(crate) fn is_committed(&self, appended: &Appended) -> Result<bool, Error> {
         let min_isr = self.0.log.config().min_insync_replicas;
-        let committed = self.0.replica.lock().committed(next, min_isr).map_err(|error| self.0.refused(error))?;
+        let replica = self.0.replica.lock();
+        let (local, leader, epoch) = (replica.local(), replica.assignment().leader, replica.leader_epoch());
+        if epoch != appended.leader_epoch {
+            // Even if this broker leads again, a leader in between may have replaced the records.
+            return Err(self.0.refused(millstream_replica::Error::NotLeader { local, leader, epoch }));
+        }
+        let committed = replica.committed(appended.next_offset, min_isr).map_err(|error| self.0.refused(error))?;
         Ok(committed == Committed::Yes)
     }
 

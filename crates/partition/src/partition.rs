@@ -65,6 +65,8 @@ pub(crate) struct Partition {
     pub(crate) is_leaving: AtomicBool,
     /// Offset below which the object store has everything.
     pub(crate) tiered_to: AtomicI64,
+    /// Number of damaged ranges of the log that the gauge of the node includes.
+    pub(crate) counted_damage: AtomicI64,
 }
 
 /// Arguments of [`Partition::new`].
@@ -119,6 +121,7 @@ impl Partition {
             high_watermark,
             closed: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            counted_damage: AtomicI64::new(0),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
         }))
     }
@@ -156,6 +159,9 @@ impl Partition {
             self.waiting_appends.confirm(now);
             // Followers get the high watermark with their next records.
             self.observers.note(false);
+            if replica.assignment().replicas.len() > 1 {
+                self.folder.high_watermark_moved.notify_one();
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_metadata::ReportLogs;
 pub use millstream_metadata::{IsrChange, IsrRefused};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 use std::sync::Arc;
@@ -25,6 +26,13 @@ pub trait Controller: Send + Sync {
     /// The controller did not answer. Some or all changes may have been applied.
     async fn alter_isr(&self, changes: Vec<IsrChange>)
     -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String>;
+
+    /// Describes logs of this broker. Returns whether all reports were of the current leader epochs, after the image of
+    /// this node has their effects.
+    ///
+    /// # Errors
+    /// The controller did not answer.
+    async fn report_logs(&self, request: ReportLogs) -> Result<bool, String>;
 
     /// Epoch of this broker's registration.
     fn broker_epoch(&self) -> BrokerEpoch;

@@ -6,7 +6,7 @@ use crate::folder_health::{self, HealthCheck};
 use crate::folders::ReplicaLocation;
 use crate::follow::{self, is_of_the_disk};
 use crate::service::{Shared, Slot};
-use crate::upkeep;
+use crate::{lost_records, upkeep};
 use millstream_storage::Recovery;
 use millstream_types::TopicPartition;
 use std::sync::Arc;
@@ -31,6 +31,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     for id in offline {
         back += usize::from(reopen_one(shared, id).await);
     }
+    lost_records::report_losses(shared).await;
     if back > 0 {
         folder.offline.fetch_sub(back.min(folder.offline.load(Ordering::Relaxed)), Ordering::Relaxed);
         upkeep::count(shared);
@@ -61,6 +62,8 @@ async fn reopen_one(shared: &Arc<Shared>, id: TopicPartition) -> bool {
         if handle.0.log.failure().is_none() || !handle.0.log.disk_takes_writes().await {
             return false;
         }
+        let high_watermark = handle.bounds().high_watermark;
+        shared.high_watermarks.lock().insert((topic.name.to_string(), id.partition.0), high_watermark);
         handle.0.close();
         handle.0.log.retire().await;
         shared.cleaners.keep(&handle.0, &handle.0.folder);

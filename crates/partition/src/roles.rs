@@ -217,7 +217,7 @@ fn ours<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = Partit
     topic.partitions().filter(|(_, partition)| partition.replicas.contains(&config.local)).map(|(index, _)| index)
 }
 
-fn open(shared: &Shared, id: TopicPartition) -> Option<PartitionHandle> {
+pub(crate) fn open(shared: &Shared, id: TopicPartition) -> Option<PartitionHandle> {
     match shared.partitions.read().get(&id) {
         Some(Slot::Open(replica)) => Some(replica.clone()),
         Some(Slot::Failed(_)) | None => None,
@@ -227,6 +227,9 @@ fn open(shared: &Shared, id: TopicPartition) -> Option<PartitionHandle> {
 /// Applies the state and the options that a partition has in the latest image to its replica. Returns whether the leader
 /// has changed.
 pub(crate) fn give_role(shared: &Shared, partition: &Arc<Partition>) -> bool {
+    if shared.unreported_losses.lock().contains(&partition.id) {
+        return false;
+    }
     // Without the lock, one of two callers could apply an older image after a newer one.
     let _giving = shared.giving_role.lock();
     let topic = shared.image.borrow().topic(partition.id.topic).cloned();

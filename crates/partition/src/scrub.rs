@@ -33,8 +33,6 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     }
     let (owned, shutdown) = (shared.clone(), shared.tasks.shutdown());
     shared.tasks.spawn("scrubber", async move {
-        // Batches that recovery did not verify are checked at every read until this scrub has finished.
-        scrub_logs(&owned, Part::Unchecked).await;
         let mut wait = interval.min(FIRST_AFTER);
         loop {
             tokio::select! {
@@ -73,6 +71,7 @@ async fn scrub_logs(shared: &Arc<Shared>, part: Part) {
         }
         if let Some(scrubbed) = scrub(shared, &handle, part).await {
             shared.metrics.counter(&LOG_SCRUBBED_BYTES, &[]).add(scrubbed.bytes);
+            handle.0.count_damage();
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::moving::Moves;
 use crate::roles::{PendingLogChanges, Roles};
 use crate::scrub::Scrubber;
 use crate::{
-    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, meter, moving, reopen, roles,
-    scrub, upkeep,
+    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, lost_records, meter, moving,
+    reopen, roles, scrub, upkeep,
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
@@ -20,7 +20,7 @@ use millstream_runtime::{Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use millstream_types::{PartitionIndex, TopicPartition};
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) high_watermarks: Mutex<checkpoint::Offsets>,
     /// The same by topic id. A log never hands out an offset below.
     pub(crate) known_ends: Mutex<checkpoint::Offsets>,
+    /// Replicas that have lost records. They get no role until the controller knows that.
+    pub(crate) unreported_losses: Mutex<BTreeSet<TopicPartition>>,
     pub(crate) cleaners: Cleaners,
     pub(crate) scrubber: Scrubber,
     pub(crate) moves: Moves,
@@ -109,6 +111,7 @@ impl Partitions {
             partitions: RwLock::default(),
             high_watermarks: Mutex::default(),
             known_ends: Mutex::default(),
+            unreported_losses: Mutex::default(),
             cleaners,
             scrubber,
             moves,
@@ -135,6 +138,7 @@ impl Partitions {
         shared.tasks.spawn("logs follow the image", roles::run_log_changes(shared.clone()));
         upkeep::spawn(&shared);
         isr_changes::spawn(&shared);
+        lost_records::spawn(&shared);
         cleaner::spawn(&shared);
         scrub::spawn(&shared);
         Ok(Self(shared))

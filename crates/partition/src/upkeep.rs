@@ -4,7 +4,7 @@ use crate::checkpoint::{self, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS
 use crate::folder::Folder;
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Bounds, Error, PartitionHandle, cleaner, producers, reopen};
+use crate::{Bounds, Error, PartitionHandle, cleaner, high_watermarks, producers, reopen};
 use bytes::Bytes;
 use millstream_runtime::{refill_reserve, release_reserve};
 use millstream_storage::{Error as LogError, Log};
@@ -56,6 +56,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     ];
     for folder in shared.folders.all() {
         spawn_prompt_flusher(shared, folder);
+        shared.tasks.spawn_until_stopped("high watermarks", high_watermarks::keep(shared.clone(), folder.clone()));
         for (name, interval, round) in rounds {
             let (owned, folder, shutdown) = (shared.clone(), folder.clone(), shared.tasks.shutdown());
             // Shutdown interrupts the wait between two rounds, but not a round.

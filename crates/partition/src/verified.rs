@@ -1,5 +1,5 @@
-//! Verified reads for internal readers: returns batches in memory after a check of each one. Kafka clients verify the
-//! batches of a fetch themselves; coordinators, tasks and queries rely on this module.
+//! Verified reads for internal readers: returns batches in memory after a check of each one. Coordinators, tasks and
+//! queries rely on this module. Fetches of Kafka clients are checked only for records of an earlier process, by the log.
 
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use millstream_record::{Batch, check_stored};
 use millstream_storage::Error as LogError;
 use millstream_types::{ErrorKind, Offset};
+use std::sync::atomic::Ordering;
 
 impl PartitionHandle {
     /// Reads whole batches and verifies their CRC, header and order. A read ends before a damaged batch, and the next
@@ -63,11 +64,19 @@ impl PartitionHandle {
 }
 
 impl Partition {
+    /// Updates the gauge of damaged batches. Returns whether the log has found new damage.
+    pub(crate) fn count_damage(&self) -> bool {
+        let known = i64::try_from(self.log.damage_count()).unwrap_or(i64::MAX);
+        let new = known - self.counted_damage.swap(known, Ordering::Relaxed);
+        self.meter.damaged_batches.add(new);
+        new > 0
+    }
+
     /// Checks the batches of a read from `from` after one of them was found to be damaged. New damage is logged and
     /// counted.
     pub(crate) async fn find_damage(&self, from: Offset, max_bytes: usize) -> Result<(), LogError> {
         let found = self.log.check_near(from, max_bytes).await?;
-        self.meter.damaged_batches.add(i64::try_from(found.len()).unwrap_or(i64::MAX));
+        self.count_damage();
         for damage in found {
             tracing::error!(partition = %self.name, error = %damage.error(), "a reader found damaged records; they are not served from this disk");
         }

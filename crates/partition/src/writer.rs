@@ -120,9 +120,9 @@ impl Appending {
         let appended = (&mut self.answered).await.unwrap_or_else(closed)?;
         if self.acks == Acks::All {
             let handle = self.partition();
-            if !handle.is_committed(appended.next_offset)? {
+            if !handle.is_committed(&appended)? {
                 // Boxed to keep the future small. A partition without other replicas never gets here.
-                Box::pin(handle.confirmed(appended.next_offset, self.begun, self.timeout)).await?;
+                Box::pin(handle.confirmed(&appended, self.begun, self.timeout)).await?;
             }
         }
         Ok(appended)

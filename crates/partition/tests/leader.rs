@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use futures::FutureExt;
 use millstream_metadata::{
-    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, TopicRecord,
+    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, TopicRecord,
 };
 use millstream_partition::{
     AppendOptions, Appended, ChangedPartitions, ClusterPorts, Config, Controller, Deps, Error, FetchPosition, Folders,
@@ -59,6 +59,12 @@ impl Controller for TestController {
             *silent -= 1;
             return Err("no answer".to_owned());
         }
+        Ok(decision.answer)
+    }
+
+    async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {
+        let decision = request.decide(&self.image.borrow().clone()).unwrap();
+        self.decide(&decision.records);
         Ok(decision.answer)
     }
 

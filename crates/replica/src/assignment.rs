@@ -3,7 +3,7 @@
 use millstream_types::{BrokerId, LeaderEpoch, Offset};
 
 /// Leader and replicas of a partition, as in the metadata image.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Assignment {
     /// Leader, or `BrokerId::NONE`.
     pub leader: BrokerId,

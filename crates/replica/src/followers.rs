@@ -26,7 +26,7 @@ pub struct SyncRules {
 }
 
 /// Progress of one follower.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Follower {
     /// Epoch of the registration under which the follower has fetched, or `NONE`.
     pub broker_epoch: BrokerEpoch,
@@ -78,7 +78,7 @@ impl Follower {
 }
 
 /// Followers by broker. Empty on a broker that does not lead.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Hash)]
 pub(crate) struct Followers(pub(crate) BTreeMap<BrokerId, Follower>);
 
 impl Followers {

@@ -27,7 +27,7 @@ pub enum Committed {
 }
 
 /// One partition's replica on this broker.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Hash)]
 pub struct Replica {
     local: BrokerId,
     assignment: Assignment,
@@ -192,8 +192,10 @@ impl Replica {
         self.advance(min_isr)
     }
 
-    /// Updates the log end after a local truncation.
+    /// Updates the log end after a local truncation. A replica that copies its lost first records again ends below its
+    /// former log start.
     pub fn truncated(&mut self, log_end: Offset) {
+        self.log_start = self.log_start.min(log_end);
         self.log_end = log_end;
         self.high_watermark = self.high_watermark.min(log_end);
     }

@@ -43,6 +43,7 @@ use crate::segment::Segment;
 use bytes::Bytes;
 use millstream_runtime::Runtime;
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicPartition};
+pub(crate) use missing::add as add_range;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -42,6 +42,8 @@ pub struct Segment {
     damages: Mutex<Vec<Damage>>,
     /// Start of the file that has not been checked since the segment was opened.
     unchecked: Mutex<Extent>,
+    /// Parts of `unchecked` that reads have checked since: disjoint ranges of about a megabyte or more.
+    verified: Mutex<Vec<std::ops::Range<u64>>>,
 }
 
 /// Largest timestamp of a segment and the last offset of its batch.
@@ -115,6 +117,7 @@ impl Segment {
             times: Index::closed(runtime.disk.clone(), names::file(folder, base, Suffix::TimeIndex)),
             tail: Mutex::new(tail),
             damages: Mutex::default(),
+            verified: Mutex::default(),
             unchecked: Mutex::new(Extent { size: 0, next: base }),
         })
     }

@@ -43,6 +43,9 @@ impl Image {
             Record::EligibleLeaders(record) => {
                 self.partition_mut(record.topic, record.partition)?.elr.clone_from(&record.replicas);
             }
+            Record::LogReports { topic, partition, reports } => {
+                self.partition_mut(*topic, *partition)?.log_reports.clone_from(reports);
+            }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::Home { broker } => self.home = *broker,
             Record::Node { node, directory } => {
@@ -120,6 +123,7 @@ impl Image {
             replicas: record.replicas.clone(),
             isr: record.isr.clone(),
             elr: Vec::new(),
+            log_reports: Vec::new(),
         });
         Ok(())
     }

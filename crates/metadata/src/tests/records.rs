@@ -68,6 +68,20 @@ fn stored_texts_of_clusters_are_golden() {
             r#"[{"node.1":{"node":2,"directory":"00000000-0000-0000-0000-000000000003"}}]"#,
         ),
         (
+            Record::LogReports {
+                topic: id,
+                partition: PartitionIndex(0),
+                reports: vec![crate::LogReport {
+                    broker: BrokerId(3),
+                    last_epoch: LeaderEpoch(1),
+                    log_end: millstream_types::Offset(7),
+                    high_watermark: millstream_types::Offset(6),
+                    has_lost_records: true,
+                }],
+            },
+            r#"[{"log-reports.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"reports":[{"broker":3,"last_epoch":1,"log_end":7,"high_watermark":6,"has_lost_records":true}]}}]"#,
+        ),
+        (
             Record::FixedReplication { topic: id },
             r#"[{"fixed-replication.1":{"topic":"00000000-0000-0000-0000-000000000001"}}]"#,
         ),

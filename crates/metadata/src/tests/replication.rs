@@ -8,10 +8,12 @@ use crate::join::join;
 use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
-    AUTOMATIC, AlterIsr, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener, Partition, Record,
-    encode, topics,
+    AUTOMATIC, AlterIsr, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener, LogReport,
+    Partition, Record, ReportLogs, encode, topics,
 };
-use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{
+    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+};
 use uuid::Uuid;
 
 const HOME: BrokerId = BrokerId(1);
@@ -205,6 +207,50 @@ fn wrong_isr_changes_are_refused() {
     let outcomes = commit(&mut image, decided);
     assert!(matches!(&*outcomes, [(_, Ok(())), (_, Err(IsrRefused::Invalid { .. }))]), "{outcomes:?}");
     assert_eq!(seen(&image), (1, vec![1, 2], vec![]));
+}
+
+#[test]
+fn a_late_copy_of_a_refused_isr_change_is_refused() {
+    let mut image = cluster(2);
+    topic(&mut image, assigned(&[&[1, 2]]), &[]);
+    stop(&mut image, 2);
+    let both = request(&image, &[1, 2]);
+    assert_eq!(alter_isr(&mut image, &both), Err(IsrRefused::Ineligible { broker: BrokerId(2) }));
+    unfence(&mut image, 2);
+    assert!(matches!(alter_isr(&mut image, &both), Err(IsrRefused::StalePartitionEpoch { .. })));
+}
+
+/// Reports a log whose records up to `end` are committed.
+fn report(image: &mut Image, id: i32, end: i64, has_lost_records: bool) {
+    let (broker, log_end) = (BrokerId(id), Offset(end));
+    let log = LogReport { broker, last_epoch: LeaderEpoch(0), log_end, high_watermark: log_end, has_lost_records };
+    let of =
+        |leader_epoch| ReportLogs { broker, broker_epoch: epoch(image, id), logs: vec![(first(), leader_epoch, log)] };
+    let stale = of(LeaderEpoch::NONE).decide(image).unwrap();
+    assert!(!stale.answer && stale.records.is_empty());
+    let decided = of(state(image).leader_epoch).decide(image);
+    assert!(commit(image, decided));
+}
+
+#[test]
+fn only_a_complete_log_follows_the_last_in_sync_replica() {
+    for (ends, leader) in [([5, 7], 3), ([8, 7], 2), ([5, 6], -1)] {
+        let mut image = cluster(3);
+        topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
+        let alone = request(&image, &[1]);
+        alter_isr(&mut image, &alone).unwrap();
+        report(&mut image, 1, 7, true);
+        report(&mut image, 2, ends[0], false);
+        assert_eq!(seen(&image), (-1, vec![], vec![]), "broker 3 may have more");
+        let mut restored = Image::default();
+        restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
+        assert_eq!(restored, image, "a snapshot keeps the reports");
+        report(&mut image, 3, ends[1], false);
+        assert_eq!(seen(&image).0, leader, "{ends:?}");
+        report(&mut image, 1, 7, false);
+        assert_eq!(seen(&image).0, leader.max(1), "restored files count if nobody leads");
+        assert_eq!(state(&image).log_reports, []);
+    }
 }
 
 #[test]

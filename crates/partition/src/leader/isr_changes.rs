@@ -129,6 +129,7 @@ async fn send(shared: &Shared, controller: &dyn Controller) {
                             one.accepted(shared);
                         }
                         Err(refused) => {
+                            needs_pause = true;
                             tracing::debug!(partition = %one.partition.name, %refused, "the controller refused a change of in-sync replicas");
                         }
                     }

@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{
-    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, TopicConfigRecord, TopicRecord,
+    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, TopicConfigRecord,
+    TopicRecord,
 };
 use millstream_partition::{
     AppendOptions, Appended, ClusterPorts, Config, Controller, Deps, Error, Folders, FollowerFetch, FollowerRead,
@@ -350,6 +351,12 @@ impl Controller for Link {
             !decision.records.is_empty()
         });
         answer
+    }
+
+    async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {
+        let decision = request.decide(&self.world.image.borrow().clone()).unwrap();
+        self.world.decide(&decision.records);
+        Ok(decision.answer)
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use millstream_broker::LeaderClient;
-use millstream_metadata::AlterIsr;
+use millstream_metadata::{AlterIsr, ReportLogs};
 use millstream_partition::{ClusterPorts, Controller, IsrChange, IsrRefused};
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
@@ -26,6 +26,10 @@ impl Controller for IsrController {
         changes: Vec<IsrChange>,
     ) -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String> {
         let request = AlterIsr { broker: self.0.node_id(), broker_epoch: self.broker_epoch(), changes };
+        self.0.ask(request).await.map_err(|error| error.to_string())
+    }
+
+    async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {
         self.0.ask(request).await.map_err(|error| error.to_string())
     }
 

@@ -54,7 +54,7 @@ pub fn find(listing: &Listing, bases: &[Offset], stored: &mut Checkpoint, expect
 }
 
 /// Adds a range to a list of disjoint ranges in order.
-pub fn add(missing: &mut Vec<Range<Offset>>, mut range: Range<Offset>) {
+pub fn add<T: Ord + Copy>(missing: &mut Vec<Range<T>>, mut range: Range<T>) {
     if range.start >= range.end {
         return;
     }

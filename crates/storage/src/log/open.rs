@@ -239,6 +239,13 @@ async fn stored_or_derived(
     Ok(derived)
 }
 
+/// Marks a segment that was opened without a scan. Its file may have changed while no node had it open, and many Kafka
+/// clients do not check CRCs.
+fn unchecked(segment: Segment) -> Segment {
+    segment.set_unchecked(segment.extent());
+    segment
+}
+
 struct Opener<'a> {
     runtime: &'a Runtime,
     folder: &'a Path,
@@ -293,14 +300,14 @@ impl Opener<'_> {
     async fn open_one(&mut self, base: Offset, next: Option<Offset>) -> Result<(Segment, Option<Cut>), Error> {
         if self.recovery.clean && next.is_none() {
             if let Some(segment) = Segment::open_clean(self.runtime, self.folder, base, self.jitter_ms()).await? {
-                return Ok((segment, None));
+                return Ok((unchecked(segment), None));
             }
             tracing::warn!(folder = %self.folder.display(), "the log was closed cleanly, but its end has changed since; checking the last segment");
         }
         if let Some(next) = next {
             let is_settled = self.recovery.clean || next < self.recovery_point;
             if is_settled && self.listing.has_indexes(base) {
-                return Ok((Segment::open_closed(self.runtime, self.folder, base, next).await?, None));
+                return Ok((unchecked(Segment::open_closed(self.runtime, self.folder, base, next).await?), None));
             }
         }
         let trust = Trust {

@@ -54,7 +54,7 @@ impl Log {
         self.0.segments().iter().map(|segment| segment.damage_count()).sum()
     }
 
-    /// Returns whether any records have been unchecked since the log was opened after a kill.
+    /// Returns whether any records have been unchecked since the log was opened.
     #[must_use]
     pub fn has_unchecked(&self) -> bool {
         self.0.segments().iter().any(|segment| segment.unchecked().size > 0)
@@ -71,7 +71,7 @@ impl Log {
         self.0.segments().iter().for_each(|segment| segment.set_unchecked(segment.extent()));
     }
 
-    /// Checks the records that were not checked when the log was opened after a kill. Until then each read checks them.
+    /// Checks the records that were not checked when the log was opened. Until then reads check them.
     /// Returns `None` if the node is stopping.
     ///
     /// # Errors

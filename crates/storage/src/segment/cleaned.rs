@@ -46,6 +46,7 @@ impl Segment {
             times: Index::writing(runtime.disk.clone(), index(Suffix::TimeIndex), create(Suffix::TimeIndex).await?),
             tail: Mutex::new(tail),
             damages: Mutex::default(),
+            verified: Mutex::default(),
             unchecked: Mutex::new(Extent { size: 0, next: base }),
         })
     }

@@ -1,7 +1,8 @@
-//! Checks batches of a segment: all of them periodically, and those that were not checked at opening before each read.
+//! Checks batches of a segment: all of them periodically, and those that were not checked at opening before their first read.
 
 use super::{Damage, Extent, Segment};
 use crate::error::Error;
+use crate::log::add_range;
 use crate::pace::Pace;
 use crate::scan::{BatchPosition, RECOVERY_CHUNK_BYTES};
 use millstream_types::Offset;
@@ -29,7 +30,7 @@ impl Segment {
         Ok(self.look((0, self.base), extent.size, extent, None).await?.unwrap_or_default())
     }
 
-    /// Checks the batches that were not checked when the segment was opened. Until then each read checks them.
+    /// Checks the batches that were not checked when the segment was opened. Until then reads check them.
     pub async fn scrub_unchecked(&self, pace: &Pace) -> Result<Option<Vec<Damage>>, Error> {
         let unchecked = self.unchecked();
         let Some(found) = self.look((0, self.base), unchecked.size, unchecked, Some(pace)).await? else {
@@ -47,16 +48,19 @@ impl Segment {
         if start.position >= unchecked.size {
             return Ok(max_bytes);
         }
-        let max_bytes = max_bytes.min(RECOVERY_CHUNK_BYTES);
-        let limit = start.position.saturating_add(max_bytes as u64).max(start.end());
-        let known = self.damage_from(start).map_or(unchecked.size, |known| known.bytes.start.min(unchecked.size));
-        let until = known.min(limit);
+        let end = |bytes: usize| start.position.saturating_add(bytes as u64).max(start.end()).min(unchecked.size);
+        if self.verified.lock().iter().any(|range| range.start <= start.position && end(max_bytes) <= range.end) {
+            return Ok(max_bytes);
+        }
+        let known = self.damage_from(start).map_or(u64::MAX, |known| known.bytes.start);
+        let until = known.min(end(RECOVERY_CHUNK_BYTES));
         if start.position < until
             && let Some(found) = self.look((start.position, start.base), until, unchecked, None).await?
         {
             self.add_damages(found);
+            add_range(&mut self.verified.lock(), start.position..until);
         }
-        Ok(max_bytes)
+        Ok(if until == unchecked.size { max_bytes } else { max_bytes.min(RECOVERY_CHUNK_BYTES) })
     }
 
     /// Checks about `max_bytes` of batches from the one that contains `from`. Returns newly found damage and adds it to
@@ -83,6 +87,7 @@ impl Segment {
     }
 
     pub fn set_unchecked(&self, extent: Extent) {
+        self.verified.lock().clear();
         *self.unchecked.lock() = extent;
     }
 }

@@ -1,0 +1,127 @@
+//! Reports logs to the controller, so that a replica that has lost records never leads intact ones, which would delete theirs.
+//!
+//! ```text
+//!   open log --records are missing--> no role --report--> not eligible any more --> role: copies the records again
+//!   image: the last eligible replica has lost records --> every replica reports its log --> election
+//! ```
+
+use crate::roles;
+use crate::service::{Shared, Slot};
+use millstream_metadata::{Image, LogReport, ReportLogs, Topic};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause before reports are sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+type Report = (TopicPartition, LeaderEpoch, LogReport);
+
+/// Keeps a replica that was just opened from taking a role if it has lost records that others may have.
+pub(crate) fn note(shared: &Shared, topic: &Topic, id: TopicPartition, slot: &Slot) {
+    let has_others = topic.partition(id.partition).is_some_and(|state| state.replicas.len() > 1);
+    if has_others && shared.cluster.is_some() && describe(shared, id, slot).is_some_and(|log| log.has_lost_records) {
+        shared.unreported_losses.lock().insert(id);
+    }
+}
+
+/// Reports the noted replicas until the controller has answered, and then gives them their roles.
+pub(crate) async fn report_losses(shared: &Shared) {
+    let lost: Vec<TopicPartition> = shared.unreported_losses.lock().iter().copied().collect();
+    let reported = async {
+        loop {
+            let image = shared.image.borrow().clone();
+            if send(shared, lost.iter().filter_map(|id| report(shared, &image, *id)).collect()).await {
+                return;
+            }
+        }
+    };
+    let shutdown = shared.tasks.shutdown();
+    tokio::select! {
+        biased;
+        () = reported => {}
+        () = shutdown.requested() => return,
+    }
+    for id in lost {
+        shared.unreported_losses.lock().remove(&id);
+        let Some(replica) = roles::open(shared, id) else { continue };
+        roles::give_role(shared, &replica.0);
+        if replica.0.replica.lock().assignment().isr.is_empty() {
+            tracing::error!(partition = %replica.0.name, "the last in-sync replica has lost records; another replica leads once all replicas run, if it has every committed record. Otherwise restore the files, or accept the loss with the topic option unclean.leader.election.enable=true");
+        }
+    }
+}
+
+/// Starts the task of a node that can have others.
+pub(crate) fn spawn(shared: &Arc<Shared>) {
+    if shared.cluster.is_some() {
+        shared.tasks.spawn_until_stopped("log reports", report_for_elections(shared.clone()));
+    }
+}
+
+/// Reports the logs of partitions whose election waits for them, until the node stops.
+async fn report_for_elections(shared: Arc<Shared>) {
+    let (mut images, mut opened) = (shared.image.clone(), shared.changes.subscribe());
+    loop {
+        let image = images.borrow_and_update().clone();
+        if !send(&shared, awaited(&shared, &image)).await {
+            continue;
+        }
+        tokio::select! {
+            biased;
+            changed = images.changed() => if changed.is_err() { return },
+            changed = opened.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Reports that the controller needs for an election and does not have.
+fn awaited(shared: &Shared, image: &Image) -> Vec<Report> {
+    let mut reports = Vec::new();
+    for topic in image.topics() {
+        for (index, state) in topic.partitions().filter(|(_, state)| !state.log_reports.is_empty()) {
+            let own = report(shared, image, TopicPartition::new(topic.id, index));
+            reports.extend(own.filter(|(_, _, log)| !state.log_reports.contains(log)));
+        }
+    }
+    reports
+}
+
+/// Returns whether the controller has accepted all reports. Pauses after a failure.
+async fn send(shared: &Shared, logs: Vec<Report>) -> bool {
+    let Some(cluster) = shared.cluster.as_ref().filter(|_| !logs.is_empty()) else { return true };
+    let request = ReportLogs { broker: shared.config.local, broker_epoch: cluster.controller.broker_epoch(), logs };
+    match cluster.controller.report_logs(request).await {
+        Ok(true) => return true,
+        Ok(false) => {}
+        Err(error) => tracing::debug!(%error, "the controller did not answer a report of logs; sending it again"),
+    }
+    shared.runtime.clock.sleep(RETRY_PAUSE).await;
+    false
+}
+
+fn report(shared: &Shared, image: &Image, id: TopicPartition) -> Option<Report> {
+    Some((id, image.partition(id)?.leader_epoch, describe(shared, id, shared.partitions.read().get(&id)?)?))
+}
+
+/// Describes a log. Returns `None` while its disk cannot be read.
+fn describe(shared: &Shared, id: TopicPartition, slot: &Slot) -> Option<LogReport> {
+    let broker = shared.config.local;
+    match slot {
+        Slot::Open(replica) => {
+            let (log, bounds) = (replica.log(), replica.bounds());
+            Some(LogReport {
+                broker,
+                last_epoch: log.epochs().at(bounds.log_end + -1).unwrap_or(LeaderEpoch::NONE),
+                log_end: bounds.log_end,
+                high_watermark: bounds.high_watermark,
+                has_lost_records: !log.missing().is_empty(),
+            })
+        }
+        Slot::Failed(error) => (error.kind() == ErrorKind::Corrupt).then(|| {
+            let stored = shared.known_ends.lock().get(&(id.topic.to_string(), id.partition.0)).copied();
+            let (last_epoch, high_watermark) = (LeaderEpoch::NONE, stored.unwrap_or_default());
+            LogReport { broker, last_epoch, log_end: Offset::ZERO, high_watermark, has_lost_records: true }
+        }),
+    }
+}
