@@ -13,34 +13,50 @@ mod search;
 mod simulation;
 
 use search::{explore, run};
-use simulation::{Faults, Simulation};
+use simulation::{Event, Faults};
 
-/// Random histories per setting. The environment variable `SIMULATION_SEEDS` sets another number.
-const SEEDS: u64 = 250;
-/// States that the search visits without `SIMULATION_SEEDS`.
-const STATES: usize = 2_000;
+/// Random histories. The environment variable `REPLICATION_HISTORIES` sets another number.
+const HISTORIES: u64 = 3_000;
+/// Crashes in the search through all histories. The environment variable `REPLICATION_CRASHES` sets another number.
+const CRASHES: u8 = 1;
+/// `min.insync.replicas` of the controller and of the brokers.
+const MIN_ISR: [(i32, i32); 3] = [(1, 1), (2, 2), (2, 1)];
 
-/// States that the search visits for each of the `SIMULATION_SEEDS`.
-const STATES_PER_SEED: usize = 20;
-
-/// Number of seeds for the long form of the tests.
-fn given_seeds() -> Option<u64> {
+fn setting<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
     #[expect(clippy::disallowed_methods, reason = "the long form of the tests runs more histories")]
-    let seeds = std::env::var("SIMULATION_SEEDS");
-    seeds.ok()?.parse().ok()
+    let given = std::env::var(name);
+    given.map_or(default, |text| text.parse().unwrap())
 }
 
 #[test]
 fn random_histories_keep_committed_records() {
-    let seeds = given_seeds().unwrap_or(SEEDS);
-    let committed: u64 = (0..seeds).map(|seed| run(seed, (1, 1)) + run(seed, (2, 2)) + run(seed, (2, 1))).sum();
-    assert!(committed > seeds, "{committed} records in {seeds} histories are too few: the model hardly moves");
+    let histories = setting("REPLICATION_HISTORIES", HISTORIES);
+    let committed: u64 =
+        (0..histories).zip(MIN_ISR.into_iter().cycle()).map(|(seed, min_isr)| run(seed, min_isr)).sum();
+    println!("{histories} histories, {committed} committed records");
+    assert!(committed > histories / 3, "too few records were committed: the model hardly moves");
+}
+
+/// A broker that is fenced by mistake counts as a crash.
+#[test]
+fn all_histories_with_crashes_keep_two_records() {
+    let faults = Faults { records: 2, crashes: setting("REPLICATION_CRASHES", CRASHES), ..Faults::default() };
+    for min_isr in [(1, 1), (2, 2)] {
+        assert!(explore(min_isr, faults, &[]) > 2_000, "the model hardly moves");
+    }
 }
 
 #[test]
-fn searched_histories_with_two_crashes_keep_two_records() {
-    let faults = Faults { records: 2, crashes: 2, power_failures: 0, lags: 0, delays: 0 };
-    let limit = given_seeds().map_or(STATES, |seeds| STATES.max(usize::try_from(seeds).unwrap() * STATES_PER_SEED));
-    let states = explore(Simulation::new((1, 1), faults), limit);
-    assert!(states >= STATES, "{states} states are too few: the model hardly moves");
+fn all_histories_after_a_late_isr_request_keep_a_record() {
+    use Event::{Apply, AskIsr, DelayIsr, Fence, Fetch, Unfence};
+    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), AskIsr(0), DelayIsr(0), Fence(2)];
+    explore((1, 1), Faults { records: 1, crashes: 2, delays: 1, ..Faults::default() }, &prefix);
+}
+
+#[test]
+fn all_histories_after_a_power_failure_of_a_joining_replica_keep_a_record() {
+    use Event::{Apply, AskIsr, Fence, Fetch, PowerFailure, Produce, Unfence};
+    let committed = [Fence(2), Unfence(2), Apply(0), Produce(0), Fetch(1), Fetch(1)];
+    let prefix = [&committed[..], &[Fetch(2), Fetch(2), AskIsr(0), PowerFailure(2)]].concat();
+    explore((2, 2), Faults { records: 1, crashes: 1, power_failures: 1, ..Faults::default() }, &prefix);
 }

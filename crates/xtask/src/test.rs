@@ -73,6 +73,23 @@ const LONG: &[Check] = &[
     ),
     long("all-simulation", &[("SIMULATION_SEEDS", "10000")], &["cargo", "test", "--workspace", "--test", "simulation"]),
     long(
+        "all-replication",
+        &[("REPLICATION_HISTORIES", "1000000"), ("REPLICATION_CRASHES", "2")],
+        &[
+            "cargo",
+            "test",
+            "--package=millstream-metadata",
+            "--test=simulation",
+            "--config=profile.dev.package.millstream-metadata.opt-level=2",
+            "--config=profile.dev.package.millstream-replica.opt-level=2",
+        ],
+    ),
+    long(
+        "all-clusters",
+        &[("MILLSTREAM_CLUSTERS", "2000")],
+        &["cargo", "test", "--workspace", "--test", "cluster_simulation"],
+    ),
+    long(
         "all-consumer",
         &[("MILLSTREAM_SEEDS", "3000")],
         &["cargo", "test", "--workspace", "--test", "consumer_simulation"],

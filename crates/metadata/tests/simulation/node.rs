@@ -1,13 +1,13 @@
 //! One broker: its log, which survives crashes, and its process.
 
-use millstream_metadata::{AlterIsr, Image, Partition};
+use millstream_metadata::{AlterIsr, Partition};
 use millstream_replica::{Assignment, Replica};
 use millstream_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 /// A record is its leader epoch and a value that no other record has.
 pub type Entry = (LeaderEpoch, u8);
 
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, Debug, Hash)]
 pub struct Log(pub Vec<Entry>);
 
 impl Log {
@@ -31,8 +31,11 @@ impl Log {
     }
 }
 
+/// Epoch of each broker that is not fenced.
+pub type Brokers = [Option<BrokerEpoch>; 3];
+
 /// Fetch request of a follower.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub struct Fetch {
     pub broker_epoch: BrokerEpoch,
     pub leader_epoch: LeaderEpoch,
@@ -40,17 +43,17 @@ pub struct Fetch {
     pub end: Offset,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Hash)]
 pub struct Process {
     pub epoch: BrokerEpoch,
-    /// Metadata that the process has applied.
-    pub image: Image,
+    /// Brokers in the metadata that the process has applied, if it leads.
+    pub brokers: Brokers,
     pub replica: Replica,
     /// Request to the controller that it has not decided yet.
     pub asked: Option<AlterIsr>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Hash)]
 pub struct Node {
     pub log: Log,
     pub high_watermark: Offset,
@@ -59,7 +62,7 @@ pub struct Node {
     pub process: Option<Process>,
     /// A fetch request that the network delivers late.
     pub delayed: Option<Fetch>,
-    /// A request to the controller that the network may deliver again.
+    /// An earlier attempt of a request to the controller, which the network delivers after its time limit.
     pub copy: Option<AlterIsr>,
 }
 

@@ -2,10 +2,11 @@
 
 use crate::simulation::{Event, Faults, Simulation};
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hasher};
 
 /// Events of a random history.
 const STEPS: usize = 80;
+/// Length at which a searched history counts as endless.
+const DEPTH_MAX: usize = 200;
 
 /// Runs a random history and returns the number of committed records. A failure names its seed and events.
 pub fn run(seed: u64, min_isr: (i32, i32)) -> u64 {
@@ -27,63 +28,28 @@ pub fn run(seed: u64, min_isr: (i32, i32)) -> u64 {
     world.committed()
 }
 
-/// Visits up to `limit` of the states that can be reached. Returns their number.
-pub fn explore(start: Simulation, limit: usize) -> usize {
-    let mut seen = BTreeSet::from([canonical(&start.key())]);
-    let mut open = vec![(start, Vec::new())];
-    let mut history = History { seed: 0, min_isr: (0, 0), events: Vec::new() };
-    while let Some((world, events)) = open.pop() {
-        if seen.len() >= limit {
-            break;
-        }
-        history.events = events;
-        for event in world.events() {
-            let mut next = world.clone();
-            history.events.push(event);
-            if next.step(event) && seen.insert(canonical(&next.key())) {
-                open.push((next, history.events.clone()));
-            }
-            history.events.pop();
-        }
+/// Visits every state that can be reached after the events of `prefix`. Returns their number.
+pub fn explore(min_isr: (i32, i32), faults: Faults, prefix: &[Event]) -> usize {
+    let mut start = Simulation::new(min_isr, faults);
+    for event in prefix {
+        assert!(start.events().contains(event) && start.step(*event), "{event:?} is not possible");
     }
-    history.events.clear();
+    let mut seen = BTreeSet::from([start.key()]);
+    visit(&start, &mut seen, &mut History { seed: 0, min_isr, events: prefix.to_vec() });
+    println!("min.insync.replicas {min_isr:?}, {faults:?}: all {} states", seen.len());
     seen.len()
 }
 
-/// Epochs in the text of a state.
-const EPOCHS: [&str; 3] = ["BrokerEpoch(", "LeaderEpoch(", "partition_epoch: "];
-
-/// Hash of a state in which only the order of epochs counts. States that differ in their values alone have the same
-/// future.
-fn canonical(state: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    let mut ranks: [BTreeSet<i64>; 3] = Default::default();
-    each_epoch(state, |_, kind, epoch| {
-        ranks[kind].insert(epoch);
-    });
-    let rest = each_epoch(state, |before, kind, epoch| {
-        hasher.write(before.as_bytes());
-        // Negative values mean "none" and stay as they are.
-        let rank = i64::try_from(ranks[kind].range(0..epoch.max(0)).count()).unwrap();
-        hasher.write_i64(if epoch < 0 { epoch } else { rank });
-    });
-    hasher.write(rest.as_bytes());
-    hasher.finish()
-}
-
-/// Calls `visit` with the text before each epoch, its kind and its value. Returns the rest of the text.
-fn each_epoch(mut text: &str, mut visit: impl FnMut(&str, usize, i64)) -> &str {
-    let next = |text: &str| {
-        let found = EPOCHS.iter().enumerate().filter_map(|(kind, tag)| Some((text.find(tag)? + tag.len(), kind)));
-        found.min()
-    };
-    while let Some((start, kind)) = next(text) {
-        let number = &text[start..];
-        let len = number.find(|letter: char| letter != '-' && !letter.is_ascii_digit()).unwrap_or(number.len());
-        visit(&text[..start], kind, number[..len].parse().unwrap());
-        text = &number[len..];
+fn visit(world: &Simulation, seen: &mut BTreeSet<u64>, history: &mut History) {
+    assert!(history.events.len() < DEPTH_MAX, "the replicas do not come to rest");
+    for event in world.events() {
+        let mut next = world.clone();
+        history.events.push(event);
+        if next.step(event) && seen.insert(next.key()) {
+            visit(&next, seen, history);
+        }
+        history.events.pop();
     }
-    text
 }
 
 /// Events so far. A panic prints them.

@@ -1,6 +1,6 @@
 //! Three brokers with one partition, a controller that never fails, and the events between them.
 
-use crate::node::{Fetch, Log, Node, Process, assignment};
+use crate::node::{Brokers, Fetch, Log, Node, Process, assignment};
 use millstream_metadata::brokers::{self, Fence, Heartbeat, Register};
 use millstream_metadata::topics::{Create, Layout};
 use millstream_metadata::{AlterIsr, Command, Image, IsrChange, Listener, Partition};
@@ -8,7 +8,8 @@ use millstream_replica::{Acks, Change, Fetched, SyncRules};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
-use std::fmt::Write;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -17,14 +18,14 @@ const NODES: usize = 3;
 const LAG: Duration = Duration::from_secs(1);
 
 /// Numbers of events that a history may still have.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub struct Faults {
     pub records: u8,
     pub crashes: u8,
     pub power_failures: u8,
     /// Checks that find followers late.
     pub lags: u8,
-    /// Requests that the network delivers late or twice.
+    /// Requests that the network delivers late.
     pub delays: u8,
 }
 
@@ -45,8 +46,10 @@ pub enum Event {
     AskIsr(usize),
     /// The controller decides on it.
     DecideIsr(usize),
-    /// The controller gets the same request once more, because its first answer was lost.
-    RepeatIsr(usize),
+    /// The request is held back beyond its time limit, and the leader sends it again.
+    DelayIsr(usize),
+    /// The controller gets the request that was held back.
+    DeliverIsr(usize),
     /// The node applies the current metadata.
     Apply(usize),
     Crash(usize),
@@ -60,7 +63,7 @@ pub enum Event {
 
 #[derive(Clone)]
 pub struct Simulation {
-    pub image: Image,
+    image: Rc<Image>,
     nodes: [Node; NODES],
     /// Records below any high watermark so far.
     committed: Log,
@@ -83,9 +86,9 @@ fn partition() -> TopicPartition {
     TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(0))
 }
 
-fn commit<C: Command>(image: &mut Image, command: &C) -> C::Answer {
+fn commit<C: Command>(image: &mut Rc<Image>, command: &C) -> C::Answer {
     let decision = command.decide(image).unwrap_or_else(|error| panic!("{error}"));
-    image.replay_all(&decision.records).unwrap();
+    Rc::make_mut(image).replay_all(&decision.records).unwrap();
     decision.answer
 }
 
@@ -101,7 +104,7 @@ impl Simulation {
     /// while a change of the option spreads, and if nodes were started with different options.
     pub fn new((controllers, min_isr): (i32, i32), left: Faults) -> Self {
         let mut world = Self {
-            image: Image::default(),
+            image: Rc::default(),
             nodes: std::array::from_fn(|_| Node::default()),
             committed: Log::default(),
             now: LAG,
@@ -139,9 +142,11 @@ impl Simulation {
 
     /// Events that are possible now and can change something.
     pub fn events(&self) -> Vec<Event> {
-        let mut events = Vec::new();
+        let mut events = Vec::with_capacity(32);
+        let (state, brokers) = (self.state(), brokers(&self.image));
         for (place, node) in self.nodes.iter().enumerate() {
-            let fenced = !self.image.is_alive(id(place));
+            let fenced = brokers[place].is_none();
+            events.extend(node.copy.as_ref().map(|_| Event::DeliverIsr(place)));
             let Some(process) = &node.process else {
                 events.push(Event::Restart(place));
                 events.extend((!fenced).then_some(Event::Fence(place)));
@@ -150,8 +155,8 @@ impl Simulation {
             };
             let leads = process.replica.is_leader();
             // Only leaders look at other brokers.
-            let is_current = process.replica.assignment() == &assignment(self.state())
-                && (!leads || brokers(&process.image) == brokers(&self.image));
+            let is_current = process.replica.assignment().partition_epoch == state.partition_epoch
+                && (!leads || process.brokers == brokers);
             let candidates = [
                 (leads && self.left.records > 0, Event::Produce(place)),
                 (self.leader_of(place).is_some(), Event::Fetch(place)),
@@ -163,7 +168,7 @@ impl Simulation {
                 (leads && self.left.lags > 0, Event::Lag(place)),
                 (leads && process.asked.is_none(), Event::AskIsr(place)),
                 (process.asked.is_some(), Event::DecideIsr(place)),
-                (self.left.delays > 0 && node.copy.is_some(), Event::RepeatIsr(place)),
+                (self.left.delays > 0 && process.asked.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
                 (!is_current, Event::Apply(place)),
                 (self.left.crashes > 0, Event::Crash(place)),
                 (self.left.power_failures > 0 && self.has_other_copy(place), Event::PowerFailure(place)),
@@ -200,11 +205,13 @@ impl Simulation {
             Event::Lag(node) => self.lag(node),
             Event::AskIsr(node) => return self.ask_isr(node),
             Event::DecideIsr(node) => self.decide_isr(node),
-            Event::RepeatIsr(node) => {
+            Event::DelayIsr(node) => {
                 self.left.delays -= 1;
-                if let Some(Ok(decision)) = self.nodes[node].copy.take().map(|asked| asked.decide(&self.image)) {
-                    self.image.replay_all(&decision.records).unwrap();
-                }
+                self.nodes[node].copy = self.nodes[node].process.as_ref().unwrap().asked.clone();
+            }
+            Event::DeliverIsr(node) => {
+                let request = self.nodes[node].copy.take().unwrap();
+                self.decide(&request);
             }
             Event::Apply(node) => self.apply(node),
             Event::Crash(node) => {
@@ -295,7 +302,7 @@ impl Simulation {
             broker_epoch: request.broker_epoch,
             log_start: Offset::ZERO,
             log_end: end,
-            is_eligible: is_eligible(&process.image, id(follower), request.broker_epoch),
+            is_eligible: is_eligible(&process.brokers, id(follower), request.broker_epoch),
         };
         let _ = process.replica.fetched(&fetched, rules, self.now);
         self.check(leader);
@@ -318,10 +325,14 @@ impl Simulation {
     fn lag(&mut self, node: usize) {
         self.left.lags -= 1;
         self.now += LAG;
+        self.check_followers(node);
+    }
+
+    fn check_followers(&mut self, node: usize) {
         let (rules, now) = (self.rules(), self.now);
         let process = self.nodes[node].process.as_mut().unwrap();
-        let image = &process.image;
-        process.replica.check_followers(rules, now, |broker, epoch| is_eligible(image, broker, epoch));
+        let brokers = &process.brokers;
+        process.replica.check_followers(rules, now, |broker, epoch| is_eligible(brokers, broker, epoch));
         self.check(node);
     }
 
@@ -338,15 +349,16 @@ impl Simulation {
         true
     }
 
+    fn decide(&mut self, request: &AlterIsr) {
+        if let Ok(decision) = request.decide(&self.image) {
+            Rc::make_mut(&mut self.image).replay_all(&decision.records).unwrap();
+        }
+    }
+
     fn decide_isr(&mut self, node: usize) {
         let request = self.nodes[node].process.as_mut().unwrap().asked.take().unwrap();
         let change = &request.changes[0];
-        if let Ok(decision) = request.decide(&self.image) {
-            self.image.replay_all(&decision.records).unwrap();
-            if decision.answer[0].1.is_ok() && self.left.delays > 0 {
-                self.nodes[node].copy.get_or_insert_with(|| request.clone());
-            }
-        }
+        self.decide(&request);
         // The answer comes after the metadata on which it is based. A new state of the partition ends the request when the
         // replica applies it, and not before.
         if self.state().partition_epoch == change.partition_epoch {
@@ -359,11 +371,15 @@ impl Simulation {
         let min_isr = self.min_isr;
         let Some(state) = self.image.partition(partition()).map(assignment) else { return };
         let process = self.nodes[node].process.as_mut().unwrap();
-        process.image = self.image.clone();
+        let current = if state.leader == id(node) { brokers(&self.image) } else { Brokers::default() };
+        let have_brokers_changed = std::mem::replace(&mut process.brokers, current) != current;
         let change = process.replica.assign(&state, min_isr).unwrap();
         if matches!(change, Change::Leads { .. }) {
             let log = &self.nodes[node].log.0;
             assert!(log.starts_with(&self.committed.0), "leader {} misses committed records", id(node));
+        }
+        if have_brokers_changed {
+            self.check_followers(node);
         }
         self.check(node);
     }
@@ -385,9 +401,10 @@ impl Simulation {
             lost_writes: std::mem::take(&mut self.nodes[node].lost_writes),
         };
         let epoch = commit(&mut self.image, &register);
-        let Node { log, high_watermark, .. } = &self.nodes[node];
-        let replica = millstream_replica::Replica::new(id(node), Offset::ZERO, log.end(), *high_watermark);
-        self.nodes[node].process = Some(Process { epoch, image: Image::default(), replica, asked: None });
+        let Node { log, high_watermark, .. } = &mut self.nodes[node];
+        let replica =
+            millstream_replica::Replica::new(id(node), Offset::ZERO, log.end(), std::mem::take(high_watermark));
+        self.nodes[node].process = Some(Process { epoch, brokers: Brokers::default(), replica, asked: None });
     }
 
     fn unfence(&mut self, node: usize) {
@@ -427,34 +444,20 @@ impl Simulation {
         u64::try_from(self.committed.0.len()).unwrap()
     }
 
-    /// Text with everything that influences later events.
-    pub fn key(&self) -> String {
-        let mut to = String::new();
-        let _ =
-            write!(to, "{:?}{:?}{:?}", self.state(), brokers(&self.image), (self.image.home(), &self.left, self.now));
-        let _ = write!(to, "{:?}", self.committed);
-        for node in &self.nodes {
-            let _ = write!(to, "{:?}{:?}{:?}{:?}", node.log, node.lost_writes, node.delayed, node.copy);
-            match &node.process {
-                Some(process) => {
-                    let known = process.replica.is_leader().then(|| brokers(&process.image));
-                    let _ = write!(to, "{:?}{:?}{:?}{:?}", process.epoch, process.replica, known, process.asked);
-                }
-                None => {
-                    let _ = write!(to, "{:?}", node.high_watermark);
-                }
-            }
-        }
-        to
+    /// Hash of everything that influences later events.
+    pub fn key(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.state(), self.image.home(), self.left, self.now, &self.committed, &self.nodes).hash(&mut hasher);
+        self.image.brokers().for_each(|broker| (broker.epoch, broker.fenced).hash(&mut hasher));
+        hasher.finish()
     }
 }
 
-/// Epochs of the brokers, and which ones are fenced.
-fn brokers(image: &Image) -> Vec<(BrokerEpoch, bool)> {
-    image.brokers().map(|broker| (broker.epoch, broker.fenced)).collect()
+fn brokers(image: &Image) -> Brokers {
+    std::array::from_fn(|node| image.broker(id(node)).filter(|broker| !broker.fenced).map(|broker| broker.epoch))
 }
 
-/// Returns whether the broker may join the in-sync replicas according to `image`.
-fn is_eligible(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> bool {
-    image.broker(broker).is_some_and(|registered| !registered.fenced && registered.epoch == epoch)
+/// Returns whether the broker may join the in-sync replicas.
+fn is_eligible(brokers: &Brokers, broker: BrokerId, epoch: BrokerEpoch) -> bool {
+    brokers[index(broker)] == Some(epoch)
 }

@@ -1,0 +1,92 @@
+//! Clusters of three brokers in one process, in virtual time. Logs, partitions, replication, the group and transaction
+//! coordinators and the controller's decisions are the product's. Disks and network are simulated. One host stands for the
+//! Raft quorum, and requests travel as values instead of Kafka's frames.
+//!
+//! `MILLSTREAM_CLUSTERS` sets the number of clusters and `MILLSTREAM_FIRST_SEED` the first seed. A seed decides all random
+//! draws, but not the order in which tokio wakes the receivers of one notification.
+#![cfg(test)]
+
+#[path = "cluster_simulation/broker.rs"]
+mod broker;
+#[path = "cluster_simulation/clients.rs"]
+mod clients;
+#[path = "cluster_simulation/cluster.rs"]
+mod cluster;
+#[path = "cluster_simulation/controller.rs"]
+mod controller;
+#[path = "cluster_simulation/faults.rs"]
+mod faults;
+#[path = "cluster_simulation/history.rs"]
+mod history;
+#[path = "cluster_simulation/network.rs"]
+mod network;
+#[path = "cluster_simulation/session.rs"]
+mod session;
+
+use cluster::Cluster;
+use history::History;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CLUSTERS: u64 = 40;
+/// Time with clients and faults.
+const DURATION: Duration = Duration::from_secs(60);
+/// Time after the last fault in which every client must have succeeded and the replicas must agree.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
+
+thread_local! {
+    /// Set by any panic of this thread. `Tasks` catches those of brokers.
+    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
+}
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}
+
+async fn check(cluster: &Arc<Cluster>, history: &History) -> Result<(), String> {
+    let finished = async {
+        tokio::join!(faults::inject(cluster), clients::run(cluster, history));
+        cluster.wait_until_settled().await;
+    };
+    tokio::time::timeout(DURATION + RECOVERY_LIMIT, finished).await.map_err(|_| "the cluster did not recover")?;
+    history.check(&cluster.committed_records().await?, &cluster.committed_offsets().await)?;
+    if HAS_PANICKED.get() { Err("a task has panicked".to_owned()) } else { Ok(()) }
+}
+
+/// Runs one cluster and returns how much has happened in it.
+async fn run(seed: u64) -> Vec<(&'static str, usize)> {
+    let (cluster, history) = (Cluster::start(seed).await, History::default());
+    if let Err(violation) = check(&cluster, &history).await {
+        panic!("MILLSTREAM_FIRST_SEED={seed}: {violation}\n{}", cluster.describe());
+    }
+    let mut counts = history.counts();
+    counts.push(("leader epochs", usize::try_from(cluster.state(cluster::DATA[0]).leader_epoch.0).unwrap()));
+    counts.extend(cluster.faults.lock().iter().map(|(_, kind, _)| (*kind, 1)));
+    (0..cluster::BROKERS).for_each(|place| cluster.kill(place));
+    counts
+}
+
+#[test]
+fn histories_of_clusters_with_faults_are_clean() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        HAS_PANICKED.set(true);
+        print(panic);
+    }));
+    let (first, clusters) = (setting("MILLSTREAM_FIRST_SEED", 0), setting("MILLSTREAM_CLUSTERS", CLUSTERS));
+    let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
+    for seed in first..first + clusters {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        for (name, count) in runtime.block_on(run(seed)) {
+            *sums.entry(name).or_default() += count as u64;
+        }
+    }
+    println!("{clusters} clusters: {sums:?}");
+    for (name, least) in
+        [("acknowledged", 40), ("read", 40), ("committed", 5), ("aborted", 2), ("offsets", 10), ("leader epochs", 3)]
+    {
+        assert!(sums[name] >= least * clusters, "too little has happened: {sums:?}");
+    }
+}

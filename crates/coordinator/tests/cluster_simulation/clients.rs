@@ -1,0 +1,185 @@
+//! Clients: idempotent and transactional producers, readers of committed records, and a group that commits offsets.
+
+use crate::DURATION;
+use crate::broker::Broker;
+use crate::cluster::{CLIENTS, Cluster, DATA, OFFSETS, TOPIC, TRANSACTIONS};
+use crate::history::{History, entries, transaction_value};
+use crate::network::{Host, text};
+use futures::FutureExt;
+use futures::stream::{FuturesUnordered, StreamExt};
+use millstream_coordinator::Transactor;
+use millstream_coordinator::group::{ByTopic, OffsetCommit};
+use millstream_metadata::Image;
+use millstream_partition::{AppendOptions, Origin};
+use millstream_record::{Batch, BatchBuilder, Codec};
+use millstream_runtime::{Clock, Random};
+use millstream_txn::{Identity, Outcome, Partition, Unverified, Version};
+use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub const GROUP: &str = "readers";
+const TRANSACTIONAL_ID: &str = "writer";
+const RETRY_PAUSE: Duration = Duration::from_millis(400);
+/// Attempts of a request in a transaction. The producer then starts again with a new epoch.
+const ATTEMPTS: usize = 8;
+
+struct Client<'a> {
+    cluster: &'a Cluster,
+    history: &'a History,
+    host: Arc<Host>,
+    /// Refreshed only after an error.
+    metadata: Arc<Image>,
+}
+
+/// Runs all clients for [`DURATION`], and until their last requests have succeeded.
+pub async fn run(cluster: &Cluster, history: &History) {
+    let client =
+        || Client { cluster, history, host: cluster.network.host(CLIENTS), metadata: cluster.controller.image() };
+    let mut all = FuturesUnordered::new();
+    all.extend([client().transact().boxed_local(), client().commit_offsets().boxed_local()]);
+    for index in 0..DATA.len() {
+        all.extend([client().produce(index).boxed_local(), client().consume(index).boxed_local()]);
+    }
+    all.count().await;
+}
+
+impl Client<'_> {
+    /// Pauses, and returns whether there is time for more.
+    async fn goes_on(&self, pause_max_ms: u64) -> bool {
+        tokio::time::sleep(Duration::from_millis(self.cluster.random.below(pause_max_ms))).await;
+        self.host.elapsed() < DURATION
+    }
+
+    /// Sends a request to the leader of a partition until it succeeds, at most `attempts` times.
+    async fn ask<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
+        &mut self,
+        id: TopicPartition,
+        attempts: usize,
+        request: impl Fn(Arc<Broker>, LeaderEpoch) -> F,
+    ) -> Option<T> {
+        for _ in 0..attempts {
+            let state = self.metadata.partition(id).unwrap();
+            if let Ok(broker) = self.cluster.broker(state.leader) {
+                let request = request(broker.clone(), state.leader_epoch);
+                if let Ok(answer) = self.cluster.network.call((&self.host, &broker.host), request).await {
+                    return Some(answer);
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+            self.metadata = self.cluster.controller.image();
+        }
+        None
+    }
+
+    fn batch(&self, mut builder: BatchBuilder, value: &str) -> Batch {
+        builder.push(self.host.now(), None, Some(value.as_bytes()), []);
+        builder.build(Offset::ZERO, LeaderEpoch::NONE).unwrap()
+    }
+
+    async fn produce(mut self, index: usize) {
+        let mut sequence = 0;
+        while self.goes_on(1_400).await {
+            let value = format!("record {sequence}");
+            let builder = BatchBuilder::new(Codec::None).producer(ProducerId(1 << 40), ProducerEpoch::FIRST, sequence);
+            let batch = self.batch(builder, &value);
+            let send = |broker, _| append(broker, DATA[index], batch.clone());
+            let offset = self.ask(DATA[index], usize::MAX, send).await.unwrap();
+            self.history.partitions[index].borrow_mut().acknowledged.push((offset, value));
+            sequence += 1;
+        }
+    }
+
+    async fn consume(mut self, index: usize) {
+        let mut from = Offset::ZERO;
+        while self.goes_on(2_000).await {
+            let fetch = |broker: Arc<Broker>, epoch| async move {
+                let replica = broker.partitions.get(DATA[index]).map_err(text)?;
+                replica.check_leads(epoch).map_err(text)?;
+                let latest = replica.check_high_watermark().ok().map(|()| replica.bounds().high_watermark);
+                Ok((replica.read_committed(from, 1 << 20).await.map_err(text)?.0, latest))
+            };
+            let (batches, latest) = self.ask(DATA[index], usize::MAX, fetch).await.unwrap();
+            from = batches.last().map_or(from, Batch::next_offset);
+            let mut seen = self.history.partitions[index].borrow_mut();
+            seen.read.extend(entries(&batches));
+            seen.latest.extend(latest);
+        }
+    }
+
+    /// Commits each offset for a partition of its own, because a late request may overwrite a newer one, as in Kafka.
+    async fn commit_offsets(mut self) {
+        let mut partition = 0;
+        while self.goes_on(4_000).await {
+            let offset = Offset(partition.into());
+            let commit = |broker: Arc<Broker>, _| async move {
+                let (leader_epoch, metadata, topic_id) = (LeaderEpoch::NONE, String::new(), TopicId::ZERO);
+                let partitions = vec![OffsetCommit { partition, offset, leader_epoch, metadata, topic_id }];
+                let topics = vec![ByTopic { topic: TOPIC.into(), partitions }];
+                broker.coordinator.commit_as_admin(GROUP, topics).await.map_err(text)
+            };
+            self.ask(OFFSETS, usize::MAX, commit).await.unwrap();
+            self.history.offsets.borrow_mut().push(offset);
+            partition += 1;
+        }
+    }
+
+    async fn transact(mut self) {
+        let mut identity = self.init().await;
+        while self.goes_on(2_000).await {
+            identity = match self.transaction(identity).await {
+                Some(next) => next,
+                None => self.init().await,
+            };
+        }
+    }
+
+    async fn init(&mut self) -> Identity {
+        let init = |broker: Arc<Broker>, _| async move {
+            broker.coordinator.init_transactional(TRANSACTIONAL_ID, 10_000, None).await.map_err(text)
+        };
+        self.ask(TRANSACTIONS, usize::MAX, init).await.unwrap()
+    }
+
+    /// Writes one record to each partition, and commits or aborts. Returns the identity for the next transaction.
+    async fn transaction(&mut self, identity: Identity) -> Option<Identity> {
+        let outcomes = &self.history.transactions;
+        let number = outcomes.borrow().len();
+        outcomes.borrow_mut().push(Some(Outcome::Abort));
+        let builder = BatchBuilder::new(Codec::None).producer(identity.producer, identity.epoch, 0).transactional();
+        let batch = self.batch(builder, &transaction_value(number));
+        for id in DATA {
+            self.ask(id, ATTEMPTS, |broker, _| append(broker, id, batch.clone())).await?;
+        }
+        let outcome = if self.cluster.random.below(3) == 0 { Outcome::Abort } else { Outcome::Commit };
+        let end = |broker: Arc<Broker>, _| async move {
+            broker.coordinator.end_transaction(&transactor(identity), outcome).await.map_err(text)
+        };
+        let next = self.ask(TRANSACTIONS, ATTEMPTS, end).await;
+        outcomes.borrow_mut()[number] = (next.is_some() || outcome == Outcome::Abort).then_some(outcome);
+        next
+    }
+}
+
+fn transactor(identity: Identity) -> Transactor {
+    Transactor { id: TRANSACTIONAL_ID.to_owned(), identity, version: Version::Bumping }
+}
+
+/// The broker's part of a produce request with acks=all (KIP-890).
+async fn append(broker: Arc<Broker>, id: TopicPartition, batch: Batch) -> Result<Offset, String> {
+    let replica = broker.partitions.get(id).map_err(text)?;
+    replica.check_leads(LeaderEpoch::NONE).map_err(text)?;
+    let (producer, epoch) = (batch.producer_id(), batch.producer_epoch());
+    let unverified = Unverified { producer, epoch, first_sequence: batch.base_sequence(), bumps: true };
+    let guard = if batch.is_transactional() { replica.verify(&unverified).map_err(text)? } else { None };
+    if guard.is_some() {
+        let partitions = [Partition { topic: TOPIC.to_owned(), index: id.partition.0 }].into();
+        broker
+            .coordinator
+            .join_transaction(&transactor(Identity { producer, epoch }), &partitions)
+            .await
+            .map_err(text)?;
+    }
+    let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
+    Ok(replica.append(vec![batch], options).await.map_err(text)?.base_offset)
+}

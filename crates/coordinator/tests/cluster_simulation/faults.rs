@@ -1,0 +1,122 @@
+//! Random faults, which overlap. None of them may cost an acknowledged record.
+
+use crate::DURATION;
+use crate::cluster::{BROKERS, CLIENTS, Cluster};
+use crate::network::{Links, State};
+use millstream_runtime::{Clock, Disk, Random, SeededRandom};
+use millstream_types::Offset;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+struct Faults<'a> {
+    cluster: &'a Arc<Cluster>,
+    random: SeededRandom,
+}
+
+/// Injects faults for [`DURATION`], and then ends all of them.
+pub async fn inject(cluster: &Arc<Cluster>) {
+    let faults = Faults { cluster, random: SeededRandom::new(cluster.random.next_u64()) };
+    while cluster.network.clock.elapsed() < DURATION {
+        faults.pause(5_000).await;
+        for _ in 0..=faults.random.below(4) {
+            // Half of the faults hit the broker that leads.
+            let home = usize::try_from(cluster.controller.image().home().0).unwrap();
+            let place = if faults.draw(2) == 0 { home } else { faults.draw(BROKERS) };
+            let kind = faults.begin(place).await;
+            cluster.faults.lock().push((cluster.network.clock.elapsed(), kind, place));
+            faults.pause([300, 4_000][faults.draw(2)]).await;
+        }
+        faults.heal();
+    }
+}
+
+impl Faults<'_> {
+    fn draw(&self, bound: usize) -> usize {
+        usize::try_from(self.random.below(bound as u64)).unwrap()
+    }
+
+    async fn pause(&self, max_ms: u64) {
+        sleep(Duration::from_millis(1 + self.random.below(max_ms))).await;
+    }
+
+    async fn begin(&self, place: usize) -> &'static str {
+        let cluster = self.cluster;
+        match self.draw(14) {
+            0..3 if self.has_spare_copies().await => self.lose_records(place).await,
+            0..4 => {
+                cluster.kill(place);
+                "kill"
+            }
+            4 => {
+                cluster.kill(place);
+                self.pause(100).await;
+                cluster.run(place);
+                "quick restart"
+            }
+            5 | 6 => {
+                if let Some(host) = &cluster.machines[place].lock().process {
+                    host.state.send_replace(State::Frozen);
+                }
+                "freeze"
+            }
+            7 => {
+                cluster.controller.host.state.send_replace(State::Frozen);
+                "no controller"
+            }
+            _ => self.disturb(&mut cluster.network.links.lock(), place),
+        }
+    }
+
+    fn disturb(&self, links: &mut Links, place: usize) -> &'static str {
+        let other = (place + 1 + self.draw(CLIENTS)) % (CLIENTS + 1);
+        match self.draw(3) {
+            0 => {
+                links.cut.insert([(place, other), (other, place)][self.draw(2)]);
+                "one-way cut"
+            }
+            1 => {
+                // Clients still reach the broker, which may take itself for the leader.
+                links.cut.extend((0..CLIENTS).flat_map(|other| [(place, other), (other, place)]));
+                "isolation"
+            }
+            _ => {
+                links.disturbed_percent = 5 + self.random.below(15);
+                "loss and delay"
+            }
+        }
+    }
+
+    /// Returns whether all brokers have all committed records, and have had the time to store a high watermark.
+    async fn has_spare_copies(&self) -> bool {
+        let is_healthy = || self.cluster.is_healthy(|bounds| bounds.high_watermark > Offset::ZERO);
+        let was_healthy = is_healthy();
+        sleep(Duration::from_millis(150)).await;
+        was_healthy && is_healthy()
+    }
+
+    /// Kills one broker or all, and takes records from one disk.
+    async fn lose_records(&self, place: usize) -> &'static str {
+        let kills_all = self.draw(2) == 0;
+        (0..BROKERS).filter(|other| kills_all || *other == place).for_each(|other| self.cluster.kill(other));
+        self.pause(1).await;
+        let disk = self.cluster.machines[place].lock().disk.clone();
+        // With `min.insync.replicas=1`, a power failure of the last in-sync replica may lose records.
+        if self.cluster.min_isr == 1 || self.draw(3) == 0 {
+            disk.remove_dir_all(Path::new("data/t-0")).await.unwrap();
+            return "deleted folder";
+        }
+        disk.crash(|most| self.random.below(most + 1));
+        let mut machine = self.cluster.machines[place].lock();
+        machine.boots += 1;
+        machine.lost_writes = true;
+        "power failure"
+    }
+
+    fn heal(&self) {
+        *self.cluster.network.links.lock() = Links::default();
+        self.cluster.controller.host.state.send_replace(State::Running);
+        (0..BROKERS).for_each(|place| self.cluster.run(place));
+    }
+}
