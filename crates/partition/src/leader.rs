@@ -137,6 +137,7 @@ impl Partition {
         };
         let (rules, now) = (self.sync_rules(), self.runtime.clock.elapsed());
         let mut replica = self.replica.lock();
+        let went_back = replica.followers().any(|(one, known)| one == broker && position.offset < known.log_end);
         let noted = replica
             .check_epoch(position.leader_epoch)
             .and_then(|()| replica.check_readable(position.offset))
@@ -149,6 +150,11 @@ impl Partition {
             self.isr_changes.add(self.id);
         }
         drop(replica);
+        if went_back {
+            // This may be a late request of a closed connection. The current session must name its position again, or the
+            // follower would count as lagging until the next append.
+            self.observers.note(true);
+        }
         self.follower_fetched.notify_waiters();
         Ok(())
     }

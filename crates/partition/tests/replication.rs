@@ -15,13 +15,16 @@ mod restarts;
 mod stuck_disk;
 
 use cluster::{A, B, C, Cluster, T, U, content, until};
-use millstream_partition::{AppendOptions, Isolation, Origin, ReadRequest};
+use millstream_partition::{
+    AppendOptions, ChangedPartitions, FetchPosition, FollowerFetch, Isolation, Origin, ReadRequest,
+};
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_replica::Acks;
 use millstream_runtime::{Disk, Fault};
 use millstream_txn::{Marker, Outcome, Unverified, Version};
 use millstream_types::{
-    BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+    TopicPartition,
 };
 use node::{batch, sequenced};
 use std::path::Path;
@@ -81,6 +84,20 @@ async fn leaders_that_appended_nothing_hold_up_no_follower() {
     }
     cluster.append(B, batch(&["second"]), Acks::All).await.unwrap();
     cluster.equal(T).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_fetch_makes_the_current_session_name_its_position_again() {
+    let cluster = Cluster::start(&[A, B], &[]).await;
+    cluster.append(A, batch(&["copied"]), Acks::All).await.unwrap();
+    let (leader, session) = (cluster.on(A, T), ChangedPartitions::default());
+    leader.observe(&session);
+    let (leader_epoch, last_fetched_epoch) = (LeaderEpoch(0), LeaderEpoch::NONE);
+    let position =
+        FetchPosition { partition: T, offset: Offset(0), log_start: Offset(0), leader_epoch, last_fetched_epoch };
+    let late = FollowerFetch { broker: B, broker_epoch: BrokerEpoch(1), position, max_bytes: 0, at_least_one: false };
+    leader.note_replica(&late).unwrap();
+    assert_eq!(session.take(), [T]);
 }
 
 fn transactional(producer: i64, epoch: i16, sequence: i32, value: &str) -> Batch {

@@ -12,7 +12,7 @@ use millstream_coordinator::group::{ByTopic, OffsetCommit};
 use millstream_metadata::Image;
 use millstream_partition::{AppendOptions, Origin};
 use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_runtime::{Clock, Random};
+use millstream_runtime::{Clock, Random, SeededRandom};
 use millstream_txn::{Identity, Outcome, Partition, Unverified, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use std::sync::Arc;
@@ -28,14 +28,20 @@ struct Client<'a> {
     cluster: &'a Cluster,
     history: &'a History,
     host: Arc<Host>,
+    random: SeededRandom,
     /// Refreshed only after an error.
     metadata: Arc<Image>,
 }
 
 /// Runs all clients for [`DURATION`], and until their last requests have succeeded.
 pub async fn run(cluster: &Cluster, history: &History) {
-    let client =
-        || Client { cluster, history, host: cluster.network.host(CLIENTS), metadata: cluster.controller.image() };
+    let client = || Client {
+        cluster,
+        history,
+        random: SeededRandom::new(cluster.random.next_u64()),
+        host: cluster.network.host(CLIENTS),
+        metadata: cluster.controller.image(),
+    };
     let mut all = FuturesUnordered::new();
     all.extend([client().transact().boxed_local(), client().commit_offsets().boxed_local()]);
     for index in 0..DATA.len() {
@@ -47,7 +53,7 @@ pub async fn run(cluster: &Cluster, history: &History) {
 impl Client<'_> {
     /// Pauses, and returns whether there is time for more.
     async fn goes_on(&self, pause_max_ms: u64) -> bool {
-        tokio::time::sleep(Duration::from_millis(self.cluster.random.below(pause_max_ms))).await;
+        tokio::time::sleep(Duration::from_millis(self.random.below(pause_max_ms))).await;
         self.host.elapsed() < DURATION
     }
 
@@ -151,7 +157,7 @@ impl Client<'_> {
         for id in DATA {
             self.ask(id, ATTEMPTS, |broker, _| append(broker, id, batch.clone())).await?;
         }
-        let outcome = if self.cluster.random.below(3) == 0 { Outcome::Abort } else { Outcome::Commit };
+        let outcome = if self.random.below(3) == 0 { Outcome::Abort } else { Outcome::Commit };
         let end = |broker: Arc<Broker>, _| async move {
             broker.coordinator.end_transaction(&transactor(identity), outcome).await.map_err(text)
         };

@@ -68,12 +68,12 @@ pub struct Links {
 pub struct Network {
     pub links: Mutex<Links>,
     pub clock: Arc<SimClock>,
-    random: SeededRandom,
+    seed: u64,
 }
 
 impl Network {
     pub fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Self { links: Mutex::default(), clock: Arc::default(), random: SeededRandom::new(seed) })
+        Arc::new(Self { links: Mutex::default(), clock: Arc::default(), seed })
     }
 
     pub fn host(&self, place: usize) -> Arc<Host> {
@@ -94,11 +94,14 @@ impl Network {
 
     fn delay_ms(&self, from: &Host, to: &Host) -> Option<u64> {
         let links = self.links.lock();
-        match self.random.below(100) {
+        // The draws do not depend on the order in which tasks run within one millisecond.
+        let link = (from.place * 8 + to.place) as u64;
+        let random = SeededRandom::new(self.seed ^ (self.clock.now().0.unsigned_abs() * 64 + link));
+        match random.below(100) {
             _ if links.cut.contains(&(from.place, to.place)) => None,
             draw if draw < links.disturbed_percent => None,
-            draw if draw < 2 * links.disturbed_percent => Some(self.random.below(4_000)),
-            ..50 => Some(self.random.below(120)),
+            draw if draw < 2 * links.disturbed_percent => Some(random.below(4_000)),
+            ..50 => Some(random.below(120)),
             _ => Some(0),
         }
     }
