@@ -275,6 +275,8 @@ impl From<millstream_coordinator::Error> for Failure {
                 ResponseError::CoordinatorLoadInProgress
             }
             E::Busy { .. } | E::Damaged { .. } | E::Controller(_) => ResponseError::CoordinatorNotAvailable,
+            E::ReservedGroup { .. } => ResponseError::GroupAuthorizationFailed,
+            E::ReservedTransactionalId { .. } => ResponseError::TransactionalIdAuthorizationFailed,
             E::WrongReply { .. } => ResponseError::UnknownServerError,
         };
         Self::new(code, error.to_string())

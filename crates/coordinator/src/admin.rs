@@ -3,6 +3,7 @@
 
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::reserved;
 use millstream_group::{
     ByTopic, ConsumerDescription, Description, ListFilter, Listed, OffsetDeleteRequest, PartitionResult, Reply,
 };
@@ -70,6 +71,7 @@ impl Handle {
                 if let Some(error) = kept.remove(group.as_str()) {
                     return Err(error);
                 }
+                reserved::check_group(group)?;
                 let one = std::slice::from_ref(group);
                 self.inner.groups.slot_of(group)?.begin(group, |shard, waiter, now| shard.delete(one, waiter, now))
             })
@@ -85,6 +87,16 @@ impl Handle {
         answers
     }
 
+    /// Deletes the group of a deployment of this node.
+    ///
+    /// # Errors
+    /// As [`Self::delete`].
+    pub async fn delete_as_admin(&self, group: &str) -> Result<(), Error> {
+        let slot = self.inner.groups.slot_of(group)?;
+        let begun = slot.begin(group, |shard, waiter, now| shard.delete(&[group.to_owned()], waiter, now))?;
+        self.deleted(group, begun).await
+    }
+
     async fn deleted(&self, group: &str, begun: tokio::sync::oneshot::Receiver<Reply>) -> Result<(), Error> {
         match self.answer(group, begun).await? {
             Reply::Deleted(results) => Ok(results.into_iter().try_for_each(|(_, result)| result)?),
@@ -97,6 +109,7 @@ impl Handle {
     /// # Errors
     /// The same as in Kafka. Each partition also has its own result.
     pub async fn delete_offsets(&self, request: OffsetDeleteRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
+        reserved::check_group(&request.group)?;
         let group = request.group.as_str();
         let begun = self
             .inner

@@ -106,6 +106,14 @@ pub enum Error {
         /// Key of the share partition.
         key: String,
     },
+    /// GROUP_AUTHORIZATION_FAILED: the group stores the progress of a deployment.
+    #[error(
+        "group {group:?} is reserved for the progress of a {kind}: use another group id, or reset or delete the {kind} itself"
+    )]
+    ReservedGroup { group: String, kind: String },
+    /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED: a producer with this id would fence a deployment.
+    #[error("transactional id {id:?} is reserved for a {kind}: use another transactional id")]
+    ReservedTransactionalId { id: String, kind: String },
     /// A broken invariant: the reply does not match the request.
     #[error("the coordinator sent the wrong kind of reply to {expected}; this is a bug in Millstream")]
     WrongReply { expected: &'static str },
@@ -129,6 +137,7 @@ impl Error {
             Self::Damaged { .. } => ErrorKind::Corrupt,
             Self::Busy { .. } => ErrorKind::Throttled,
             Self::Controller(error) => error.kind,
+            Self::ReservedGroup { .. } | Self::ReservedTransactionalId { .. } => ErrorKind::Invalid,
             Self::WrongReply { .. } => ErrorKind::Internal,
         }
     }

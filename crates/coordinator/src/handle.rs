@@ -3,6 +3,7 @@
 
 use crate::error::{Error, JoinRefused};
 use crate::port::OffsetsLog;
+use crate::reserved;
 use crate::service::Inner;
 use millstream_group::{
     ByTopic, CommitRequest, ConsumerHeartbeatRequest, FetchRequest, FetchedOffset, HeartbeatRequest, HeartbeatResponse,
@@ -73,6 +74,7 @@ impl Handle {
     pub async fn join(&self, mut request: JoinRequest) -> Result<Joined, JoinRefused> {
         request.random = self.inner.runtime.random.next_u128();
         let refused = |error| JoinRefused { member: request.member.clone(), error };
+        reserved::check_group(&request.group).map_err(refused)?;
         let begun = self
             .inner
             .groups
@@ -117,6 +119,7 @@ impl Handle {
     /// # Errors
     /// The same as in Kafka.
     pub async fn consumer_heartbeat(&self, mut request: ConsumerHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
+        reserved::check_group(&request.group)?;
         request.random = self.inner.runtime.random.next_u128();
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
@@ -146,6 +149,11 @@ impl Handle {
     /// # Errors
     /// The same as in Kafka. Requests before version 9 get ILLEGAL_GENERATION instead of `GroupIdNotFound`.
     pub async fn commit(&self, request: CommitRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
+        reserved::check_group(&request.group)?;
+        self.commit_to_any(request).await
+    }
+
+    async fn commit_to_any(&self, request: CommitRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         let group = request.group.clone();
         let begun = self
             .inner
@@ -182,7 +190,7 @@ impl Handle {
     /// As [`Self::commit`], including the error of any partition.
     pub async fn commit_as_admin(&self, group: &str, topics: Vec<ByTopic<OffsetCommit>>) -> Result<(), Error> {
         self.inner.groups.wait_until_loaded(group).await?;
-        let answers = self.commit(CommitRequest::without_member(group, topics)).await?;
+        let answers = self.commit_to_any(CommitRequest::without_member(group, topics)).await?;
         answers.into_iter().flat_map(|topic| topic.partitions).try_for_each(|partition| partition.result)?;
         Ok(())
     }

@@ -18,6 +18,7 @@ mod owner;
 mod partition_log;
 mod port;
 mod producers;
+mod reserved;
 mod service;
 mod shard;
 mod share_groups;

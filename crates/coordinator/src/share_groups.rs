@@ -5,6 +5,7 @@ use crate::config::{SHARE_WORK_MAX, SHARE_WORKERS};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::led_partitions::LedPartitions;
+use crate::reserved;
 use crate::slot::Slot;
 use futures::{StreamExt, stream};
 use millstream_group::share::{ShareKey, StateEffects, StateReply, StateShard};
@@ -23,6 +24,7 @@ impl Handle {
     /// # Errors
     /// The same as in Kafka.
     pub async fn share_heartbeat(&self, request: ShareHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
+        reserved::check_group(&request.group)?;
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
         let begun = slot.begin(&group, |shard, waiter, now| shard.share_heartbeat(request, waiter, now))?;
@@ -54,6 +56,7 @@ impl Handle {
     /// # Errors
     /// The same as in Kafka. Each partition also has its own result.
     pub async fn alter_share_offsets(&self, request: AlterShares) -> Result<Vec<AlteredTopic>, Error> {
+        reserved::check_group(&request.group)?;
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
         let begun = slot.begin(&group, |shard, waiter, now| shard.alter_shares(request, waiter, now))?;

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::owner::OFFSETS_TOPIC;
 use crate::port::{MarkError, OffsetsLog};
+use crate::reserved;
 use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
 use millstream_txn::{
@@ -61,6 +62,16 @@ impl Handle {
     /// The same as in Kafka. After `ConcurrentTransactions` the client retries. Aborting an open transaction also
     /// returns this error.
     pub async fn init_transactional(
+        &self,
+        id: &str,
+        timeout_ms: i32,
+        expected: Option<Identity>,
+    ) -> Result<Identity, Error> {
+        reserved::check_transactional_id(id)?;
+        self.init_any(id, timeout_ms, expected).await
+    }
+
+    pub(crate) async fn init_any(
         &self,
         id: &str,
         timeout_ms: i32,
@@ -167,6 +178,15 @@ impl Handle {
     /// # Errors
     /// Those of Kafka for groups and for transactions. `GroupIdNotFound` becomes ILLEGAL_GENERATION.
     pub async fn commit_in_transaction(
+        &self,
+        transactor: &Transactor,
+        request: CommitRequest,
+    ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
+        reserved::check_group(&request.group)?;
+        self.commit_to_any_in_transaction(transactor, request).await
+    }
+
+    pub(crate) async fn commit_to_any_in_transaction(
         &self,
         transactor: &Transactor,
         request: CommitRequest,

@@ -19,7 +19,7 @@ impl Handle {
     /// As [`Handle::init_transactional`].
     pub async fn init_as_admin(&self, id: &str, timeout_ms: i32) -> Result<Identity, Error> {
         self.inner.transactions.wait_until_loaded(id).await?;
-        self.patiently(id, INTERNAL_WAIT, || self.init_transactional(id, timeout_ms, None)).await
+        self.patiently(id, INTERNAL_WAIT, || self.init_any(id, timeout_ms, None)).await
     }
 
     /// Aborts the open transaction of an id and fences its producer. Does nothing for an unknown id.
@@ -59,7 +59,7 @@ impl Handle {
     ) -> Result<Identity, Error> {
         let id = &transactor.id;
         self.inner.groups.wait_until_loaded(&offsets.group).await?;
-        let commit = || self.commit_in_transaction(transactor, offsets.clone());
+        let commit = || self.commit_to_any_in_transaction(transactor, offsets.clone());
         let answers = self.patiently(id, INTERNAL_WAIT, commit).await?;
         answers.into_iter().flat_map(|topic| topic.partitions).try_for_each(|partition| partition.result)?;
         let identity = self.patiently(id, INTERNAL_WAIT, || self.end_transaction(transactor, Outcome::Commit)).await?;

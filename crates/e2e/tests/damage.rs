@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use millstream_e2e::{Node, binary, eventually, run_program};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -12,8 +12,11 @@ const VALUES: [&str; 3] = ["first", "second", "third"];
 
 /// Changes one byte of a value in the topic's log.
 fn damage(node: &Node, value: &str) {
-    let path = log(node);
-    let mut content = std::fs::read(&path).unwrap();
+    replace_byte(&log(node), value);
+}
+
+fn replace_byte(path: &Path, value: &str) {
+    let mut content = std::fs::read(path).unwrap();
     let at = content.windows(value.len()).position(|bytes| bytes == value.as_bytes()).unwrap();
     content[at] = b'X';
     std::fs::write(path, content).unwrap();
@@ -58,4 +61,17 @@ fn damaged_records_are_named_left_out_and_taken_out() {
     node.restart();
     run_program(Command::new(binary()).args(["topic", "produce", "orders", "--http", &node.http]), "fourth");
     assert_eq!(node.ok(&["topic", "consume", "orders"]), "second\nfourth\n");
+}
+
+#[test]
+fn a_group_whose_partition_is_offline_is_not_said_to_be_missing() {
+    let mut node = Node::start(&["offsets.topic.num.partitions=1"]);
+    node.ok(&["topic", "create", "orders"]);
+    node.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes"]);
+    assert!(node.fails(&["group", "describe", "other"]).contains("does not exist"));
+    assert!(node.stop());
+    replace_byte(&node.data().join("__consumer_offsets-0/00000000000000000000.log"), "billing");
+    node.restart();
+    let error = node.fails(&["group", "describe", "billing"]);
+    assert!(error.contains("partition 0 of __consumer_offsets") && !error.contains("does not exist"), "{error}");
 }

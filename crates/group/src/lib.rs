@@ -15,6 +15,7 @@ pub mod layout;
 mod member;
 mod offsets;
 mod request;
+mod reserved;
 mod shard;
 pub mod share;
 mod state;
@@ -42,5 +43,6 @@ pub use request::{
     Listed, OffsetCommit, OffsetDeleteRequest, PartitionResult, Protocol, ShareHeartbeatRequest, ShareStart, ShareWork,
     ShareWorkResult, SyncRequest, Synced, UNKNOWN_MEMBER,
 };
+pub use reserved::deployment_of;
 pub use shard::Shard;
 pub use state::GroupState;

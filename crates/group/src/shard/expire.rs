@@ -6,7 +6,7 @@ use crate::group::{Group, Membership};
 use crate::offsets::{self, is_expired};
 use crate::request::GroupType;
 use crate::state::ClassicState;
-use crate::{Config, GroupState};
+use crate::{Config, GroupState, deployment_of};
 use millstream_types::Now;
 use std::sync::Arc;
 
@@ -45,6 +45,10 @@ impl Group {
     /// Expired offsets by Kafka's rules: in an empty group those older than the retention time since the group became
     /// empty (or since the commit, if it never had members); in a stable group those of topics without subscribers.
     fn expired_offsets(&self, config: &Config, now: Now) -> Vec<(String, i32)> {
+        // A deployment commits only when it has input. Without its offsets it would repeat or skip records.
+        if deployment_of(&self.id).is_some() {
+            return Vec::new();
+        }
         let retention_ms = config.offsets_retention_ms;
         let classic = match &self.membership {
             Membership::Classic(classic) => classic,

@@ -66,9 +66,14 @@ impl CoordinatorGroups {
         })
     }
 
-    /// Describes a group of the consumer protocol (KIP-848).
+    /// Describes a group of the consumer protocol (KIP-848) or a share group.
     async fn consumer_detail(&self, group: &str) -> Result<GroupDetail, Error> {
-        let described = self.0.coordinator.describe_consumer(group).map_err(|error| refused(&error))?;
+        let (group_type, described) = match self.0.coordinator.describe_share(group) {
+            Ok(described) => (GroupType::Share, described),
+            Err(_) => {
+                (GroupType::Consumer, self.0.coordinator.describe_consumer(group).map_err(|error| refused(&error))?)
+            }
+        };
         let offsets = self.offsets(group).await?;
         let member = |one: &DescribedConsumer| GroupMember {
             member_id: one.member.clone(),
@@ -79,8 +84,8 @@ impl CoordinatorGroups {
             row: GroupRow {
                 group: group.to_owned(),
                 state: described.state.to_string(),
-                protocol_type: "consumer".to_owned(),
-                group_type: GroupType::Consumer.name().to_owned(),
+                protocol_type: group_type.name().to_owned(),
+                group_type: group_type.name().to_owned(),
                 members: described.members.len(),
                 lag: offsets.iter().filter_map(|one| one.lag).sum(),
             },
@@ -101,21 +106,30 @@ impl Groups for CoordinatorGroups {
         };
         let mut rows = Vec::new();
         for one in listed {
-            rows.push(self.detail(&one.group).await?.row);
+            match self.detail(&one.group).await {
+                Ok(detail) => rows.push(detail.row),
+                // The group was deleted after it was listed.
+                Err(error) if error.kind == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
         }
         rows.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(rows)
     }
 
     async fn describe(&self, group: &str) -> Result<GroupDetail, Error> {
-        let known = self.list().await?.iter().any(|row| row.group == group);
-        if !known {
-            return Err(match self.0.coordinator.describe(group) {
-                Err(error @ CoordinatorError::Damaged { .. }) => refused(&error),
-                _ => no_group(group),
-            });
+        match self.0.coordinator.describe(group) {
+            Err(
+                CoordinatorError::NoOffsetsTopic { .. } | CoordinatorError::Group(GroupError::GroupIdNotFound { .. }),
+            ) => Err(no_group(group)),
+            Err(CoordinatorError::NotCoordinator { partition, .. }) => {
+                let message = format!(
+                    "group {group:?} can't be read, because partition {partition} of __consumer_offsets is not open on this node: try again; if that lasts, the node's log has the cause"
+                );
+                Err(Error::new(ErrorKind::Unavailable, message))
+            }
+            _ => self.detail(group).await,
         }
-        self.detail(group).await
     }
 
     async fn delete(&self, group: &str) -> Result<(), Error> {

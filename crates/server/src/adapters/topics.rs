@@ -209,15 +209,12 @@ impl Topics for LogTopics {
     }
 
     async fn delete_group(&self, group: &str) -> Result<(), Error> {
-        for (_, outcome) in self.coordinator.delete(&[group.to_owned()]).await {
-            match outcome {
-                // Without the offsets topic there are no committed offsets to delete.
-                Err(millstream_coordinator::Error::NoOffsetsTopic { .. }) | Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(refused(&error)),
-            }
+        match self.coordinator.delete_as_admin(group).await {
+            // Without the offsets topic there are no committed offsets to delete.
+            Err(CoordinatorError::NoOffsetsTopic { .. }) | Ok(()) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(refused(&error)),
         }
-        Ok(())
     }
 }
 
