@@ -12,6 +12,7 @@ use crate::{DeploymentKey, Error, ErrorPolicy, Failure, Outcome, Output, Report,
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
 use millstream_types::{ErrorKind, Offset};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,10 +62,19 @@ impl Outlet {
     /// offset are written.
     pub async fn settle(&self, input: &Columns, outcome: Outcome) -> Result<Option<(Offset, Error)>, Halt> {
         let origin = self.origin();
+        let outcome = self.fail_refused(input, outcome).await;
         let verdict = policy::decide(input, outcome, self.job.policy, &origin);
         let mut refused = Vec::new();
         for output in &verdict.writes {
             refused.extend(self.write(input, output).await?);
+        }
+        if let (Some(first), Some(transaction), ErrorPolicy::Fail) =
+            (refused.first(), &self.transaction, self.job.policy)
+        {
+            // The topic's options changed after the check. Outputs of later records must not be committed.
+            let error = Error::new(ErrorKind::Unavailable, first.message.clone());
+            transaction.break_off(error.clone());
+            return Err(Halt::Again(error));
         }
         self.pass_over(input, &verdict).await?;
         refused.sort_by_key(|failure| failure.input);
@@ -82,8 +92,9 @@ impl Outlet {
         let (last, end) = (offsets.end + -1, offsets.end);
         if self.job.policy == ErrorPolicy::Fail {
             let message = format!(
-                "offsets {} to {last} of {name} are damaged: {message}; no later record is processed. Reset {deployment:?} to offset {end} to continue after them, or set its error policy to skip or dead-letter",
-                offsets.start
+                "offsets {} to {last} of {name} are damaged: {message}; no later record is processed. To continue after them, run {} and resume {deployment:?}, or set its error policy to skip or dead-letter",
+                offsets.start,
+                self.reset_command(end)
             );
             return Ok(Some((offsets.start, Error::new(ErrorKind::Corrupt, message))));
         }
@@ -100,6 +111,27 @@ impl Outlet {
         Ok(None)
     }
 
+    /// Fails each input with an output that its topic would refuse. This happens before any write: otherwise the other
+    /// outputs would be written again when the task resumes, or when a dead letter is sent back.
+    async fn fail_refused(&self, input: &Columns, mut outcome: Outcome) -> Outcome {
+        let mut failed = BTreeMap::new();
+        for output in &mut outcome.outputs {
+            let times = output.records.timestamps.iter_mut().zip(&output.inputs);
+            times.filter(|(time, _)| **time < 0).for_each(|(time, from)| *time = input.timestamps[*from as usize]);
+            let topic = &self.job.outputs[output.topic];
+            for (at, message) in self.job.context.topics.refusals(topic, &output.records).await {
+                failed.entry(output.inputs[at]).or_insert_with(|| rejected(topic, &message));
+            }
+        }
+        policy::with_failures(outcome, failed)
+    }
+
+    /// Returns the command that moves this task to an offset. The deployment's own reset would move all partitions.
+    fn reset_command(&self, to: Offset) -> String {
+        let (group, topic, partition) = (self.job.key.group(), &self.input.topic, self.input.partition.partition);
+        format!("`millstream group reset {group} --topic {topic}:{partition} --to {to}`")
+    }
+
     fn origin(&self) -> Origin {
         Origin {
             topic: self.input.topic.clone(),
@@ -113,10 +145,10 @@ impl Outlet {
         let at = Offset(input.offsets[stop.input as usize]);
         let (kind, name) = (self.job.key.kind.word(), &self.job.key.name);
         let message = format!(
-            "the record at offset {at} of {} can't be processed: {}; no later record is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter, or reset it to offset {}",
+            "the record at offset {at} of {} can't be processed: {}; no later record is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter, or skip this record with {} and resume",
             self.input.name(),
             stop.message,
-            at + 1
+            self.reset_command(at + 1)
         );
         (at, Error::new(ErrorKind::Guest, message))
     }
@@ -138,7 +170,7 @@ impl Outlet {
         self.progress.note(|task| task.counts.records_out += written);
         let failure = |(at, message): (u32, String)| Failure {
             input: output.inputs[at as usize],
-            message: format!("topic {topic:?} rejected its output: {message}"),
+            message: rejected(topic, &message),
         };
         Ok(refused.into_iter().map(failure).collect())
     }
@@ -173,4 +205,8 @@ impl Outlet {
         let (at, partition) = (input.offsets[failure.input as usize], self.input.name());
         format!("the record at offset {at} of {partition} failed and {became}{more}: {}", failure.message)
     }
+}
+
+fn rejected(topic: &str, reason: &str) -> String {
+    format!("topic {topic:?} rejected its output: {reason}")
 }

@@ -5,6 +5,7 @@ use crate::dead_letters;
 use crate::{ErrorPolicy, Failure, OperatorError, Outcome, Output};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
+use std::collections::BTreeMap;
 
 /// Origin of a batch, for the headers of its dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,17 +55,28 @@ fn stop_at_the_first(outputs: Vec<Output>, failures: Vec<Failure>) -> Verdict {
     let Some(first) = failures.into_iter().next() else {
         return Verdict { writes: outputs, ..Verdict::default() };
     };
-    let writes = outputs.into_iter().map(|output| before(output, first.input)).collect();
+    let writes = outputs.into_iter().map(|output| only(output, |input| input < first.input)).collect();
     Verdict { writes, failed: 1, stop: Some(first), ..Verdict::default() }
 }
 
-/// Returns the part of an output that results from inputs before `input`.
-fn before(output: Output, input: u32) -> Output {
-    if output.inputs.iter().all(|from| *from < input) {
+/// Adds failures by input to an outcome, and removes all outputs of these inputs.
+pub(crate) fn with_failures(outcome: Outcome, mut failed: BTreeMap<u32, String>) -> Outcome {
+    if failed.is_empty() {
+        return outcome;
+    }
+    let outputs =
+        outcome.outputs.into_iter().map(|output| only(output, |input| !failed.contains_key(&input))).collect();
+    failed.extend(outcome.failures.into_iter().map(|failure| (failure.input, failure.message)));
+    Outcome { outputs, failures: failed.into_iter().map(|(input, message)| Failure { input, message }).collect() }
+}
+
+/// Returns the part of an output that results from the wanted inputs.
+fn only(output: Output, is_wanted: impl Fn(u32) -> bool) -> Output {
+    if output.inputs.iter().all(|from| is_wanted(*from)) {
         return output;
     }
     let mut kept = Output { topic: output.topic, ..Output::default() };
-    for (at, from) in output.inputs.iter().enumerate().filter(|(_, from)| **from < input) {
+    for (at, from) in output.inputs.iter().enumerate().filter(|(_, from)| is_wanted(**from)) {
         kept.records.push_from(&output.records, at);
         kept.inputs.push(*from);
     }

@@ -175,6 +175,14 @@ impl SourceTask {
     /// Writes one batch, and then advances the position.
     async fn take(&mut self, batch: SourceBatch, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
         let reads = batch.position.is_some();
+        let stops_at_failure = self.job.plan.policy == ErrorPolicy::Fail;
+        if reads
+            && stops_at_failure
+            && let Some(refused) = self.first_refusal(&batch).await
+        {
+            // A batch has one position. If a part of it were written, each resume would write that part again.
+            return self.apply_policy(&[self.explain(&batch, &refused)]).await;
+        }
         let refused = self.write(&batch).await?;
         worker.appended(&refused).await;
         let failures: Vec<SourceFailure> = if reads {
@@ -193,12 +201,26 @@ impl SourceTask {
             tracing::warn!(connector = %self.job.key.name, task = %self.task, "{message}");
             self.progress.notice(message, self.job.context.runtime.clock.now());
         }
-        let refused_stops = reads && !refused.is_empty() && self.job.plan.policy == ErrorPolicy::Fail;
-        if let Some(position) = batch.position.filter(|_| !refused_stops) {
+        let applied = self.apply_policy(&failures).await;
+        // The position must not pass a record that is in neither its topic nor the dead-letter topic.
+        let is_complete = if stops_at_failure { refused.is_empty() } else { applied.is_ok() };
+        if let Some(position) = batch.position.filter(|_| is_complete) {
             self.unstored |= self.position.as_ref() != Some(&position);
             self.position = Some(position);
         }
-        self.apply_policy(&failures).await
+        applied
+    }
+
+    /// Returns the first record of a batch that its topic would refuse.
+    async fn first_refusal(&self, batch: &SourceBatch) -> Option<Refused> {
+        for (output, written) in batch.outputs.iter().enumerate() {
+            let topic = self.job.plan.outputs.get(written.topic)?;
+            let refusals = self.job.context.topics.refusals(topic, &written.records).await;
+            if let Some((record, message)) = refusals.into_iter().next() {
+                return Some(Refused { output, record, message });
+            }
+        }
+        None
     }
 
     async fn write(&mut self, batch: &SourceBatch) -> Result<Vec<Refused>, Halt> {

@@ -110,6 +110,13 @@ pub trait Topics: Send + Sync + 'static {
     /// Appends records to one partition (acks=all) and returns the offset of the first one.
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error>;
 
+    /// Returns the index of each record that the topic would refuse, with the reason, without writing anything. An
+    /// append can still refuse others, because the topic's options can change.
+    async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
+        let _ = (topic, records);
+        Vec::new()
+    }
+
     /// Returns the offset of the first record with a timestamp of at least `time`, if there is one.
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error>;
 

@@ -228,3 +228,18 @@ async fn a_connector_that_is_given_another_path_reads_that_file_from_its_start()
     assert_eq!(node.values(), [r#"{"id":1}"#, r#"{"id":1}"#, r#"{"id":2}"#]);
     assert!(host.stop().await);
 }
+
+#[tokio::test]
+async fn a_line_that_the_topic_refuses_doubles_no_other_line() {
+    let (node, long) = (Node::new(), "x".repeat(3_000));
+    let path = node.write("f.log", format!("a\n{long}\nb\n").as_bytes());
+    node.topics.set_append_bytes_max(2_000);
+    let host = node.start();
+    host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({"errors": "fail"}))).await.unwrap();
+    state(&host, State::Failed).await;
+    node.topics.set_append_bytes_max(4_000);
+    host.resume(&key()).await.unwrap();
+    state(&host, State::Finished).await;
+    assert_eq!(node.values(), ["a", &long, "b"]);
+    assert!(host.stop().await);
+}

@@ -10,7 +10,7 @@ use millstream_metadata::topics::{Create, Layout};
 use millstream_metadata::{AUTOMATIC, Image, Topic};
 use millstream_partition::{AppendOptions, Error as PartitionError, Origin, PartitionHandle, Partitions, TimeQuery};
 use millstream_quorum::Handle as Quorum;
-use millstream_record::{Codec, Columns, encode};
+use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{Bounds, CommittedOffset, Error, Fetched, Producer, TopicView, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
@@ -20,6 +20,11 @@ use std::time::Duration;
 
 /// Longest wait for a new partition to open.
 const OPEN_LIMIT: Duration = Duration::from_secs(10);
+
+/// Upper bound for the bytes of a batch with one record, apart from its key, value and headers.
+const BATCH_OVERHEAD_BYTES: usize = 128;
+/// Upper bound for the two length fields of a record header.
+const HEADER_OVERHEAD_BYTES: usize = 10;
 
 /// Topics of this node.
 #[derive(Clone)]
@@ -58,6 +63,25 @@ fn view(topic: &Topic) -> TopicView {
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         configs: topic.overrides.clone(),
     }
+}
+
+/// Returns the reason why a topic refuses a record. Only records that are close to a limit are encoded for this.
+fn refusal(records: &Columns, at: usize, rules: &ValidationRules) -> Option<String> {
+    let len = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+    let key = records.keys.get(at);
+    let headers: usize =
+        records.headers.get(at).map(|(name, value)| HEADER_OVERHEAD_BYTES + name.len() + len(value)).sum();
+    let bytes = BATCH_OVERHEAD_BYTES + len(key) + len(records.values.get(at)) + headers;
+    let time = records.timestamps[at];
+    let is_timely = time < 0 || rules.timestamps.as_ref().is_none_or(|valid| valid.contains(&time));
+    // Compression can make a record somewhat larger.
+    if bytes <= rules.batch_bytes_max / 2 && is_timely && (key.is_some() || !rules.keys_required) {
+        return None;
+    }
+    let mut alone = Columns::default();
+    alone.push_from(records, at);
+    let checked = encode(&alone, Codec::None).and_then(|batch| millstream_record::check(batch.into_bytes(), rules));
+    checked.err().map(|error| error.to_string())
 }
 
 impl LogTopics {
@@ -174,6 +198,16 @@ impl Topics for LogTopics {
         let batches = millstream_record::check(batch.into_bytes(), &handle.door_rules()).map_err(refused)?;
         let appended = handle.append(batches, AppendOptions::new(Origin::Internal)).await;
         appended.map(|appended| appended.base_offset).map_err(|error| failed(&error))
+    }
+
+    async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
+        // The append reports a missing topic or partition.
+        let Some(topic) = self.topic(topic) else { return Vec::new() };
+        let open = topic.topic_partitions().find(|one| self.partitions.get(*one).is_ok());
+        let any = open.unwrap_or(TopicPartition::new(topic.id, PartitionIndex(0)));
+        let Ok(handle) = self.partition(any).await else { return Vec::new() };
+        let rules = handle.door_rules();
+        (0..records.len()).filter_map(|at| Some((at, refusal(records, at, &rules)?))).collect()
     }
 
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {

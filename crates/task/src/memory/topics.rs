@@ -183,12 +183,17 @@ impl State {
         fate: TxnState,
     ) -> Result<Offset, Error> {
         self.fault(Operation::Append)?;
+        self.check_size(records)?;
+        Ok(self.logs.get_mut(&partition).ok_or_else(|| gone(partition))?.append(records, fate))
+    }
+
+    fn check_size(&self, records: &Columns) -> Result<(), Error> {
         let bytes = records.payload_bytes();
         if let Some(most) = self.record_bytes_max.filter(|most| bytes > *most) {
             let message = format!("a batch of {bytes} bytes is too large: the limit is {most}");
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        Ok(self.logs.get_mut(&partition).ok_or_else(|| gone(partition))?.append(records, fate))
+        Ok(())
     }
 
     pub(super) fn fault(&mut self, operation: Operation) -> Result<(), Error> {
@@ -265,6 +270,19 @@ impl Topics for MemoryTopics {
         let base = self.state.lock().append(partition, records, TxnState::Plain)?;
         self.tick();
         Ok(base)
+    }
+
+    async fn refusals(&self, _: &str, records: &Columns) -> Vec<(usize, String)> {
+        let state = self.state.lock();
+        if state.check_size(records).is_ok() {
+            return Vec::new();
+        }
+        let refusal = |at| {
+            let mut alone = Columns::default();
+            alone.push_from(records, at);
+            Some((at, state.check_size(&alone).err()?.message))
+        };
+        (0..records.len()).filter_map(refusal).collect()
     }
 
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {

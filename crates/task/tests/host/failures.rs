@@ -261,3 +261,23 @@ async fn a_deploy_that_came_between_is_a_conflict() {
     let late = millstream_task::Deployment { generation: 1, ..first };
     assert_eq!(node.store.put(late).await.unwrap_err().kind, ErrorKind::Conflict);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_output_doubles_no_other_output() {
+    for guarantee in [json!({}), json!({"exactly": 100})] {
+        let node = Node::new();
+        node.topic("in", 1).await;
+        let long = "x".repeat(60);
+        node.produce("in", 0, &["a", &long, "b"]).await;
+        node.topics.set_append_bytes_max(50);
+        let host = node.start();
+        host.deploy(key(), spec(guarantee)).await.unwrap();
+        let message = state(&host, &key(), State::Failed).await.error.unwrap().message;
+        assert!(message.contains("group reset millstream-function-f --topic in:0 --to 2"), "{message}");
+        until("the first record is committed", || node.committed(0) == Some(Offset(1))).await;
+        node.topics.set_append_bytes_max(500);
+        host.resume(&key()).await.unwrap();
+        until("all is committed", || node.committed(0) == Some(Offset(3))).await;
+        assert_eq!(node.values("out", 0), ["a", &long, "b"]);
+    }
+}
