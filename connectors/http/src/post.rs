@@ -52,7 +52,7 @@ pub(crate) fn posts(
 ) -> (Vec<Post>, Vec<Failure>) {
     let (mut posts, mut failures) = (Vec::new(), Vec::new());
     let mut open: Vec<(usize, Vec<u8>)> = Vec::new();
-    let batch_max = if settings.format == PostFormat::Single { 1 } else { settings.batch_max };
+    let batch_max = request_records_max(settings);
     for at in 0..input.len() {
         let content = match progress.refused.get(&input.offsets[at]) {
             Some(message) => Err(message.clone()),
@@ -76,6 +76,10 @@ pub(crate) fn posts(
         posts.push(post(settings, origin, input, open));
     }
     (posts, failures)
+}
+
+pub(crate) fn request_records_max(settings: &SinkSettings) -> usize {
+    if settings.format == PostFormat::Single { 1 } else { settings.batch_max }
 }
 
 fn place(at: usize) -> u32 {

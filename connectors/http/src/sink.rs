@@ -1,6 +1,6 @@
 //! The http sink connector, and its worker, which sends the batches of one partition in order.
 
-use crate::post::{Origin, Post, Progress, Verdict, judge, posts, retry_after};
+use crate::post::{Origin, Post, Progress, Verdict, judge, posts, request_records_max, retry_after};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
 use millstream_connect::{About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext};
@@ -138,12 +138,16 @@ enum Answer {
 
 #[async_trait]
 impl Operator for HttpSender {
+    fn begin_batch(&mut self, records: &Columns) -> usize {
+        if let (Some(before), Some(last)) = (&mut self.sent_before, records.offsets.last()) {
+            before.extend(*last);
+        }
+        request_records_max(&self.settings)
+    }
+
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let first = input.offsets.first().copied().unwrap_or_default();
         self.progress.refused = self.progress.refused.split_off(&first);
-        if let (Some(before), Some(last)) = (&mut self.sent_before, input.offsets.last()) {
-            before.extend(first, *last);
-        }
         let (posts, mut failures) = posts(&self.settings, &self.origin, input, &self.progress);
         for post in posts {
             let message = match self.send(&post).await? {
@@ -272,9 +276,9 @@ impl HttpSender {
 }
 
 impl SentBefore {
-    /// Adds a batch, unless it is a part of an earlier one or the limit is reached.
-    fn extend(&mut self, first: i64, last: i64) {
-        if first >= self.end && self.batches < SENT_BEFORE_MAX {
+    /// Adds a batch, unless the limit is reached.
+    fn extend(&mut self, last: i64) {
+        if self.batches < SENT_BEFORE_MAX {
             self.batches += 1;
             self.end = last + 1;
         }

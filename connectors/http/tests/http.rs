@@ -237,6 +237,8 @@ struct Receiver {
     unwanted: Arc<Mutex<Option<String>>>,
     taken: Arc<Mutex<Vec<(String, String)>>>,
     requests: Arc<Mutex<u32>>,
+    /// Number of accepted requests after which all others get status 503.
+    capacity: Arc<Mutex<Option<usize>>>,
     /// Stores each request immediately, but responds to the first one of each key after the client's timeout and to
     /// retries with 409.
     slow: Arc<Mutex<bool>>,
@@ -279,6 +281,9 @@ fn judge(receiver: &Receiver, headers: &HeaderMap, body: &[u8]) -> (StatusCode, 
     }
     if receiver.unwanted.lock().as_ref().is_some_and(|unwanted| body.contains(unwanted)) {
         return (StatusCode::UNPROCESSABLE_ENTITY, "I don't want it");
+    }
+    if receiver.capacity.lock().is_some_and(|capacity| receiver.taken.lock().len() >= capacity) {
+        return (StatusCode::SERVICE_UNAVAILABLE, "I am full");
     }
     let key = headers["idempotency-key"].to_str().unwrap().to_owned();
     if (*receiver.slow.lock() || *receiver.strict.lock())
@@ -495,4 +500,20 @@ async fn an_address_that_is_wrong_stops_the_sink_and_one_that_is_away_does_not()
     let spec = json!({"type": "http-sink", "topics": ["t"], "settings": {"url": "hooks.example.com/services/T0/x7"}});
     let message = node.host.deploy(key(), spec).await.unwrap_err().message;
     assert!(message.contains("\"hooks.example.com/***\"") && !message.contains("x7"), "{message}");
+}
+
+#[tokio::test]
+async fn a_restart_in_the_middle_of_a_batch_sends_nothing_again() {
+    let (node, receiver) = (Node::new(), Receiver::default());
+    let url = receiver.start(&node.runtime).await;
+    *receiver.capacity.lock() = Some(2);
+    produce(&node.topics, &["1", "2", "3", "4", "5"]).await;
+    sink(&node, &url, json!({"batch_max": 2}), "fail").await;
+    until("the accepted requests are committed", || committed(&node) == Some(4)).await;
+    node.host.pause(&key()).await.unwrap();
+    until("it is paused", || node.host.status_one(&key()).unwrap().state == State::Paused).await;
+    *receiver.capacity.lock() = None;
+    node.host.resume(&key()).await.unwrap();
+    until("all is committed", || committed(&node) == Some(5)).await;
+    assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
 }

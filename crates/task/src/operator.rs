@@ -79,6 +79,12 @@ pub trait Operator: Send {
         drop(report);
     }
 
+    /// Announces the records of one read, and returns the maximum number of them for each call of [`Self::process`]. The
+    /// task can commit and stop between these calls, so a sink repeats less after a restart.
+    fn begin_batch(&mut self, records: &Columns) -> usize {
+        records.len()
+    }
+
     /// Processes one batch. It may get the same records again after an error, a restart or a move to another node.
     /// Under [`Guarantee::ExactlyOnce`] this happens only if their earlier results were aborted.
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError>;

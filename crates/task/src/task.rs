@@ -76,7 +76,7 @@ impl Task {
                 self.idle(&batch).await?;
             } else {
                 let next = batch.next;
-                let (done, more) = tokio::join!(self.process_batch(&batch), input.read(&context, next));
+                let (done, more) = tokio::join!(self.process_in_parts(&batch), input.read(&context, next));
                 done?;
                 // An error is ignored here, because the next read encounters and handles it.
                 ahead = more.ok();
@@ -87,6 +87,30 @@ impl Task {
                 last_commit = context.runtime.clock.elapsed();
             }
         }
+    }
+
+    /// Processes a batch in parts of the size that the operator asks for.
+    async fn process_in_parts(&mut self, batch: &Batch) -> Result<(), Halt> {
+        let (len, part_len) = (batch.records.len(), self.operator.begin_batch(&batch.records).max(1));
+        if len <= part_len {
+            return self.process_batch(batch).await;
+        }
+        let clock = self.outlet.job.context.runtime.clock.clone();
+        let mut last_commit = clock.elapsed();
+        for start in (0..len).step_by(part_len) {
+            if self.outlet.shutdown.is_requested() {
+                return Err(Halt::Stopped);
+            }
+            let end = len.min(start + part_len);
+            let next = batch.records.offsets.get(end).map_or(batch.next, |next| Offset(*next));
+            let records = slice(&batch.records, &(start..end));
+            self.process_batch(&Batch { records, next, damage: None, ..*batch }).await?;
+            if clock.elapsed().saturating_sub(last_commit) >= self.outlet.job.commit_interval {
+                self.commit().await?;
+                last_commit = clock.elapsed();
+            }
+        }
+        Ok(())
     }
 
     /// Reads from the current position, with retries.
@@ -227,8 +251,9 @@ impl Task {
                     if self.operator.has_advanced() {
                         backoff.reset();
                     }
-                    // Records that were given up would wait for the end of this batch otherwise, which may take hours.
+                    // Given-up records and earlier progress must not wait for the end of this batch, which may take hours.
                     self.settle_given_up().await?;
+                    self.commit().await?;
                     self.outlet.retry(error.into(), &mut backoff).await?;
                 }
             }

@@ -34,6 +34,10 @@ impl Operator for Masked {
         Ok(outcome)
     }
 
+    fn begin_batch(&mut self, records: &Columns) -> usize {
+        self.inner.begin_batch(records)
+    }
+
     fn settled(&self, processed: Offset) -> Offset {
         self.inner.settled(processed)
     }
