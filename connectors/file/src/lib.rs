@@ -10,6 +10,7 @@
 
 mod cell;
 mod folder;
+mod history;
 mod position;
 mod reading;
 mod rows;

@@ -1,5 +1,6 @@
 //! Position of a file source, with the fingerprints that identify its file.
 
+use crate::history::History;
 use crate::splitter::LineEnd;
 use serde::{Deserialize, Serialize};
 use std::fs::Metadata;
@@ -42,6 +43,8 @@ pub(crate) struct Position {
     /// Set at the end of a file that is not followed.
     #[serde(default, skip_serializing_if = "is_false")]
     pub finished: bool,
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
 }
 
 const fn is_false(value: &bool) -> bool {

@@ -1,6 +1,7 @@
 //! Reads one open file: splits blocks into whole rows, and rows into batches with their position. These functions
 //! block, so they run on compute threads only.
 
+use crate::history::History;
 use crate::position::{Consumed, Fingerprint, Identity, Position, WINDOW_BYTES, modified_us};
 use crate::rows::{Rows, invalid};
 use crate::settings::{Compression, Format, Settings};
@@ -43,6 +44,8 @@ pub(crate) struct Reading {
     ended: bool,
     /// File metadata at the last check that the content was unchanged.
     seen: Metadata,
+    /// Earlier files, which are stored with each position.
+    pub history: History,
 }
 
 impl Reading {
@@ -72,6 +75,7 @@ impl Reading {
             overwritten: false,
             ended: false,
             seen,
+            history: History::default(),
         })
     }
 
@@ -192,6 +196,7 @@ impl Reading {
             tail: Some(Fingerprint::of(&consumed.tail)),
             blocked: false,
             finished: false,
+            history: self.history.clone(),
         };
         Ok((position, lag))
     }

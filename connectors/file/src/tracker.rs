@@ -5,6 +5,7 @@
 //! start.
 
 use crate::folder::{Other, others};
+use crate::history::History;
 use crate::position::{Identity, Position, WINDOW_BYTES};
 use crate::reading::{Reading, explain, stored};
 use crate::settings::Settings;
@@ -35,6 +36,7 @@ pub(crate) struct Tracker {
     position: Option<Position>,
     reading: Option<Reading>,
     quiet_looks: u32,
+    history: History,
 }
 
 /// Result of the search for a file.
@@ -44,9 +46,17 @@ enum Search {
     Lost(Vec<String>),
 }
 
+/// Part of a rotated file that was not read yet.
+enum Unread {
+    Nothing,
+    Rest(Reading),
+    All(Reading),
+}
+
 impl Tracker {
     pub fn new(settings: Arc<Settings>, policy: ErrorPolicy, position: Option<Position>) -> Self {
-        Self { settings, policy, position, reading: None, quiet_looks: 0 }
+        let history = position.as_ref().map(|position| position.history.clone()).unwrap_or_default();
+        Self { settings, policy, position, reading: None, quiet_looks: 0, history }
     }
 
     /// Reads the next batch, or switches to the next file.
@@ -65,7 +75,7 @@ impl Tracker {
             }
             if reading.is_overwritten() {
                 match self.search(&position)? {
-                    Search::Found(rest) => return self.begin(*rest, None).map(Step::Batch),
+                    Search::Found(rest) => return self.continue_in(*rest, &position).map(Step::Batch),
                     Search::Lost(_) => self.end(),
                 }
             } else if self.is_done()? {
@@ -139,7 +149,7 @@ impl Tracker {
             return Ok(SourceBatch { position: Some(stored(&position)?), finished: true, ..SourceBatch::default() });
         }
         match self.search(&position)? {
-            Search::Found(reading) => self.begin(*reading, None),
+            Search::Found(reading) => self.continue_in(*reading, &position),
             Search::Lost(candidates) => {
                 let expected = position.finished || position.blocked && !self.settings.follow;
                 let notice = (!expected).then(|| self.lost(&position, &candidates));
@@ -148,9 +158,18 @@ impl Tracker {
         }
     }
 
+    /// Continues in the file in which a position was found.
+    fn continue_in(&mut self, found: Reading, position: &Position) -> Result<SourceBatch, OperatorError> {
+        if found.path() != self.settings.path && !found.identity().is(position.identity) {
+            self.history.continue_in_copy(position);
+        }
+        self.begin(found, None)
+    }
+
     /// Starts to read an open file. Returns its position before the first record, so that the file is found again if it
     /// is renamed now.
     fn begin(&mut self, mut reading: Reading, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
+        reading.history = self.history.clone();
         let (position, lag) = reading.position()?;
         tracing::info!(path = %reading.path().display(), offset = position.offset, "a file source has a path");
         self.reading = Some(reading);
@@ -205,28 +224,50 @@ impl Tracker {
     fn open_next(&mut self, done: &Position, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
         let (settings, policy) = (self.settings.clone(), self.policy);
         let mut unreadable = Vec::new();
+        if settings.follow {
+            self.history.finish(done);
+        }
         for other in self.rotated_after(done)? {
             if !other.is_readable() {
                 unreadable.push(other.name());
                 continue;
             }
-            // The file may be a compressed copy of the finished one.
-            let copy = Reading::resume(&settings, policy, &other.path, done).map_err(|error| needed(&error))?;
-            if let Some(mut copy) = copy
-                && (done.offset >= WINDOW_BYTES as u64 || !copy.has_more()?)
-            {
-                return self.begin(copy, notice);
+            match self.unread(&other, done).map_err(|error| needed(&error))? {
+                Unread::Nothing => {}
+                Unread::Rest(copy) => {
+                    self.history.continue_in_copy(done);
+                    return self.begin(copy, notice);
+                }
+                Unread::All(reading) => {
+                    self.history.original_us = None;
+                    return self.begin(reading, notice);
+                }
             }
-            let reading = Reading::start(&settings, policy, &other.path).map_err(|error| needed(&error))?;
-            return self.begin(reading, notice);
         }
         let same = if settings.follow { None } else { Reading::resume(&settings, policy, &settings.path, done)? };
         let reading = same.map_or_else(|| Reading::start(&settings, policy, &settings.path), Ok)?;
+        self.history.original_us = None;
         let skipped = (!unreadable.is_empty() && notice.is_none()).then(|| {
             let names = unreadable.join(", ");
             format!("{names} may have records that were not read: rotated files can be plain, .gz or .zst")
         });
         self.begin(reading, notice.or(skipped))
+    }
+
+    /// Compares a rotated file with the finished ones, of which it may be a compressed copy.
+    fn unread(&self, other: &Other, done: &Position) -> Result<Unread, OperatorError> {
+        for end in self.history.ends(done) {
+            let Some(mut copy) = Reading::resume(&self.settings, self.policy, &other.path, &end)? else { continue };
+            if !copy.has_more()? {
+                return Ok(Unread::Nothing);
+            }
+            // A short match may be a coincidence.
+            if end.offset >= WINDOW_BYTES as u64 {
+                return Ok(Unread::Rest(copy));
+            }
+        }
+        let mut all = Reading::start(&self.settings, self.policy, &other.path)?;
+        Ok(if all.has_more()? { Unread::All(all) } else { Unread::Nothing })
     }
 
     /// Returns the rotated files of a followed file that were written after the finished one.
@@ -237,6 +278,8 @@ impl Tracker {
         let own = others.iter().find(|other| other.identity.is(done.identity)).cloned();
         others.retain(|other| {
             let is_later = own.as_ref().map_or(other.modified_us > after, |own| other.order() > own.order());
+            let follows_original = self.history.original_us.is_some_and(|original| other.modified_us > original);
+            let is_later = is_later || follows_original && !other.identity.is(done.identity);
             other.is_rotated && is_later && here.is_none_or(|here| !other.identity.is(here))
         });
         Ok(others)

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 fn append(path: &Path, text: &str) {
     OpenOptions::new().append(true).create(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
@@ -241,5 +242,51 @@ async fn a_line_that_the_topic_refuses_doubles_no_other_line() {
     host.resume(&key()).await.unwrap();
     state(&host, State::Finished).await;
     assert_eq!(node.values(), ["a", &long, "b"]);
+    assert!(host.stop().await);
+}
+
+/// Moves the modification time of a file forward.
+fn postdate(path: &Path, seconds: u64) {
+    let file = File::open(path).unwrap();
+    file.set_modified(file.metadata().unwrap().modified().unwrap() + Duration::from_secs(seconds)).unwrap();
+}
+
+/// Rotates like `delaycompress`, with a compressor that does not keep the modification time.
+fn rotate_and_compress_the_older(path: &Path, next: &str) {
+    std::fs::rename(beside(path, "app.log.1"), beside(path, "app.log.2")).unwrap();
+    gzip(&beside(path, "app.log.2"));
+    postdate(&beside(path, "app.log.2.gz"), 600);
+    std::fs::rename(path, beside(path, "app.log.1")).unwrap();
+    append(path, next);
+}
+
+#[tokio::test]
+async fn a_log_that_is_compressed_after_it_was_read_is_not_read_again() {
+    let (node, path, host) = while_stopped(|path| {
+        std::fs::rename(path, beside(path, "app.log.1")).unwrap();
+        append(path, "c\n");
+    })
+    .await;
+    until("the second file is read", || node.values() == ["a", "b", "c"]).await;
+    assert!(host.stop().await);
+    rotate_and_compress_the_older(&path, "d\n");
+    let host = node.start();
+    until("the third file is read", || node.values().last().unwrap() == "d").await;
+    assert_eq!(node.values(), ["a", "b", "c", "d"]);
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
+async fn a_log_that_is_older_than_the_compressed_copy_of_its_predecessor_is_read() {
+    let (node, _, host) = while_stopped(|path| {
+        append(path, "c\n");
+        std::fs::rename(path, beside(path, "app.log.1")).unwrap();
+        append(path, "d\n");
+        postdate(path, 10);
+        rotate_and_compress_the_older(path, "e\n");
+    })
+    .await;
+    until("the last file is read", || node.values().last().unwrap() == "e").await;
+    assert_eq!(node.values(), ["a", "b", "c", "d", "e"]);
     assert!(host.stop().await);
 }
