@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use millstream_task::{DeploymentKind, secret};
+use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -48,7 +49,9 @@ async fn test(State(node): State<Arc<Node>>, Body(test): Body<Test>) -> Answer<J
     if let (Some(rule), true) = (&test.rule, rules.is_empty()) {
         return Err(crate::answer::not_found(format!("rule {rule:?} does not exist")));
     }
-    let matches = node.buses.test(&test.event, &rules)?;
+    let (buses, specs) = (node.buses.clone(), rules.clone());
+    let matches = node.runtime.compute.run(async move { buses.test(&test.event, &specs) }).await;
+    let matches = matches.map_err(|lost| millstream_task::Error::new(ErrorKind::Internal, lost.to_string()))??;
     let row = |((name, spec), matches): ((String, Value), bool)| json!({"rule": name, "matches": matches, "target": secret::hide(&spec)["target"]});
     Ok(Json(rules.into_iter().zip(matches).map(row).collect()))
 }

@@ -7,12 +7,20 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_pattern::Event;
 use millstream_record::Columns;
+use millstream_runtime::{Lost, Runtime};
 use millstream_task::{Failure, Operator, OperatorError, Outcome, Output, Report};
-use millstream_types::Offset;
+use millstream_types::{ErrorKind, Offset};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Time after which matching lets other work use its compute thread.
+const TIME_SLICE: Duration = Duration::from_millis(5);
+/// Maximum size of the transform results of one batch.
+const RESULTS_BYTES_MAX: usize = 64 << 20;
 
 /// Worker for one partition.
 pub struct RuleOperator {
+    pub runtime: Runtime,
     pub rule: Arc<Checked>,
     /// Delivery to an HTTP endpoint. Without it, matches go to the output topic.
     pub dispatch: Option<Dispatch>,
@@ -34,15 +42,20 @@ impl Operator for RuleOperator {
         }
     }
 
+    fn begin_batch(&mut self, records: &Columns) -> usize {
+        let Some(transform) = &self.rule.transform else { return records.len() };
+        let largest = records.values.iter().flatten().map(<[u8]>::len).max().unwrap_or(0);
+        RESULTS_BYTES_MAX / transform.result_bytes_max(largest).max(1)
+    }
+
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         if let Some(dispatch) = &self.dispatch {
             dispatch.room().await?;
         }
         let mut matches = Output::default();
         let (mut failures, mut deliveries) = (Vec::new(), Vec::new());
-        for (at, place) in (0..input.len()).zip(0u32..) {
-            let Some(value) = input.values.get(at) else { continue };
-            let found = match self.find(value, input.keys.get(at)) {
+        for ((at, found), place) in self.find_all(input).await?.into_iter().enumerate().zip(0u32..) {
+            let found = match found {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(message) => {
@@ -97,19 +110,40 @@ impl Operator for RuleOperator {
 }
 
 impl RuleOperator {
-    /// Matches the value of a record. The error says why the value cannot be read.
-    fn find(&self, value: &[u8], key: Option<&[u8]>) -> Result<Option<Match>, String> {
-        let event = Event::parse(value).map_err(|error| error.to_string())?;
-        if !self.rule.pattern.matches(&event).map_err(|error| error.to_string())? {
-            return Ok(None);
-        }
-        let body = self.rule.body(value)?;
-        let subject = match &self.rule.spec.input {
-            Input::Bus(_) => subject(&event),
-            Input::Topic(_) => key.map(Bytes::copy_from_slice),
-        };
-        Ok(Some(Match { body, subject }))
+    /// Matches each record on a compute thread, because a costly pattern must not hold up the I/O threads.
+    async fn find_all(&self, input: &Columns) -> Result<Vec<Result<Option<Match>, String>>, OperatorError> {
+        let (rule, clock) = (self.rule.clone(), self.runtime.clock.clone());
+        let (keys, values, len) = (input.keys.clone(), input.values.clone(), input.len());
+        let found = self.runtime.compute.run(async move {
+            let (mut found, mut since) = (Vec::with_capacity(len), clock.elapsed());
+            for at in 0..len {
+                found.push(values.get(at).map_or(Ok(None), |value| find(&rule, value, keys.get(at))));
+                if clock.elapsed().saturating_sub(since) >= TIME_SLICE {
+                    tokio::task::yield_now().await;
+                    since = clock.elapsed();
+                }
+            }
+            found
+        });
+        found.await.map_err(|lost| {
+            let kind = if lost == Lost::Stopping { ErrorKind::Unavailable } else { ErrorKind::Internal };
+            OperatorError::new(kind, lost.to_string())
+        })
     }
+}
+
+/// Matches the value of a record. The error says why the value cannot be read.
+fn find(rule: &Checked, value: &[u8], key: Option<&[u8]>) -> Result<Option<Match>, String> {
+    let event = Event::parse(value).map_err(|error| error.to_string())?;
+    if !rule.pattern.matches(&event).map_err(|error| error.to_string())? {
+        return Ok(None);
+    }
+    let body = rule.body(value)?;
+    let subject = match &rule.spec.input {
+        Input::Bus(_) => subject(&event),
+        Input::Topic(_) => key.map(Bytes::copy_from_slice),
+    };
+    Ok(Some(Match { body, subject }))
 }
 
 /// Returns the source and subject of an event, or `None` if it has no subject. Such events need no order.

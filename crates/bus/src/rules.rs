@@ -82,6 +82,7 @@ impl Kind for Rules {
         // An HTTP delivery cannot be rolled back.
         let guarantee = if outputs.is_empty() { Guarantee::AtLeastOnce } else { Guarantee::ExactlyOnce };
         let (rule, retries, name) = (checked.clone(), self.retries.clone(), deployment.key.name.clone());
+        let runtime = self.runtime.clone();
         Ok(Plan {
             inputs: vec![spec.input.topic()],
             outputs,
@@ -98,7 +99,8 @@ impl Kind for Rules {
                     topic: retries.clone(),
                     owner: Owner::new(&name, partition),
                 });
-                let operator = RuleOperator { rule: rule.clone(), dispatch: route.map(Dispatch::start) };
+                let operator =
+                    RuleOperator { runtime: runtime.clone(), rule: rule.clone(), dispatch: route.map(Dispatch::start) };
                 Ok(Box::new(operator) as Box<dyn Operator>)
             }),
         })

@@ -122,8 +122,9 @@ impl Checked {
     /// The reason why the transform cannot read the event.
     pub fn body(&self, event: &[u8]) -> Result<Bytes, String> {
         let Some(transform) = &self.transform else { return Ok(Bytes::copy_from_slice(event)) };
-        let event = serde_json::from_slice(event).map_err(|error| format!("the event is not JSON: {error}"))?;
-        Ok(transform.render(&event).to_string().into())
+        let parsed = serde_json::from_slice(event).map_err(|error| format!("the event is not JSON: {error}"))?;
+        transform.check_size(&parsed, event.len())?;
+        Ok(transform.render(&parsed).to_string().into())
     }
 }
 

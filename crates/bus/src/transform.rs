@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// Maximum size of a template with the values that are filled in.
+const RESULT_BYTES_MAX: usize = 4 << 20;
+
 /// Transform in the spec of a rule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -28,6 +31,9 @@ pub struct Transform {
 pub(crate) struct Compiled {
     paths: BTreeMap<String, Vec<Step>>,
     template: Value,
+    template_bytes: usize,
+    /// Name of each placeholder in the template.
+    placeholders: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,13 +53,11 @@ impl Transform {
             })?;
             paths.insert(name.clone(), steps);
         }
-        let mut unknown = None;
+        let mut placeholders: Vec<String> = Vec::new();
         visit(&self.template, &mut |text| {
-            unknown = unknown.take().or_else(|| {
-                pieces(text).find_map(|(_, name)| name.filter(|name| !paths.contains_key(*name)).map(str::to_owned))
-            });
+            placeholders.extend(pieces(text).filter_map(|(_, name)| name.map(str::to_owned)))
         });
-        match unknown {
+        match placeholders.iter().find(|name| !paths.contains_key(*name)) {
             Some(name) => {
                 let names: Vec<&str> = paths.keys().map(String::as_str).collect();
                 Err((
@@ -62,12 +66,39 @@ impl Transform {
                     format!("<{name}>"),
                 ))
             }
-            None => Ok(Compiled { paths, template: self.template.clone() }),
+            None => Ok(Compiled {
+                paths,
+                template: self.template.clone(),
+                template_bytes: self.template.to_string().len(),
+                placeholders,
+            }),
         }
     }
 }
 
 impl Compiled {
+    /// Estimates the largest result for an event of this size.
+    pub fn result_bytes_max(&self, event_bytes: usize) -> usize {
+        RESULT_BYTES_MAX.min(self.template_bytes + self.placeholders.len() * event_bytes)
+    }
+
+    /// Refuses an event whose result would be too large, because a template can repeat a large value many times.
+    pub fn check_size(&self, event: &Value, event_bytes: usize) -> Result<(), String> {
+        if self.result_bytes_max(event_bytes) < RESULT_BYTES_MAX {
+            return Ok(());
+        }
+        let mut bytes = self.template_bytes;
+        for value in self.placeholders.iter().filter_map(|name| follow(event, self.paths.get(name)?)) {
+            bytes += value.to_string().len();
+            if bytes > RESULT_BYTES_MAX {
+                return Err(format!(
+                    "the result of the transform has more than {RESULT_BYTES_MAX} bytes: use fewer or smaller values in its template"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Fills the template with values of the event.
     pub fn render(&self, event: &Value) -> Value {
         let value = |name: &str| self.paths.get(name).and_then(|steps| follow(event, steps));

@@ -4,6 +4,7 @@
 //! are compatible with a passing value. An element is removed from a choice when no later field has values in its
 //! array, so a step usually has at most about as many choices as the event has elements.
 
+use crate::budget::{Budget, Cost, ENTRY_STEPS};
 use crate::error::Error;
 use crate::test::{Scalar, Test};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,16 +27,24 @@ pub struct Leaf<'a> {
     pub within: Box<[Element]>,
 }
 
+impl Leaf<'_> {
+    /// Returns the work of storing the leaf.
+    pub fn steps(&self) -> usize {
+        1 + self.within.len() * ENTRY_STEPS
+    }
+}
+
 /// Array elements from which a match has used values, sorted by array.
 type Choice = Vec<Element>;
 
 /// Returns whether each field has a value that passes one of its tests, using a single element of each array.
-pub fn match_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>]) -> Result<bool, Error> {
-    let passes = |(field, tests): &(usize, Vec<Test>)| {
-        tests.contains(&Test::Absent) || leaves[*field].iter().any(|leaf| accepts(tests, leaf))
-    };
-    if !fields.iter().all(passes) {
-        return Ok(false);
+pub fn match_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>], budget: &Budget) -> Result<bool, Error> {
+    for (field, tests) in fields {
+        let (leaves, cost) = (&leaves[*field], tests.iter().map(Cost::of).sum::<Cost>());
+        budget.spend(leaves.iter().map(|leaf| cost.steps_for(leaf.value) + leaf.steps()).sum())?;
+        if !tests.contains(&Test::Absent) && !leaves.iter().any(|leaf| accepts(tests, leaf)) {
+            return Ok(false);
+        }
     }
     let last = last_fields(fields, leaves);
     let mut choices = BTreeSet::from([Choice::default()]);
@@ -50,9 +59,10 @@ pub fn match_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>]) -> 
             next.len() <= CHOICES_MAX
         };
         for choice in &choices {
-            let is_absent = present.as_ref().is_some_and(|present| present.join(choice, &mut |_| false));
+            let is_absent = present.as_ref().is_some_and(|present| present.join(choice, budget, &mut |_| false));
             let is_followed = (!is_absent || keep(choice.clone()))
-                && accepted.join(choice, &mut |elements| keep(merged(choice, elements)));
+                && accepted.join(choice, budget, &mut |elements| keep(merged(choice, elements)));
+            budget.check()?;
             if !is_followed {
                 let unit = "combinations of elements of arrays under one path";
                 return Err(Error::TooLarge { what: "event", found: CHOICES_MAX + 1, limit: CHOICES_MAX, unit });
@@ -106,18 +116,20 @@ impl Elements {
     }
 
     /// Calls `found` with each list that is compatible with the choice, which means that it contains no other element
-    /// of an array in the choice. Stops and returns false when `found` returns false.
-    fn join(&self, choice: &[Element], found: &mut impl FnMut(&[Element]) -> bool) -> bool {
-        self.join_after(&mut Vec::new(), choice, found)
+    /// of an array in the choice. Stops and returns false when `found` returns false or the budget is used up.
+    fn join(&self, choice: &[Element], budget: &Budget, found: &mut impl FnMut(&[Element]) -> bool) -> bool {
+        self.join_after(&mut Vec::new(), choice, budget, found)
     }
 
     fn join_after(
         &self,
         so_far: &mut Vec<Element>,
         choice: &[Element],
+        budget: &Budget,
         found: &mut impl FnMut(&[Element]) -> bool,
     ) -> bool {
-        if self.is_end && !found(so_far) {
+        let steps = (ENTRY_STEPS + choice.len() + so_far.len()) * (1 + self.next.len());
+        if !budget.take(steps) || self.is_end && !found(so_far) {
             return false;
         }
         for (array, elements) in &self.next {
@@ -125,7 +137,7 @@ impl Elements {
             let range = chosen.map_or(0..=u32::MAX, |at| at..=at);
             for (at, next) in elements.range(range) {
                 so_far.push(Element { array: *array, at: *at });
-                let goes_on = next.join_after(so_far, choice, found);
+                let goes_on = next.join_after(so_far, choice, budget, found);
                 so_far.pop();
                 if !goes_on {
                     return false;

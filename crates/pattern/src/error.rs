@@ -23,6 +23,22 @@ pub enum Error {
         /// Position and reason.
         problem: String,
     },
+    /// The pattern is too large after its alternatives are expanded.
+    #[error(
+        "the pattern needs more than {limit} steps to compile, because its tests are copied for each combination of $or: use fewer alternatives or shorter lists"
+    )]
+    CostlyPattern {
+        /// Maximum number of steps.
+        limit: usize,
+    },
+    /// The pattern and the event together need too much work.
+    #[error(
+        "matching the event needs more than {limit} steps: use fewer wildcards or alternatives in the pattern, or shorter arrays and texts in the event"
+    )]
+    CostlyMatch {
+        /// Maximum number of steps.
+        limit: usize,
+    },
     /// A limit is exceeded.
     #[error("the {what} has {found} {unit}; at most {limit} are accepted")]
     TooLarge {
@@ -42,7 +58,11 @@ impl Error {
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::Pattern { .. } | Self::Json { .. } | Self::TooLarge { .. } => ErrorKind::Invalid,
+            Self::Pattern { .. }
+            | Self::Json { .. }
+            | Self::TooLarge { .. }
+            | Self::CostlyPattern { .. }
+            | Self::CostlyMatch { .. } => ErrorKind::Invalid,
         }
     }
 }

@@ -14,6 +14,7 @@
 //! `1e0` are the same. This crate does no I/O.
 
 mod array_consistency;
+mod budget;
 mod error;
 mod json;
 mod matcher;

@@ -7,6 +7,7 @@
 
 mod index;
 
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::json::Event;
 use crate::pattern::{Pattern, Way};
@@ -88,9 +89,11 @@ impl Matcher {
     /// Returns the matching rules of a parsed event in order.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the event's arrays have too many combinations.
+    /// [`Error::TooLarge`] if the event's arrays have too many combinations, and [`Error::CostlyMatch`].
     pub fn matches_event(&self, event: &Event) -> Result<Vec<usize>, Error> {
-        let Some(hits) = self.look_up(event) else { return Ok(Vec::new()) };
+        let budget = Budget::for_matching();
+        let Some(hits) = self.look_up(event, &budget) else { return Ok(Vec::new()) };
+        budget.check()?;
         let mut counts: BTreeMap<usize, usize> = self.free.iter().map(|way| (*way, 0)).collect();
         for (way, number) in &hits.satisfied {
             if *number < self.ways[*way].needed {
@@ -98,11 +101,11 @@ impl Matcher {
             }
         }
         let candidates = counts.into_iter().filter(|(way, count)| self.ways[*way].needed == *count);
-        let mut rules = BTreeSet::new();
+        let (mut rules, mut evaluated) = (BTreeSet::new(), BTreeSet::new());
         for (way, _) in candidates {
             let conjunction = &self.ways[way];
             let is_match = if hits.is_from_arrays {
-                !rules.contains(&conjunction.rule) && self.patterns[conjunction.rule].matches(event)?
+                evaluated.insert(conjunction.rule) && self.patterns[conjunction.rule].matches_within(event, &budget)?
             } else {
                 let mut optional = conjunction.optional.iter().zip(conjunction.needed..);
                 optional.all(|(field, number)| !hits.present.contains(field) || hits.satisfied.contains(&(way, number)))
@@ -115,9 +118,12 @@ impl Matcher {
     }
 
     /// Returns the conditions that the event's values satisfy, or `None` if the event is not an object.
-    fn look_up(&self, event: &Event) -> Option<Hits> {
+    fn look_up(&self, event: &Event, budget: &Budget) -> Option<Hits> {
         let mut hits = Hits::default();
         let is_object = self.steps.visit(event, &mut |field, leaf| {
+            if !budget.take(self.indexes[field].cost.steps_for(leaf.value)) {
+                return;
+            }
             hits.present.insert(field);
             hits.is_from_arrays |= !leaf.within.is_empty();
             self.indexes[field].look_up(leaf.value, &mut |condition| {

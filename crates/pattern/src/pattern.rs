@@ -1,6 +1,7 @@
 //! Parser for a pattern, and its evaluation on one event.
 
 use crate::array_consistency::{Leaf, match_fields};
+use crate::budget::{Budget, Cost, ENTRY_STEPS, STEP_BYTES};
 use crate::error::Error;
 use crate::json::{Event, distinct};
 use crate::steps::Steps;
@@ -16,6 +17,8 @@ pub const EVENT_BYTES_MAX: usize = 1 << 20;
 pub const DEPTH_MAX: usize = 32;
 /// Maximum number of ways in which a pattern can match, which is the product of its `$or` alternatives.
 pub const WAYS_MAX: usize = 1_000;
+/// Maximum number of names in the path of a field. Dots nest like objects, and the tree of paths is recursive.
+const PATH_NAMES_MAX: usize = 128;
 
 /// Keyword for alternatives.
 const OR: &str = "$or";
@@ -87,10 +90,12 @@ impl Pattern {
         let Value::Object(object) = value else {
             return Err(refused("$", "an object whose fields are lists of tests, or objects", shown(value)));
         };
+        check_size("pattern", value.to_string().len(), PATTERN_BYTES_MAX)?;
+        let budget = &Budget::for_compiling();
         // As in Event Ruler, `$or` is an ordinary field name if its content is not a list of alternatives.
-        let drafts = Grammar { has_or: true }
-            .object(&PatternPath::default(), object, 1)
-            .or_else(|error| Grammar { has_or: false }.object(&PatternPath::default(), object, 1).map_err(|_| error))?;
+        let drafts = Grammar { has_or: true, budget }.object(&PatternPath::default(), object, 1).or_else(|error| {
+            Grammar { has_or: false, budget }.object(&PatternPath::default(), object, 1).map_err(|_| error)
+        })?;
         let mut steps = Steps::default();
         let way =
             |draft: Draft| Way { fields: draft.into_iter().map(|(path, tests)| (steps.field(&path), tests)).collect() };
@@ -101,14 +106,24 @@ impl Pattern {
     /// Returns whether an event matches. For many patterns use a [`crate::Matcher`].
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the event's arrays have too many combinations.
+    /// [`Error::TooLarge`] if the event's arrays have too many combinations, and [`Error::CostlyMatch`].
     pub fn matches(&self, event: &Event) -> Result<bool, Error> {
+        self.matches_within(event, &Budget::for_matching())
+    }
+
+    pub(crate) fn matches_within(&self, event: &Event, budget: &Budget) -> Result<bool, Error> {
         let mut leaves: Vec<Vec<Leaf<'_>>> = vec![Vec::new(); self.steps.len()];
-        if !self.steps.visit(event, &mut |field, leaf| leaves[field].push(leaf)) {
+        let is_object = self.steps.visit(event, &mut |field, leaf| {
+            if budget.take(leaf.steps()) {
+                leaves[field].push(leaf);
+            }
+        });
+        budget.check()?;
+        if !is_object {
             return Ok(false);
         }
         for way in &self.ways {
-            if match_fields(&way.fields, &leaves)? {
+            if match_fields(&way.fields, &leaves, budget)? {
                 return Ok(true);
             }
         }
@@ -156,11 +171,12 @@ fn joined(path: &str, name: &str) -> String {
 
 /// Parser with or without support for `$or`.
 #[derive(Clone, Copy)]
-struct Grammar {
+struct Grammar<'a> {
+    budget: &'a Budget,
     has_or: bool,
 }
 
-impl Grammar {
+impl Grammar<'_> {
     fn object(self, place: &PatternPath, object: &Map<String, Value>, depth: usize) -> Result<Vec<Draft>, Error> {
         if depth > DEPTH_MAX {
             let unit = "objects within objects";
@@ -173,6 +189,7 @@ impl Grammar {
         let mut all = vec![Draft::default()];
         for (name, value) in object {
             let within = place.field(name);
+            check_path(&within.path)?;
             let ways = match value {
                 Value::Array(ways) if name == OR && self.has_or => self.alternatives(place, ways, depth)?,
                 _ if place.is_in_or && RESERVED.contains(&name.as_str()) => {
@@ -188,7 +205,7 @@ impl Grammar {
                 }
                 other => return Err(within.refuse("a list of tests, or an object", shown(other))),
             };
-            all = product(&all, &ways, &within)?;
+            all = product(all, &ways, &within, self.budget)?;
         }
         Ok(all)
     }
@@ -210,12 +227,15 @@ impl Grammar {
 }
 
 /// Combines each draft of the first list with each of the second.
-fn product(one: &[Draft], two: &[Draft], place: &PatternPath) -> Result<Vec<Draft>, Error> {
+fn product(one: Vec<Draft>, two: &[Draft], place: &PatternPath, budget: &Budget) -> Result<Vec<Draft>, Error> {
     check_ways(one.len().saturating_mul(two.len()))?;
+    budget.spend(copy_steps(two) * one.len())?;
+    if two.len() > 1 {
+        budget.spend(copy_steps(&one) * (two.len() - 1))?;
+    }
     let mut all = Vec::with_capacity(one.len() * two.len());
     for first in one {
-        for second in two {
-            let mut joined = first.clone();
+        for (mut joined, second) in std::iter::repeat_n(first, two.len()).zip(two) {
             for (path, tests) in second {
                 if joined.insert(path.clone(), tests.clone()).is_some() {
                     let expected = "one list of tests for each field of the event";
@@ -226,6 +246,18 @@ fn product(one: &[Draft], two: &[Draft], place: &PatternPath) -> Result<Vec<Draf
         }
     }
     Ok(all)
+}
+
+fn copy_steps(drafts: &[Draft]) -> usize {
+    let steps = |(path, tests): (&String, &Vec<Test>)| {
+        ENTRY_STEPS + path.len() / STEP_BYTES + tests.iter().map(Cost::of).sum::<Cost>().steps
+    };
+    drafts.iter().flatten().map(steps).sum()
+}
+
+fn check_path(path: &str) -> Result<(), Error> {
+    let (found, limit, unit) = (path.split('.').count(), PATH_NAMES_MAX, "names in the path of a field");
+    if found > limit { Err(Error::TooLarge { what: "pattern", found, limit, unit }) } else { Ok(()) }
 }
 
 fn check_ways(found: usize) -> Result<(), Error> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Matcher;
+use serde_json::json;
 
 const EVENT: &str = r#"{
   "version": "0",
@@ -179,4 +180,30 @@ fn limits_hold() {
         (0..10).map(|field| format!(r#""f{field}": {{"$or": [{{"a": [1]}}, {{"b": [1]}}]}}"#)).collect();
     let error = Pattern::parse(format!("{{{}}}", wide.join(",")).as_bytes()).unwrap_err();
     assert_eq!(error.to_string(), "the pattern has 1024 combinations of alternatives; at most 1000 are accepted");
+}
+
+#[test]
+fn patterns_that_would_exhaust_memory_or_stack_are_refused() {
+    let alternatives: Vec<Value> = (0..1_000).map(|number| json!({"b": [number]})).collect();
+    for (pattern, words) in [
+        (json!({"a": vec![1; 10_000], "$or": alternatives}), "steps to compile"),
+        (json!({"a.".repeat(30_000): [1]}), "30001 names in the path of a field"),
+        (json!({"a": vec![1; 40_000]}), "bytes; at most 65536"),
+    ] {
+        let error = Pattern::from_value(&pattern).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn a_costly_match_fails_for_its_event_only() {
+    let wildcards: Vec<Value> = (0..2_000).map(|number| json!({"wildcard": format!("*a{number}*")})).collect();
+    let pattern = Pattern::from_value(&json!({ "a": wildcards })).unwrap();
+    let matcher = Matcher::new(vec![pattern.clone()]);
+    let event = |value: Value| Event::parse(json!({ "a": value }).to_string().as_bytes()).unwrap();
+    for costly in [event(json!("a".repeat(900_000))), event(json!(vec!["a"; 100_000]))] {
+        assert!(matches!(pattern.matches(&costly), Err(Error::CostlyMatch { .. })));
+        assert!(matches!(matcher.matches_event(&costly), Err(Error::CostlyMatch { .. })));
+    }
+    assert_eq!(pattern.matches(&event(json!(["b", "a1999"]))), Ok(true));
 }

@@ -11,6 +11,10 @@ impl AnyCase {
         Self(text.to_owned())
     }
 
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
     /// Returns the rest of `text` after this prefix.
     pub fn strip_from<'a>(&self, text: &'a str) -> Option<&'a str> {
         self.0.chars().try_fold(text, |left, character| {

@@ -34,6 +34,11 @@ impl Wildcard {
         Ok(Self { parts })
     }
 
+    /// Returns the size of the literals, with one more byte for each.
+    pub fn bytes(&self) -> usize {
+        self.parts.iter().map(|part| part.len() + 1).sum()
+    }
+
     /// Returns the literal prefix of every match.
     pub fn prefix(&self) -> &str {
         self.parts.first().map_or("", String::as_str)

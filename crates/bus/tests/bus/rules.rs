@@ -327,3 +327,19 @@ fn a_test_says_which_rules_an_event_would_match() {
             .starts_with("rule \"x\": missing field")
     );
 }
+
+#[tokio::test]
+async fn an_event_that_costs_too_much_becomes_a_dead_letter_and_the_rule_goes_on() {
+    let harness = Harness::new().await;
+    let large = "a".repeat(200_000);
+    let events = [json!({ "a": large }), json!({"a": "a1", "b": large}), json!({"a": "a1", "b": "x"})];
+    harness.produce("t", &events.map(|event| event.to_string()).each_ref().map(String::as_str)).await;
+    let wildcards: Vec<Value> = (0..2_000).map(|number| json!({"wildcard": format!("*a{number}*")})).collect();
+    let spec = json!({
+        "input": {"topic": "t"}, "pattern": {"a": wildcards}, "target": {"topic": "out"}, "from": "earliest",
+        "transform": {"paths": {"b": "$.b"}, "template": "<b>".repeat(100)},
+    });
+    harness.rule(spec).await.unwrap();
+    until("the cheap event is through", || harness.values("out") == [json!("x".repeat(100))]).await;
+    assert_eq!(harness.values(DEAD_LETTER_TOPIC).len(), 2);
+}

@@ -5,6 +5,7 @@
 //! the latter are few.
 
 use super::Condition;
+use crate::budget::Cost;
 use crate::number::Number;
 use crate::test::{Range, Scalar, Test, Text};
 use crate::text::{address, fold};
@@ -14,6 +15,8 @@ use std::net::IpAddr;
 
 #[derive(Debug, Default)]
 pub struct Index {
+    /// Cost of all tests, which a lookup has in the worst case.
+    pub cost: Cost,
     exact: BTreeMap<Scalar, Vec<Condition>>,
     addresses: BTreeMap<IpAddr, Vec<Condition>>,
     /// Wildcards are indexed by their literal prefix.
@@ -79,6 +82,7 @@ fn back(text: &str, len: usize) -> Option<&str> {
 impl Index {
     /// Adds a test of a condition.
     pub fn add(&mut self, condition: Condition, test: &Test) {
+        self.cost = self.cost + Cost::of(test);
         match test {
             Test::Equals(scalar) => self.exact.entry(scalar.clone()).or_default().push(condition),
             Test::Text(Text::Prefix(text)) => self.prefixes.add(text, condition, None),
