@@ -90,4 +90,10 @@ impl Operator for FunctionOperator {
         outcome.failures.sort_by_key(|failure| failure.input);
         Ok(outcome)
     }
+
+    async fn tick(&mut self) -> Result<(), OperatorError> {
+        self.instance.release_if_evicted();
+        self.gauges.show(&self.instance);
+        Ok(())
+    }
 }

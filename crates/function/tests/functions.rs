@@ -33,13 +33,19 @@ struct Node {
 
 impl Node {
     fn start() -> Self {
+        Self::with(EngineLimits { instances_max: 16, ..EngineLimits::default() })
+    }
+
+    fn with(limits: EngineLimits) -> Self {
+        // With a cache only the upload compiles, so that no deadline of a test includes a compilation.
+        let cache = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("compiled-functions");
         let runtime = Runtime::real();
         let topics = Arc::new(MemoryTopics::new());
         let schemas = Arc::new(MemorySchemas::new());
         let logs = Logs::new(runtime.clock.clone());
         let metrics = Metrics::new();
         let ports = Ports {
-            engine: Engine::new(&runtime, EngineLimits { instances_max: 16, ..EngineLimits::default() }, None).unwrap(),
+            engine: Engine::new(&runtime, limits, Some(cache)).unwrap(),
             components: Arc::new(TopicComponents::new(topics.clone())),
             topics: topics.clone(),
             schemas: schemas.clone(),
@@ -361,4 +367,26 @@ async fn an_upload_that_was_cut_off_is_absent_and_a_lie_is_corrupt() {
     assert_eq!(store.get(lie).await.unwrap_err().kind(), ErrorKind::Corrupt);
     assert_eq!(store.put(Bytes::from_static(b"torn")).await.unwrap(), torn);
     assert_eq!(store.get(torn).await.unwrap(), Bytes::from_static(b"torn"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothing() {
+    let roomy = EngineLimits { instances_max: 16, ..EngineLimits::default() };
+    for limits in [EngineLimits { memory_bytes_total: 14 << 20, ..roomy }, EngineLimits { instances_max: 2, ..roomy }] {
+        let node = Node::with(limits);
+        node.topic("events", 3).await;
+        // Each instance keeps more than 5 MiB after its first batch.
+        let spec = json!({
+            "component": node.upload("hostile/hostile.wasm").await, "inputs": ["events"], "outputs": ["out"],
+            "settings": {"deed": "leak"}, "on_error": "skip",
+        });
+        node.host.deploy(key("f"), spec).await.unwrap();
+        let status = || node.host.status_one(&key("f")).unwrap();
+        for (partition, count) in (0..3).zip(1..) {
+            node.produce("events", partition, &["one"]).await;
+            until("the record is processed", || status().counts.records_in >= count).await;
+        }
+        assert_eq!(status().counts.records_failed, 0);
+        assert_eq!(status().last_error.unwrap().kind, ErrorKind::Exhausted);
+    }
 }

@@ -103,6 +103,8 @@ pub struct Settings {
     pub task_commit_interval: Duration,
     /// Size limit of a Wasm component.
     pub component_bytes_max: usize,
+    /// `function.memory.bytes`.
+    pub function_memory_bytes: usize,
 }
 
 impl Settings {
@@ -193,6 +195,7 @@ impl Settings {
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),
+            function_memory_bytes: values.number("function.memory.bytes")?,
             component_bytes_max: values.number("function.component.bytes")?,
             data_dir,
             other_dirs,

@@ -4,6 +4,7 @@ use crate::Error;
 use crate::cache::Cache;
 use crate::compiled::{Compiled, ComponentHash};
 use crate::limits::{CALL_STACK_BYTES, EngineLimits, GUEST_STACK_BYTES, TABLE_ELEMENTS};
+use crate::pool::Pool;
 use crate::ticker::Ticker;
 use bytes::Bytes;
 use millstream_runtime::Runtime;
@@ -21,6 +22,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) limits: EngineLimits,
     pub(crate) ticker: Arc<Ticker>,
+    pub(crate) pool: Arc<Pool>,
     cache: Option<Cache>,
     /// Allows one compilation at a time. Each uses all cores, and a second one for the same component finds the result
     /// in the cache.
@@ -45,6 +47,7 @@ impl Engine {
             runtime: runtime.clone(),
             limits,
             ticker,
+            pool: Pool::new(limits.memory_bytes_total),
             cache,
             compiling: tokio::sync::Mutex::default(),
         })))

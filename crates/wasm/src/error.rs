@@ -119,8 +119,8 @@ pub enum Error {
         /// Size of the batch.
         bytes: usize,
     },
-    /// The engine has no room for another instance.
-    #[error("function {function}: no memory for another instance: {reason}. Run fewer functions or partitions")]
+    /// The engine has no room for another instance or for more memory.
+    #[error("function {function}: the node has no memory for it now: {reason}. Run fewer functions or partitions")]
     Crowded {
         /// Name of the function.
         function: String,

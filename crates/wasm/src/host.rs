@@ -5,6 +5,7 @@ use crate::cpu::Meter;
 use crate::imports::{LOGGER, SINK};
 use crate::limits::Limits;
 use crate::lines::{Lines, LogLevel, Standard};
+use crate::pool::Lease;
 use std::sync::Arc;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
 use wasmtime::{ResourceLimiter, StoreContextMut};
@@ -44,7 +45,7 @@ const EMITS_MAX: usize = 1024;
 
 impl Host {
     /// Creates the state of a new instance.
-    pub fn new(limits: &Limits, lines: Arc<Lines>, meter: Arc<Meter>) -> Self {
+    pub fn new(limits: &Limits, lines: Arc<Lines>, meter: Arc<Meter>, lease: Lease) -> Self {
         let standard = |level| Standard { lines: lines.clone(), level };
         let wasi = WasiCtx::builder()
             .stdout(standard(LogLevel::Info))
@@ -54,7 +55,7 @@ impl Host {
             .build();
         // An output batch has a section table, bitmaps and end positions besides its records.
         let output_bytes = limits.output_bytes.saturating_add(limits.output_records.saturating_mul(32));
-        let memory = Memory { limit: limits.memory_bytes, used: 0, denied: None };
+        let memory = Memory { limit: limits.memory_bytes, used: 0, denied: None, lease };
         Self {
             emitted: Vec::new(),
             emitted_bytes: 0,
@@ -96,6 +97,7 @@ pub struct Memory {
     pub used: usize,
     /// Size of the last request that exceeded the limit in this call.
     pub denied: Option<usize>,
+    pub lease: Lease,
 }
 
 impl ResourceLimiter for Memory {
@@ -105,6 +107,8 @@ impl ResourceLimiter for Memory {
             self.denied = Some(wanted);
             return Ok(false);
         }
+        // A shortage ends the call. A guest that saw a failed allocation would blame its record for it.
+        self.lease.grow(wanted - self.used)?;
         self.used = wanted;
         Ok(true)
     }

@@ -6,6 +6,7 @@ use crate::imports::TRANSFORM;
 use crate::limits::{HOSTCALL_BYTES, Limits};
 use crate::lines::{Lines, LogSink};
 use crate::packed::{Assembler, OUTPUTS_MAX, pack};
+use crate::pool::Shortage;
 use crate::{Compiled, Error};
 use millstream_record::{Columns, Outcome};
 use std::sync::Arc;
@@ -135,6 +136,11 @@ impl Instance {
         })
     }
 
+    /// Frees the instance if others wait for its room. The next batch gets a new one.
+    pub fn release_if_evicted(&mut self) {
+        self.live.take_if(|live| live.store.data().memory.lease.is_evicted());
+    }
+
     /// Returns the number of instantiations. Each one after the first follows a trap or excessive memory use.
     #[must_use]
     pub fn started(&self) -> u64 {
@@ -174,7 +180,8 @@ impl Start {
         let Self { compiled, config, lines } = self;
         let _running = compiled.engine.ticker.running();
         let meter = Arc::new(Meter::default());
-        let mut store = Store::new(&compiled.engine.wasmtime, Host::new(&config.limits, lines, meter.clone()));
+        let lease = compiled.engine.pool.lease(&config.function);
+        let mut store = Store::new(&compiled.engine.wasmtime, Host::new(&config.limits, lines, meter.clone(), lease));
         store.limiter(|host| &mut host.memory);
         store.set_hostcall_fuel(HOSTCALL_BYTES);
         store.epoch_deadline_callback(|store| {
@@ -294,7 +301,11 @@ async fn bounded<F: Future>(
 /// guest logged.
 fn blame(config: &InstanceConfig, store: &mut Store<Host>, call: &'static str, error: &wasmtime::Error) -> Error {
     let function = config.function.clone();
+    if let Some(shortage) = error.downcast_ref::<Shortage>() {
+        return Error::Crowded { function, reason: shortage.to_string() };
+    }
     if error.is::<PoolConcurrencyLimitError>() {
+        store.data().memory.lease.ask_for_room();
         return Error::Crowded { function, reason: error.to_string() };
     }
     if matches!(error.downcast_ref::<Ended>(), Some(Ended::Cpu)) {

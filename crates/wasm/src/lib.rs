@@ -17,6 +17,7 @@ mod instance;
 mod limits;
 mod lines;
 pub mod packed;
+mod pool;
 mod ticker;
 
 pub use compiled::{Compiled, ComponentHash};

@@ -12,13 +12,21 @@ pub struct EngineLimits {
     pub instances_max: u32,
     /// Maximum memory limit that a function can have.
     pub memory_bytes_max: usize,
+    /// Maximum linear memory of all instances together.
+    pub memory_bytes_total: usize,
     /// Number of compiled components in the disk cache.
     pub cached_components_max: usize,
 }
 
 impl Default for EngineLimits {
     fn default() -> Self {
-        Self { component_bytes_max: 64 << 20, instances_max: 256, memory_bytes_max: 1 << 30, cached_components_max: 64 }
+        Self {
+            component_bytes_max: 64 << 20,
+            instances_max: 256,
+            memory_bytes_max: 1 << 30,
+            memory_bytes_total: 2 << 30,
+            cached_components_max: 64,
+        }
     }
 }
 

@@ -26,7 +26,13 @@ pub fn start(
     (topics, schemas, metrics): (Arc<dyn Topics>, Arc<QuorumSchemas>, Metrics),
     (host, mut deployments): (&Host, watch::Receiver<Vec<Deployment>>),
 ) -> Result<Arc<dyn Components>, Error> {
-    let limits = EngineLimits { component_bytes_max: settings.component_bytes_max, ..EngineLimits::default() };
+    let defaults = EngineLimits::default();
+    let limits = EngineLimits {
+        component_bytes_max: settings.component_bytes_max,
+        memory_bytes_max: defaults.memory_bytes_max.min(settings.function_memory_bytes),
+        memory_bytes_total: settings.function_memory_bytes,
+        ..defaults
+    };
     let engine = Engine::new(runtime, limits, Some(settings.data_dir.join(CACHE_FOLDER)));
     let engine = engine.map_err(|error| Error::Part { what: "functions", reason: error.to_string() })?;
     let logs = Logs::new(runtime.clock.clone());

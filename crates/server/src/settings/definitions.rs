@@ -58,6 +58,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
     )
     .min(0),
     ConfigDef::new("data.dir", Text, "./millstream-data", "Data folder of the node. It holds the metadata and, unless log.dirs names more folders, all partitions."),
+    ConfigDef::new(
+        "function.memory.bytes",
+        Long,
+        "2147483648",
+        "Maximum memory in bytes of all functions together. When it is used up, batches wait, and the function that holds the most gets new instances.",
+    )
+    .min(64 << 20),
     ConfigDef::new("function.component.bytes", Long, "67108864", "Maximum size of a Wasm component in bytes.")
         .min(1),
     ConfigDef::new(
