@@ -47,13 +47,27 @@ fn carried() -> PathBuf {
 /// Only one demo runs at a time, because its timings assume that it has the machine to itself.
 static MACHINE: Mutex<()> = Mutex::new(());
 
-/// Runs the demo, which must succeed, and returns its output.
-fn demo(args: &[&str], temporary: &Path) -> String {
+/// Returns the seconds per core that the machine has spent on other programs than this test's finished children.
+fn seconds_of_others() -> f64 {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let sum = |line: &str, fields: &[usize]| -> f64 {
+        fields.iter().map(|at| line.split_whitespace().nth(*at).unwrap().parse::<f64>().unwrap()).sum()
+    };
+    let [machine, own] = ["/proc/stat", "/proc/self/stat"].map(|path| std::fs::read_to_string(path).unwrap());
+    let cores = machine.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+    // The fields are user, nice, system and steal, and then cutime and cstime: see proc(5).
+    let ticks = sum(&machine, &[1, 2, 3, 8]) - sum(own.rsplit_once(')').unwrap().1, &[13, 14]);
+    ticks / TICKS_PER_SECOND / f64::from(u32::try_from(cores).unwrap())
+}
+
+/// Runs the demo, which must succeed. Returns its output, and the seconds for which other programs had the machine.
+fn demo(args: &[&str], temporary: &Path) -> (String, f64) {
     let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = seconds_of_others();
     let output = Command::new(binary()).arg("demo").args(args).env("TMPDIR", temporary).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
-    text
+    (text, (seconds_of_others() - before).max(0.0))
 }
 
 /// Checks that the counts and results of the demo match those of DuckDB for the files in `data`.
@@ -90,11 +104,14 @@ fn assert_read_from_the_store(text: &str) {
 #[test]
 fn the_demo_ends_well_and_answers_as_duckdb_does() {
     let temporary = tempfile::tempdir().unwrap();
-    let text = demo(&[], temporary.path());
+    let (text, lost) = demo(&[], temporary.path());
     assert!(text.contains("328521 flights, 8255 cancelled, 0 rejected"), "{text}");
     let took =
         text.lines().find_map(|line| line.strip_prefix("All of it took ")?.strip_suffix(" s.")?.parse::<f64>().ok());
-    assert!(took.is_some_and(|seconds| seconds < 60.0), "a newcomer waits for less than a minute:\n{text}");
+    assert!(
+        took.is_some_and(|seconds| seconds - lost < 60.0),
+        "a newcomer waits for less than a minute (other programs took {lost} s):\n{text}"
+    );
     assert_read_from_the_store(&text);
     assert!(text.contains("its temporary folder is removed"), "{text}");
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0, "the temporary folder should be gone");
@@ -110,7 +127,7 @@ fn over_a_perturbed_sample_the_demo_answers_as_duckdb_does() {
     let (sample, data) = (temporary.path().join("sample"), temporary.path().join("data"));
     std::fs::create_dir(&sample).unwrap();
     python("perturb.py", &[&carried(), &sample], Some(seed));
-    let text =
+    let (text, _) =
         demo(&["--flights", sample.to_str().unwrap(), "--data-dir", data.to_str().unwrap()], &std::env::temp_dir());
     assert_answers_are_duckdbs(&text, &sample);
     assert_read_from_the_store(&text);

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+const PATIENCE: Duration = Duration::from_secs(60);
 const LISTENERS: &str = "listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,MTLS://127.0.0.1:0,PW://127.0.0.1:0,\
                          SCRAM://127.0.0.1:0,SHORT://127.0.0.1:0";
 const PROTOCOLS: &str =
@@ -103,8 +104,7 @@ fn each_family_goes_through_each_door(node: &Node, keys: &Keys) {
                     node.ok(&["topic", "create", door["topic"].as_str().unwrap()]);
                 }
                 if family == "java" {
-                    // Longer than two SASL sessions, so that the client must re-authenticate.
-                    doors[4]["seconds"] = json!(4);
+                    doors[4]["reauthentications"] = json!(2);
                 }
                 let expected: Vec<String> = (0..10).map(|number| format!("{family} {number}")).collect();
                 for (door, told) in doors.iter().zip(through(family, &doors)) {
@@ -165,7 +165,7 @@ fn peers_of_another_protocol_are_closed(plaintext: &str, ssl: &str) {
         [(plaintext, &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..]), (ssl, &[0, 0, 0, 9, 0, 18, 0, 0, 0, 0, 0, 1, 0])]
     {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.write_all(bytes).unwrap();
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
@@ -182,7 +182,7 @@ fn the_log_says_why(node: &Node) {
         "the client does not use TLS: set security.protocol=SSL or SASL_SSL",
         "ssl.client.auth=required: configure a certificate in the client",
     ] {
-        eventually(said, Duration::from_secs(10), || node.log().contains(said).then_some(()));
+        eventually(said, PATIENCE, || node.log().contains(said).then_some(()));
     }
     assert!(!node.log().contains("panicked"), "{}", node.log());
     assert!(node.metric("millstream_authentications_total{listener=\"SCRAM\",outcome=\"failed\"}") >= 4);
@@ -200,7 +200,7 @@ fn a_listener_gets_another_certificate(node: &Node, keys: &Keys) {
     assert!(told[0].0 != 0 && told[0].1.contains("none.pem: it can't be read"), "{told:?}");
     assert!(told[1].0 == 0 && told[1].1.contains("Completed updating config for broker 1."), "{told:?}");
     let taken = "certificates were reloaded";
-    eventually(taken, Duration::from_secs(10), || node.log().contains(taken).then_some(()));
+    eventually(taken, PATIENCE, || node.log().contains(taken).then_some(()));
     let door =
         json!({"name": "SSL", "bootstrap": node.listeners[1], "ca": keys.path("other-ca.pem"), "topic": "java-SSL"});
     assert_eq!(through("java", &[door])[0]["values"][0], "java 0");

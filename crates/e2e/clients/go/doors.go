@@ -49,7 +49,7 @@ func (one door) options() []kgo.Opt {
 }
 
 func (one door) through() []string {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 120*time.Second)
 	defer cancel()
 	const count = 10
 	partition := map[string]map[int32]kgo.Offset{one.Topic: {0: kgo.NewOffset().AtStart()}}

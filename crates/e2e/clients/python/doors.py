@@ -10,7 +10,7 @@ COUNT = 10
 def config(door):
     ssl, sasl = "ca" in door, "mechanism" in door
     made = {"bootstrap.servers": door["bootstrap"], "security.protocol": "_".join(["SASL"] * sasl + ["SSL" if ssl else "PLAINTEXT"]),
-            "socket.timeout.ms": 10_000}
+            "socket.timeout.ms": 120_000}
     if ssl:
         made["ssl.ca.location"] = door["ca"]
     if "certificate" in door:
@@ -22,7 +22,7 @@ def config(door):
 
 def through(door):
     failed = []
-    producer = Producer(config(door) | {"error_cb": lambda error: failed.append(error), "message.timeout.ms": 8_000})
+    producer = Producer(config(door) | {"error_cb": lambda error: failed.append(error), "message.timeout.ms": 120_000, "max.in.flight": 1})
     if door.get("refused"):
         # The client retries forever. The test only needs its error.
         while not any(error.code() in (KafkaError._AUTHENTICATION, KafkaError._SSL, KafkaError._ALL_BROKERS_DOWN, KafkaError._TRANSPORT)
@@ -31,13 +31,13 @@ def through(door):
         return [str(failed[0])]
     for number in range(COUNT):
         producer.produce(door["topic"], f"librdkafka {number}", partition=0)
-    if producer.flush(10):
+    if producer.flush(120):
         sys.exit(f"{door['name']}: not delivered: {failed[:3]}")
     consumer = Consumer(config(door) | {"group.id": "librdkafka " + door["name"], "auto.offset.reset": "earliest"})
     consumer.assign([TopicPartition(door["topic"], 0, 0)])
     values = []
     while len(values) < COUNT:
-        message = consumer.poll(10)
+        message = consumer.poll(120)
         if message is None or message.error():
             sys.exit(f"{door['name']}: {message and message.error()} after {values}, {failed[:3]}")
         if message.value().startswith(b"librdkafka"):

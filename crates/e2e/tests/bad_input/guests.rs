@@ -190,7 +190,9 @@ fn a_record_that_a_guest_traps_on_goes_the_way_of_the_policy() {
         });
         assert_eq!(kept, "six\neight\n");
     }
-    let letters = rows(&node.ok(&["topic", "consume", "letters-dead-letter", "-o", "json"]));
+    let letters = eventually("the dead letter can be read", Duration::from_secs(30), || {
+        Some(rows(&node.ok(&["topic", "consume", "letters-dead-letter", "-o", "json"]))).filter(|rows| !rows.is_empty())
+    });
     assert_eq!(letters[0]["value"], "seven");
     says(&letters[0]["headers"].to_string(), &["seven", "trapped in process", "input"]);
     bystander.unharmed(&node);

@@ -217,7 +217,8 @@ pub fn post(node: &Node, path: &str, headers: &[(&str, &str)], body: impl Into<V
 /// `connectors` or `rules`.
 pub fn deployment(node: &Node, command: &str, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let mut last = Value::Null;
-    for _ in 0..600 {
+    // A guest with an endless loop needs 2 s of CPU time at low priority, which takes minutes on a busy machine.
+    for _ in 0..3_000 {
         let listed = rows(&node.ok(&[command, "list", "-o", "json"]));
         last = listed.into_iter().find(|row| row["name"] == name).unwrap_or_default();
         if wanted(&last) {

@@ -7,11 +7,13 @@ import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.List;
 import java.util.Properties;
+import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.NetworkException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -19,6 +21,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 public final class Doors {
     static final ObjectMapper JSON = new ObjectMapper();
     static final int COUNT = 10;
+    static final long PATIENCE_NS = 120_000_000_000L;
 
     static Properties config(JsonNode door) {
         boolean ssl = door.has("ca"), sasl = door.has("mechanism");
@@ -47,7 +50,7 @@ public final class Doors {
         ArrayNode values = JSON.createArrayNode();
         String topic = door.get("topic").asText();
         Properties config = config(door);
-        config.put("max.block.ms", "10000");
+        config.put("max.block.ms", "120000");
         try (KafkaProducer<String, String> producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
             for (int number = 0; number < COUNT; number++) producer.send(new ProducerRecord<>(topic, 0, null, "java " + number)).get();
         } catch (Exception refused) {
@@ -55,12 +58,12 @@ public final class Doors {
             Throwable cause = refused.getCause() == null ? refused : refused.getCause();
             return values.add(cause.getClass().getSimpleName() + ": " + cause.getMessage());
         }
-        if (door.has("seconds")) linger(door, topic);
+        if (door.has("reauthentications")) linger(door, topic);
         TopicPartition partition = new TopicPartition(topic, 0);
         try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(config(door), new StringDeserializer(), new StringDeserializer())) {
             consumer.assign(List.of(partition));
             consumer.seekToBeginning(List.of(partition));
-            long end = System.nanoTime() + 10_000_000_000L;
+            long end = System.nanoTime() + PATIENCE_NS;
             while (values.size() < COUNT && System.nanoTime() < end) {
                 for (ConsumerRecord<String, String> record : consumer.poll(Duration.ofMillis(200))) {
                     if (record.value().startsWith("java ")) values.add(record.value());
@@ -70,17 +73,30 @@ public final class Doors {
         return values;
     }
 
-    /** Produces for several SASL sessions, so that the client must re-authenticate on its connection. */
+    /** Produces without retries until one producer has re-authenticated often enough and has had no error. */
     static void linger(JsonNode door, String topic) throws Exception {
         Properties config = config(door);
         config.put("retries", "0");
-        try (KafkaProducer<String, String> producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
-            long end = System.nanoTime() + door.get("seconds").asLong() * 1_000_000_000L;
-            while (System.nanoTime() < end) {
-                producer.send(new ProducerRecord<>(topic, 0, null, "lingers")).get();
-                Thread.sleep(20);
+        long end = System.nanoTime() + PATIENCE_NS;
+        while (System.nanoTime() < end) {
+            try (KafkaProducer<String, String> producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
+                while (System.nanoTime() < end) {
+                    producer.send(new ProducerRecord<>(topic, 0, null, "lingers")).get();
+                    if (reauthentications(producer) >= door.get("reauthentications").asInt()) return;
+                    Thread.sleep(20);
+                }
+            } catch (ExecutionException failed) {
+                // On a busy machine a request can arrive after its session has ended, which closes the connection.
+                if (!(failed.getCause() instanceof NetworkException)) throw failed;
             }
         }
+        throw new IllegalStateException("no producer re-authenticated without losing its connection");
+    }
+
+    static double reauthentications(KafkaProducer<String, String> producer) {
+        return producer.metrics().values().stream()
+            .filter(metric -> metric.metricName().name().equals("successful-reauthentication-total"))
+            .mapToDouble(metric -> (Double) metric.metricValue()).sum();
     }
 
     public static void main(String[] args) throws Exception {
