@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_pattern::Event;
 use millstream_record::Columns;
-use millstream_runtime::{Lost, Runtime};
+use millstream_runtime::Runtime;
 use millstream_task::{Failure, Operator, OperatorError, Outcome, Output, Report};
 use millstream_types::{ErrorKind, Offset};
 use std::sync::Arc;
@@ -126,7 +126,8 @@ impl RuleOperator {
             found
         });
         found.await.map_err(|lost| {
-            let kind = if lost == Lost::Stopping { ErrorKind::Unavailable } else { ErrorKind::Internal };
+            let is_stopping = self.runtime.tasks.shutdown().is_requested();
+            let kind = if is_stopping { ErrorKind::Unavailable } else { ErrorKind::Internal };
             OperatorError::new(kind, lost.to_string())
         })
     }

@@ -6,6 +6,9 @@ use millstream_record::{Columns, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::ops::Range;
 
+/// Size of decoded records after which a read ends. Compressed batches can grow by a factor of thousands.
+const DECODED_BYTES_MAX: usize = 16 << 20;
+
 /// Reader of one partition.
 pub(crate) struct Input {
     pub topic: String,
@@ -60,7 +63,7 @@ impl Input {
             return Err(self.lost(from, fetched.bounds));
         }
         let (mut records, mut next, mut epoch) = (Columns::default(), from, LeaderEpoch::NONE);
-        for bytes in fetched.batches {
+        'read: for bytes in fetched.batches {
             let batches = split(bytes).map_err(|error| self.corrupt(next, &error))?;
             for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
                 if !batch.is_control() {
@@ -69,6 +72,9 @@ impl Input {
                         .map_err(|error| self.corrupt(batch.base_offset(), &error))?;
                 }
                 (next, epoch) = (batch.next_offset(), batch.partition_leader_epoch());
+                if records.payload_bytes() >= DECODED_BYTES_MAX.max(self.bytes_max) {
+                    break 'read;
+                }
             }
         }
         Ok(Batch { records, next, epoch, bounds: fetched.bounds, damage: None })

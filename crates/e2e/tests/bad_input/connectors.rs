@@ -1,7 +1,7 @@
 //! Files with malformed lines, files in the wrong format, and topics that are deleted while a deployment uses them.
 
-use crate::harness::{deployment, fails_with, file, post, rows, says};
-use millstream_e2e::{Bystander, Node};
+use crate::harness::{PATIENCE, deployment, fails_with, file, post, rows, says};
+use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 
 fn create(node: &Node, name: &str, settings: &[&str]) {
@@ -141,7 +141,8 @@ fn a_topic_deleted_under_its_readers_stops_each_with_that_cause() {
         deployment(&node, command, name, |row| row["state"] == "running" && row["lag"] == 0);
     }
     for output in ["fn-out", "strm", "rul-out"] {
-        assert_eq!(node.ok(&["topic", "consume", output]).lines().count(), 2, "{output}");
+        let count = || Some(node.ok(&["topic", "consume", output]).lines().count()).filter(|count| *count > 1);
+        assert_eq!(eventually("the new record is written", PATIENCE, count), 2, "{output}");
     }
     bystander.unharmed(&node);
 }
@@ -160,7 +161,10 @@ fn a_topic_deleted_under_its_writers_is_told_or_made_again() {
     }
     append(&node, "input", r#"{"a":1}"#);
     for (command, name, output) in writers {
-        let row = deployment(&node, command, name, |row| row["lag"] == 0 || row["error"].is_string());
+        // The lag is also 0 before the task has seen the second record.
+        let row = deployment(&node, command, name, |row| {
+            row["lag"] == 0 && row["records_in"] == 2 || row["error"].is_string()
+        });
         // Either the topic is created again and has the record, or the error names the topic.
         match row["error"].as_str() {
             Some(error) => says(error, &[output]),
