@@ -2,7 +2,7 @@
 
 use crate::ports::{GroupDetail, Node};
 use crate::position::TopicPosition;
-use millstream_task::{CommittedOffset, Error, State, TopicView, Topics};
+use millstream_task::{CommittedOffset, Error, TopicView, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
@@ -106,18 +106,6 @@ impl Target {
     }
 }
 
-/// Refuses the group of a running deployment, whose next commit would undo the reset.
-fn refuse_running_deployment(node: &Node, group: &str) -> Result<(), Error> {
-    let owner = node.host.deployments().into_iter().find(|one| one.key.group() == group);
-    let status = owner.and_then(|owner| node.host.status_one(&owner.key));
-    let Some(running) = status.filter(|status| !matches!(status.state, State::Paused | State::Failed)) else {
-        return Ok(());
-    };
-    let (kind, name) = (running.key.kind.word(), running.key.name);
-    let message = format!("group {group:?} stores the progress of {kind} {name:?}, which is running: pause it first");
-    Err(Error::new(ErrorKind::Conflict, message))
-}
-
 /// Parses `90s`, `30m`, `1h30m`, `7d` or `2w`.
 fn age(text: &str) -> Option<Duration> {
     let (mut total, mut rest) = (Duration::ZERO, text);
@@ -218,7 +206,6 @@ pub async fn reset(node: &Node, group: &str, request: &Reset) -> Result<Done, Er
         let message = "name the topics to reset, as in \"topics\": [\"orders\"], or set \"all_topics\": true";
         return Err(Error::new(ErrorKind::Invalid, message));
     }
-    refuse_running_deployment(node, group)?;
     let mut names = request.topics.clone();
     let known = known(node, group, request.create).await?;
     if let Some(known) = known {

@@ -92,9 +92,9 @@ impl Outlet {
         let (last, end) = (offsets.end + -1, offsets.end);
         if self.job.policy == ErrorPolicy::Fail {
             let message = format!(
-                "offsets {} to {last} of {name} are damaged: {message}; no later record is processed. To continue after them, run {} and resume {deployment:?}, or set its error policy to skip or dead-letter",
+                "offsets {} to {last} of {name} are damaged: {message}; no later record is processed. To continue after them, set the error policy of {deployment:?} to skip or dead-letter{}",
                 offsets.start,
-                self.reset_command(end)
+                self.reset_hint(end)
             );
             return Ok(Some((offsets.start, Error::new(ErrorKind::Corrupt, message))));
         }
@@ -126,10 +126,12 @@ impl Outlet {
         policy::with_failures(outcome, failed)
     }
 
-    /// Returns the command that moves this task to an offset. The deployment's own reset would move all partitions.
-    fn reset_command(&self, to: Offset) -> String {
-        let (group, topic, partition) = (self.job.key.group(), &self.input.topic, self.input.partition.partition);
-        format!("`millstream group reset {group} --topic {topic}:{partition} --to {to}`")
+    /// Mentions the reset that skips a failure. A sink gets no such hint, because it would lose its buffered records.
+    fn reset_hint(&self, to: Offset) -> String {
+        if self.job.outputs.is_empty() {
+            return String::new();
+        }
+        format!(", or reset it to offset {to} if this is its only partition (a reset moves all partitions)")
     }
 
     fn origin(&self) -> Origin {
@@ -145,10 +147,10 @@ impl Outlet {
         let at = Offset(input.offsets[stop.input as usize]);
         let (kind, name) = (self.job.key.kind.word(), &self.job.key.name);
         let message = format!(
-            "the record at offset {at} of {} can't be processed: {}; no later record is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter, or skip this record with {} and resume",
+            "the record at offset {at} of {} can't be processed: {}; no later record is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
             self.input.name(),
             stop.message,
-            self.reset_command(at + 1)
+            self.reset_hint(at + 1)
         );
         (at, Error::new(ErrorKind::Guest, message))
     }

@@ -273,7 +273,7 @@ async fn a_refused_output_doubles_no_other_output() {
         let host = node.start();
         host.deploy(key(), spec(guarantee)).await.unwrap();
         let message = state(&host, &key(), State::Failed).await.error.unwrap().message;
-        assert!(message.contains("group reset millstream-function-f --topic in:0 --to 2"), "{message}");
+        assert!(message.contains("rejected its output"), "{message}");
         until("the first record is committed", || node.committed(0) == Some(Offset(1))).await;
         node.topics.set_append_bytes_max(500);
         host.resume(&key()).await.unwrap();
