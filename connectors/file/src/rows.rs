@@ -5,7 +5,7 @@ use crate::settings::{ColumnType, Format, Settings, TimestampFormat};
 use crate::splitter::LineEnd;
 use crate::timestamp;
 use bytes::Bytes;
-use millstream_connect::{ErrorPolicy, OperatorError, SourceFailure};
+use millstream_connect::{ErrorPolicy, OperatorError, SourceFailure, field_text};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, TimestampMs};
 use serde_json::Value;
@@ -238,7 +238,7 @@ impl Rows {
             return Ok(());
         }
         let value: Value = serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
-        let key = settings.key.as_ref().and_then(|name| value.get(name)).and_then(plain);
+        let key = settings.key.as_ref().and_then(|name| field_text(&value, text, name));
         let mut time = TimestampMs::NONE.0;
         if let Some(setting) = &settings.timestamp
             && let Some(text) = value.get(&setting.column).and_then(plain)
@@ -262,7 +262,7 @@ impl Rows {
     }
 }
 
-/// Formats a JSON value as a record key: strings without quotes, and `None` for null.
+/// Formats a JSON value as text: strings without quotes, and `None` for null.
 fn plain(value: &Value) -> Option<String> {
     match value {
         Value::Null => None,

@@ -1,5 +1,6 @@
 //! Converts request bodies to records.
 
+use millstream_connect::field_text;
 use millstream_record::Columns;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -69,11 +70,7 @@ fn push(records: &mut Columns, event: &[u8], keys: &Keys<'_>) -> Result<(), Stri
         return Ok(());
     };
     let value: Value = serde_json::from_slice(event).map_err(not_json)?;
-    let key = match value.get(field) {
-        None | Some(Value::Null) => None,
-        Some(Value::String(text)) => Some(text.clone()),
-        Some(other) => Some(other.to_string()),
-    };
+    let key = field_text(&value, event, field);
     records.push(-1, key.as_deref().map(str::as_bytes), Some(event), []);
     Ok(())
 }

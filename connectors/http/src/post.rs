@@ -122,15 +122,16 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
     let headers = || -> Map<String, Value> {
         input.headers.get(at).map(|(name, value)| (name.to_owned(), bytes(value))).collect()
     };
+    // A line break within a value would end its line.
+    let value = if settings.format == PostFormat::JsonLines {
+        raw.get().replace(['\n', '\r'], " ")
+    } else {
+        raw.get().to_owned()
+    };
     if !settings.envelope {
-        // A line break within a value would end its line.
-        return Ok(if settings.format == PostFormat::JsonLines {
-            raw.get().replace(['\n', '\r'], " ")
-        } else {
-            raw.get().to_owned()
-        });
+        return Ok(value);
     }
-    let mut envelope = json!({
+    let envelope = json!({
         "topic": origin.topic,
         "partition": origin.partition,
         "offset": input.offsets[at],
@@ -138,8 +139,10 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
         "key": bytes(input.keys.get(at)),
         "headers": headers(),
     });
-    envelope["value"] = serde_json::from_str(raw.get()).map_err(|error| error.to_string())?;
-    Ok(envelope.to_string())
+    // The value is inserted as text, because parsing would round its numbers.
+    let mut fields = envelope.to_string();
+    fields.pop();
+    Ok(format!("{fields},\"value\":{value}}}"))
 }
 
 /// Converts bytes to a JSON string. Invalid UTF-8 becomes replacement characters.

@@ -517,3 +517,19 @@ async fn a_restart_in_the_middle_of_a_batch_sends_nothing_again() {
     until("all is committed", || committed(&node) == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
 }
+
+#[tokio::test]
+async fn long_numbers_keep_their_digits_in_keys_and_envelopes() {
+    let (node, receiver) = (Node::new(), Receiver::default());
+    let event = r#"{"id":123456789012345678901234567890,"rate":0.1234567890123456789}"#;
+    let address = node.listen(json!({"key": "id"})).await;
+    let request = Client::new().post(format!("http://{address}/t")).header("content-type", "application/json");
+    request.body(event).send().await.unwrap().error_for_status().unwrap();
+    assert_eq!(node.topics.records("t", 0).keys.get(0), Some(&b"123456789012345678901234567890"[..]));
+    node.host.delete(&key()).await.unwrap();
+    sink(&node, &receiver.start(&node.runtime).await, json!({"envelope": true}), "fail").await;
+    until("it is sent", || committed(&node) == Some(1)).await;
+    let body = receiver.bodies().remove(0);
+    assert!(body.contains(event), "{body}");
+    assert_eq!(serde_json::from_str::<Value>(&body).unwrap()[0]["topic"], "t");
+}

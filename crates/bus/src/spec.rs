@@ -123,8 +123,7 @@ impl Checked {
     pub fn body(&self, event: &[u8]) -> Result<Bytes, String> {
         let Some(transform) = &self.transform else { return Ok(Bytes::copy_from_slice(event)) };
         let parsed = serde_json::from_slice(event).map_err(|error| format!("the event is not JSON: {error}"))?;
-        transform.check_size(&parsed, event.len())?;
-        Ok(transform.render(&parsed).to_string().into())
+        transform.render(parsed).map(Bytes::from)
     }
 }
 

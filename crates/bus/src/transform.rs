@@ -10,10 +10,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// Maximum size of a template with the values that are filled in.
 const RESULT_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of steps of all paths together. Each step reads a part of the event.
+const STEPS_MAX: usize = 500;
 
 /// Transform in the spec of a rule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -53,6 +56,11 @@ impl Transform {
             })?;
             paths.insert(name.clone(), steps);
         }
+        let step_count: usize = paths.values().map(Vec::len).sum();
+        if step_count > STEPS_MAX {
+            let expected = format!("at most {STEPS_MAX} field names and indexes in all paths");
+            return Err(("transform.paths".to_owned(), expected, step_count.to_string()));
+        }
         let mut placeholders: Vec<String> = Vec::new();
         visit(&self.template, &mut |text| {
             placeholders.extend(pieces(text).filter_map(|(_, name)| name.map(str::to_owned)))
@@ -82,53 +90,48 @@ impl Compiled {
         RESULT_BYTES_MAX.min(self.template_bytes + self.placeholders.len() * event_bytes)
     }
 
-    /// Refuses an event whose result would be too large, because a template can repeat a large value many times.
-    pub fn check_size(&self, event: &Value, event_bytes: usize) -> Result<(), String> {
-        if self.result_bytes_max(event_bytes) < RESULT_BYTES_MAX {
-            return Ok(());
+    /// Fills the template with values of the event. They are copied as text, because parsing would round numbers.
+    pub fn render(&self, event: &RawValue) -> Result<String, String> {
+        let found = self.paths.iter().filter_map(|(name, steps)| Some((name.as_str(), follow(event, steps)?.get())));
+        let values: BTreeMap<&str, &str> = found.collect();
+        let filled = self.placeholders.iter().filter_map(|name| values.get(name.as_str()));
+        if self.template_bytes + filled.map(|json| json.len()).sum::<usize>() > RESULT_BYTES_MAX {
+            return Err(format!(
+                "the result of the transform has more than {RESULT_BYTES_MAX} bytes: use fewer or smaller values in its template"
+            ));
         }
-        let mut bytes = self.template_bytes;
-        for value in self.placeholders.iter().filter_map(|name| follow(event, self.paths.get(name)?)) {
-            bytes += value.to_string().len();
-            if bytes > RESULT_BYTES_MAX {
-                return Err(format!(
-                    "the result of the transform has more than {RESULT_BYTES_MAX} bytes: use fewer or smaller values in its template"
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Fills the template with values of the event.
-    pub fn render(&self, event: &Value) -> Value {
-        let value = |name: &str| self.paths.get(name).and_then(|steps| follow(event, steps));
-        fill(&self.template, &value)
+        Ok(fill(&self.template, &values))
     }
 }
 
-fn fill<'a>(template: &Value, value: &impl Fn(&str) -> Option<&'a Value>) -> Value {
+/// Returns the JSON text of a template, given the JSON text of each name.
+fn fill(template: &Value, values: &BTreeMap<&str, &str>) -> String {
     match template {
         Value::String(text) => {
             if let Some(name) = alone(text) {
-                return value(name).cloned().unwrap_or(Value::Null);
+                return one_line(values.get(name).copied().unwrap_or("null"));
             }
             let piece = |(literal, name): (&str, Option<&str>)| {
-                format!("{literal}{}", name.map_or(String::new(), |name| text_of(value(name))))
+                let json = name.and_then(|name| values.get(name)).copied().unwrap_or_default();
+                format!("{literal}{}", serde_json::from_str::<String>(json).unwrap_or_else(|_| one_line(json)))
             };
-            Value::String(pieces(text).map(piece).collect())
+            Value::String(pieces(text).map(piece).collect()).to_string()
         }
-        Value::Array(elements) => elements.iter().map(|element| fill(element, value)).collect(),
-        Value::Object(fields) => fields.iter().map(|(name, field)| (name.clone(), fill(field, value))).collect(),
-        other => other.clone(),
+        Value::Array(elements) => {
+            format!("[{}]", elements.iter().map(|element| fill(element, values)).collect::<Vec<_>>().join(","))
+        }
+        Value::Object(fields) => {
+            let field =
+                |(name, field): (&String, &Value)| format!("{}:{}", Value::from(name.as_str()), fill(field, values));
+            format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(","))
+        }
+        other => other.to_string(),
     }
 }
 
-fn text_of(value: Option<&Value>) -> String {
-    match value {
-        None => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
-    }
+/// Removes line breaks and indentation. JSON has no line breaks within strings.
+fn one_line(json: &str) -> String {
+    json.lines().map(str::trim_ascii).collect()
 }
 
 /// Returns the name if the string is a single placeholder.
@@ -191,10 +194,10 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-fn follow<'a>(event: &'a Value, steps: &[Step]) -> Option<&'a Value> {
+fn follow<'a>(event: &'a RawValue, steps: &[Step]) -> Option<&'a RawValue> {
     steps.iter().try_fold(event, |value, step| match step {
-        Step::Field(name) => value.get(name),
-        Step::Element(at) => value.get(at),
+        Step::Field(name) => serde_json::from_str::<BTreeMap<String, &RawValue>>(value.get()).ok()?.remove(name),
+        Step::Element(at) => serde_json::from_str::<Vec<&RawValue>>(value.get()).ok()?.get(*at).copied(),
     })
 }
 
@@ -207,18 +210,30 @@ mod tests {
         serde_json::from_value(json!({"paths": paths, "template": template})).unwrap()
     }
 
+    fn render(transform: &Compiled, event: &Value) -> Value {
+        let event = RawValue::from_string(format!("{event:#}")).unwrap();
+        serde_json::from_str(&transform.render(&event).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn long_numbers_keep_their_digits() {
+        let event = RawValue::from_string(r#"{"n": 1234567890123456789012.50}"#.to_owned()).unwrap();
+        let compiled = transform(json!({"n": "$.n"}), json!(["<n>", "n=<n>"])).compile().unwrap();
+        assert_eq!(compiled.render(&event).unwrap(), r#"[1234567890123456789012.50,"n=1234567890123456789012.50"]"#);
+    }
+
     #[test]
     fn values_keep_their_type_alone_and_become_text_among_text() {
         let event = json!({"data": {"delay": 121.5, "flight": "UA<1>", "legs": [{"to": "EWR"}], "nothing": null}});
         let paths = json!({"d": "$.data.delay", "f": "$.data.flight", "to": "$.data.legs[0].to", "none": "$.data.gone", "all": "$.data.legs", "n": "$.data.nothing"});
         let template = json!({"late": "<d>", "text": "<f> to <to>: <d> min, a < b <none>!", "list": ["<all>", "<none>", 7, true], "n": "<n>", "two": "<d><d>"});
-        let rendered = transform(paths, template).compile().unwrap().render(&event);
+        let rendered = render(&transform(paths, template).compile().unwrap(), &event);
         assert_eq!(
             rendered,
             json!({"late": 121.5, "text": "UA<1> to EWR: 121.5 min, a < b !", "list": [[{"to": "EWR"}], null, 7, true], "n": null, "two": "121.5121.5"})
         );
         let whole = transform(json!({"event": "$"}), json!("<event>")).compile().unwrap();
-        assert_eq!(whole.render(&event), event);
+        assert_eq!(render(&whole, &event), event);
     }
 
     #[test]

@@ -8,12 +8,14 @@
 
 mod connector;
 mod error;
+mod json_field;
 mod problem;
 mod registry;
 mod spec;
 
 pub use connector::{About, ConnectorType, Direction, Sink, SinkContext, Source, SourceContext};
 pub use error::Error;
+pub use json_field::field_text;
 pub use problem::Problem;
 pub use registry::Connectors;
 pub use spec::Spec;
