@@ -6,6 +6,9 @@ use millstream_task::{Error, Topics};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::sync::Arc;
 
+/// Size of decoded records after which a piece ends. Compressed batches can grow by a factor of thousands.
+const DECODED_BYTES_MAX: usize = 16 << 20;
+
 /// Conditions that a record must meet.
 #[derive(Clone, Default)]
 pub struct Selection {
@@ -57,7 +60,7 @@ impl Source {
         };
         let mut records = Columns::default();
         let mut next = from;
-        for stored in fetched.batches {
+        'read: for stored in fetched.batches {
             let at = next;
             let damaged = |error| self.damaged(partition, at, &error);
             for batch in &split(stored).map_err(damaged)? {
@@ -66,6 +69,9 @@ impl Source {
                     let at = batch.base_offset();
                     let damaged = |error| self.damaged(partition, at, &error);
                     records.append_batch(batch, from, &Limits::default()).map_err(damaged)?;
+                }
+                if records.payload_bytes() >= DECODED_BYTES_MAX {
+                    break 'read;
                 }
             }
         }
