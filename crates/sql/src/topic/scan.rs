@@ -27,6 +27,8 @@ use std::sync::Arc;
 const PIECE_OFFSETS: i64 = 64;
 /// Maximum number of offsets in such a range.
 const PIECE_OFFSETS_MAX: i64 = 1 << 18;
+/// The scan decodes no further batch of a read beyond this size. A small read of compressed batches can hold gigabytes.
+const DECODED_BYTES_MAX: usize = 16 << 20;
 
 /// Scan of one partition by one query.
 #[derive(Clone)]
@@ -255,6 +257,9 @@ impl Reading {
                 counted += usize::try_from(batch.record_count()).unwrap_or(0);
             } else {
                 records.append_batch(&batch, from, &Limits::default()).map_err(corrupt)?;
+            }
+            if records.payload_bytes() >= DECODED_BYTES_MAX {
+                break;
             }
         }
         if self.piece.next <= start && !is_empty {
