@@ -95,6 +95,8 @@ pub struct Settings {
     pub tier_interval: Duration,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
+    /// Memory limit of all queries together.
+    pub sql_total_memory_bytes: usize,
     /// Time limit of one query.
     pub sql_time: Duration,
     /// Maximum number of concurrent queries.
@@ -103,6 +105,8 @@ pub struct Settings {
     pub task_commit_interval: Duration,
     /// Size limit of a Wasm component.
     pub component_bytes_max: usize,
+    /// `function.memory.bytes`.
+    pub function_memory_bytes: usize,
 }
 
 impl Settings {
@@ -190,9 +194,11 @@ impl Settings {
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
+            sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),
+            function_memory_bytes: values.number("function.memory.bytes")?,
             component_bytes_max: values.number("function.component.bytes")?,
             data_dir,
             other_dirs,
