@@ -6,6 +6,7 @@
 //! `"topic$quarantine"`. A tombstone is a row whose fields are all null. All reads go through
 //! [`millstream_task::Topics`], so this crate does not depend on the location of records.
 
+mod admission;
 mod bounded;
 mod catalog;
 mod column_names;
@@ -21,6 +22,7 @@ mod guard;
 mod guarded;
 mod limits;
 mod log;
+mod memory_pool;
 mod output;
 mod query;
 mod rows_of_arrays;
@@ -28,6 +30,7 @@ mod statement;
 mod stream;
 mod system;
 mod topic;
+mod view;
 mod watch;
 mod windows;
 
@@ -39,6 +42,7 @@ pub use guard::split_statements;
 pub use limits::Limits;
 pub use output::{Format, encode};
 pub use query::QueryStream;
-pub use statement::{StatementKind, drop_stream_name, is_statement_ddl, statement_kind};
+pub use statement::{StatementKind, drop_stream_name, drops_view, is_statement_ddl, statement_kind};
 pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
+pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, check_unread, decide as decide_view};

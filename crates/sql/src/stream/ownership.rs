@@ -34,11 +34,7 @@ pub enum Creation {
     /// The stream exists, and `IF NOT EXISTS` leaves it as it is.
     Exists,
     /// The stream must be deployed.
-    Deploy {
-        spec: Box<StreamSpec>,
-        /// True if the schema of the spec must be registered before the deployment.
-        registers: bool,
-    },
+    Deploy { spec: Box<StreamSpec> },
 }
 
 /// Decides the effect of a statement whose query compiled to `spec`.
@@ -53,6 +49,11 @@ pub fn decide(
 ) -> Result<Creation, Error> {
     let header = Header::parse(sql)?;
     let replaced = match (&found.stream, header.existing) {
+        (Some(StreamSpec { view: Some(_), name, .. }), _) => {
+            let reason =
+                format!("{name:?} is a materialized view; choose another name, or DROP MATERIALIZED VIEW first");
+            return Err(Error::Taken { reason });
+        }
         (Some(_), Existing::Keep) => return Ok(Creation::Exists),
         (Some(_), Existing::Refuse) => return Err(exists(&spec.name)),
         (stream, _) => stream.as_ref().filter(|stream| stream.output == spec.output),
@@ -74,7 +75,7 @@ pub fn decide(
         let has_records = found.topic.as_ref().is_some_and(|topic| topic.has_records);
         spec.schema = with_earlier_columns(&spec, &latest, has_records, schemas)?;
     }
-    Ok(Creation::Deploy { spec: Box::new(spec), registers: !shares_topic })
+    Ok(Creation::Deploy { spec: Box::new(spec) })
 }
 
 fn exists(name: &str) -> Error {
@@ -86,7 +87,7 @@ fn exists(name: &str) -> Error {
 }
 
 /// Returns the reason why a topic belongs to others, or `None` for a topic that was created but never used.
-fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> {
+pub(crate) fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> {
     match (topic.writers.first(), topic.has_records, has_schema) {
         (Some(writer), ..) => Some(format!("is written by the {writer}")),
         (None, true, _) => Some("holds records".to_owned()),
@@ -176,6 +177,9 @@ fn reads(reader: &Shape, writer: &Shape) -> bool {
         | (Shape::Float64, Shape::Int64 | Shape::Int32 | Shape::Float32 | Shape::Decimal(..))
         | (Shape::Int64, Shape::Int32)
         | (Shape::Text, Shape::Timestamp(..) | Shape::Date | Shape::Time(_)) => true,
+        (Shape::Decimal(precision, scale), Shape::Decimal(written, fraction)) => {
+            scale >= fraction && i16::from(*precision) - i16::from(*scale) >= i16::from(*written) - i16::from(*fraction)
+        }
         (Shape::List(reader), Shape::List(writer)) | (Shape::Map(reader), Shape::Map(writer)) => reads(reader, writer),
         (Shape::Struct(reader), Shape::Struct(writer)) => writer.iter().all(|field| {
             let same = reader.iter().find(|other| other.name == field.name);
@@ -207,7 +211,6 @@ fn columns(schema: &Registered, topic: &str, schemas: &dyn SchemaLookup) -> Resu
 mod tests {
     use super::*;
     use millstream_schema::MemorySchemas;
-    use millstream_task::{ErrorPolicy, Guarantee};
 
     const PRICES: &str = r#"{"type":"object","properties":{"symbol":{"type":"string"},"price":{"type":"number"}}}"#;
 
@@ -219,12 +222,7 @@ mod tests {
             input: "trades".into(),
             output: output.into(),
             schema: format!(r#"{{"type":"object","properties":{{{properties}}}}}"#),
-            partitions: None,
-            on_error: ErrorPolicy::Fail,
-            start_at: millstream_task::StartAt::Earliest,
-            guarantee: Guarantee::ExactlyOnce,
-            shares_topic: false,
-            commit_interval_ms: None,
+            ..StreamSpec::default()
         }
     }
 
@@ -255,7 +253,7 @@ mod tests {
         assert_eq!(decide("CREATE STREAM IF NOT EXISTS st AS SELECT 1"), Ok(Creation::Exists));
         assert!(matches!(
             decide("CREATE OR REPLACE STREAM st AS SELECT 1"),
-            Ok(Creation::Deploy { registers: true, .. })
+            Ok(Creation::Deploy { spec }) if !spec.shares_topic
         ));
     }
 
@@ -275,7 +273,7 @@ mod tests {
                 assert!(text.contains(words) && text.contains("WITH (topic = 'prices')"), "{text}");
             }
             let named = decide("CREATE STREAM prices WITH (topic = 'prices') AS SELECT 1");
-            let Ok(Creation::Deploy { spec, registers: false }) = named else { panic!("{named:?}") };
+            let Ok(Creation::Deploy { spec }) = named else { panic!("{named:?}") };
             assert!(spec.shares_topic);
         }
     }
@@ -285,7 +283,7 @@ mod tests {
         let found = ExistingNames { stream: None, topic: Some(ExistingTopic::default()) };
         let made =
             decide("CREATE STREAM p AS SELECT 1", spec("p", "p", PRICE), &found, &MemorySchemas::new()).expect("made");
-        assert!(matches!(made, Creation::Deploy { registers: true, spec } if !spec.shares_topic));
+        assert!(matches!(made, Creation::Deploy { spec } if !spec.shares_topic));
     }
 
     #[test]

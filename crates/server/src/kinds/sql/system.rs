@@ -47,6 +47,10 @@ impl SystemTables for System {
             SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function)),
             SystemTable::Connectors => Ok(self.deployments(DeploymentKind::Connector)),
             SystemTable::Streams => Ok(self.deployments(DeploymentKind::Stream)),
+            SystemTable::MaterializedViews => {
+                let row = |one| super::materialized_views::system_row(&self.host, &one).map(Row::from);
+                Ok(self.host.deployments().into_iter().filter_map(row).collect())
+            }
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule)),
         }
     }
@@ -169,6 +173,7 @@ impl System {
         statuses.map(|status| self.deployment(status)).collect()
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one row type per kind")]
     fn deployment(&self, status: DeploymentStatus) -> Row {
         let spec = self.host.deployment(&status.key).map_or(Value::Null, |stored| secret::hide(&stored.spec));
         let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
