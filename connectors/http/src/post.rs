@@ -52,7 +52,7 @@ pub(crate) fn posts(
 ) -> (Vec<Post>, Vec<Failure>) {
     let (mut posts, mut failures) = (Vec::new(), Vec::new());
     let mut open: Vec<(usize, Vec<u8>)> = Vec::new();
-    let batch_max = if settings.format == PostFormat::Single { 1 } else { settings.batch_max };
+    let batch_max = request_records_max(settings);
     for at in 0..input.len() {
         let content = match progress.refused.get(&input.offsets[at]) {
             Some(message) => Err(message.clone()),
@@ -76,6 +76,10 @@ pub(crate) fn posts(
         posts.push(post(settings, origin, input, open));
     }
     (posts, failures)
+}
+
+pub(crate) fn request_records_max(settings: &SinkSettings) -> usize {
+    if settings.format == PostFormat::Single { 1 } else { settings.batch_max }
 }
 
 fn place(at: usize) -> u32 {
@@ -118,15 +122,16 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
     let headers = || -> Map<String, Value> {
         input.headers.get(at).map(|(name, value)| (name.to_owned(), bytes(value))).collect()
     };
+    // A line break within a value would end its line.
+    let value = if settings.format == PostFormat::JsonLines {
+        raw.get().replace(['\n', '\r'], " ")
+    } else {
+        raw.get().to_owned()
+    };
     if !settings.envelope {
-        // A line break within a value would end its line.
-        return Ok(if settings.format == PostFormat::JsonLines {
-            raw.get().replace(['\n', '\r'], " ")
-        } else {
-            raw.get().to_owned()
-        });
+        return Ok(value);
     }
-    let mut envelope = json!({
+    let envelope = json!({
         "topic": origin.topic,
         "partition": origin.partition,
         "offset": input.offsets[at],
@@ -134,8 +139,10 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
         "key": bytes(input.keys.get(at)),
         "headers": headers(),
     });
-    envelope["value"] = serde_json::from_str(raw.get()).map_err(|error| error.to_string())?;
-    Ok(envelope.to_string())
+    // The value is inserted as text, because parsing would round its numbers.
+    let mut fields = envelope.to_string();
+    fields.pop();
+    Ok(format!("{fields},\"value\":{value}}}"))
 }
 
 /// Converts bytes to a JSON string. Invalid UTF-8 becomes replacement characters.
