@@ -1,6 +1,6 @@
 //! Request handlers, one file per API or pair of related APIs.
 
-pub(crate) mod acls;
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
@@ -20,7 +20,7 @@ mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
 mod describe_cluster;
-mod describe_configs;
+pub(crate) mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
@@ -55,8 +55,8 @@ mod share_group_describe;
 mod share_group_heartbeat;
 mod share_states;
 mod sync_group;
-mod txn_offset_commit;
+pub(crate) mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
 mod user_scram_credentials;
-mod write_txn_markers;
+pub(crate) mod write_txn_markers;

@@ -15,6 +15,7 @@ pub mod layout;
 mod member;
 mod offsets;
 mod request;
+mod reserved;
 mod shard;
 pub mod share;
 mod state;
@@ -28,7 +29,7 @@ pub use consumer::assignor::{Assignor, Question, Subscriber};
 pub use consumer::member::{
     ClassicMember, Current, JOIN_EPOCH, LEAVE_EPOCH, MemberMetadata, MemberState, Owned, Partitions, STATIC_LEAVE_EPOCH,
 };
-pub use consumer::regex::{Matched, Resolve, resolve};
+pub use consumer::regex::{Matched, Resolve, TopicFilter, resolve};
 pub use consumer::stored::{ConsumerChange, GroupEpoch, Resolved, ShareTopics, SharedTopic, TargetEpoch};
 pub use effects::{Effects, Producer, Reply, Write, WriteError};
 pub use error::Error;
@@ -42,5 +43,6 @@ pub use request::{
     Listed, OffsetCommit, OffsetDeleteRequest, PartitionResult, Protocol, ShareHeartbeatRequest, ShareStart, ShareWork,
     ShareWorkResult, SyncRequest, Synced, UNKNOWN_MEMBER,
 };
+pub use reserved::deployment_of;
 pub use shard::Shard;
 pub use state::GroupState;

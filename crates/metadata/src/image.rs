@@ -4,8 +4,9 @@
 mod replay;
 mod snapshot;
 
+use crate::access::AccessState;
 use crate::quotas::Entity;
-use crate::record::{BrokerRecord, Listener, SchemaReference, SchemaType};
+use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
 use crate::{Error, Map};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
@@ -39,6 +40,7 @@ pub struct Image {
     client_metrics: Map<Arc<str>, Arc<BTreeMap<String, String>>>,
     client_quotas: Map<Entity, Arc<BTreeMap<String, f64>>>,
     scram_credentials: Map<(String, Scram), Arc<Credential>>,
+    access: AccessState,
     topics: Map<TopicId, Arc<Topic>>,
     names: Map<Arc<str>, TopicId>,
     /// Topics by name with '.' replaced by '_'. Such a name must be unique.
@@ -69,6 +71,7 @@ impl Default for Image {
             client_metrics: Map::default(),
             client_quotas: Map::default(),
             scram_credentials: Map::default(),
+            access: AccessState::default(),
             topics: Map::default(),
             names: Map::default(),
             collisions: Map::default(),
@@ -129,7 +132,7 @@ impl Topic {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Partition {
     /// Leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
@@ -139,11 +142,13 @@ pub struct Partition {
     pub partition_epoch: i32,
     /// Replicas. The first one is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// In-sync replicas, which have all acknowledged records. Empty after the disk of the last one was replaced.
+    /// In-sync replicas, which have all acknowledged records. Empty after the last one has lost records.
     pub isr: Vec<BrokerId>,
     /// Eligible leader replicas (KIP-966). They are not in sync but have all committed records, because the leader must
     /// not move the high watermark while this list is not empty.
     pub elr: Vec<BrokerId>,
+    /// Logs of the replicas, collected for an election after the last eligible replica has lost records.
+    pub log_reports: Vec<LogReport>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -321,6 +326,12 @@ impl Image {
     #[must_use]
     pub const fn scram_credentials(&self) -> &Map<(String, Scram), Arc<Credential>> {
         &self.scram_credentials
+    }
+
+    /// ACLs, roles and tokens.
+    #[must_use]
+    pub const fn access(&self) -> &AccessState {
+        &self.access
     }
 
     /// Options that this node was started with, by broker option name.

@@ -5,10 +5,12 @@
 //! Unknown tags and fields are errors.
 
 use crate::Error;
+use crate::access::{Acl, Role, Token};
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, PartitionIndex, ProducerId, TopicId,
+    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerId,
+    TopicId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,6 +62,9 @@ pub enum Record {
     /// Replaces the eligible leader replicas of a partition (KIP-966).
     #[serde(rename = "eligible-leaders.1")]
     EligibleLeaders(EligibleLeaders),
+    /// Replaces the reports of a partition whose last eligible replica has lost records.
+    #[serde(rename = "log-reports.1")]
+    LogReports { topic: TopicId, partition: PartitionIndex, reports: Vec<LogReport> },
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },
@@ -90,6 +95,21 @@ pub enum Record {
     /// Removes a user's SCRAM credential.
     #[serde(rename = "remove-user-scram-credential.1")]
     RemoveUserScramCredential { user: String, mechanism: Scram },
+    /// From now on every node enforces permissions, whatever its options are.
+    #[serde(rename = "enforce-permissions.1")]
+    EnforcePermissions {},
+    #[serde(rename = "acl.1")]
+    Acl(Acl),
+    #[serde(rename = "remove-acl.1")]
+    RemoveAcl(Acl),
+    /// Sets or unsets a user's role.
+    #[serde(rename = "role.1")]
+    Role { user: String, role: Option<Role> },
+    /// A new API token or session.
+    #[serde(rename = "token.1")]
+    Token(Token),
+    #[serde(rename = "remove-token.1")]
+    RemoveToken { sha256: String },
     /// Deletes a topic with its partitions and options.
     #[serde(rename = "remove-topic.1")]
     RemoveTopic { topic: TopicId },
@@ -211,6 +231,19 @@ pub struct PartitionChange {
     /// New replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Vec<BrokerId>>,
+}
+
+/// Log of one replica, as its broker has described it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LogReport {
+    pub broker: BrokerId,
+    /// Leader epoch of the last record.
+    pub last_epoch: LeaderEpoch,
+    pub log_end: Offset,
+    pub high_watermark: Offset,
+    /// Set if files of the log were deleted or cut.
+    pub has_lost_records: bool,
 }
 
 /// Eligible leader replicas of a partition.

@@ -1,7 +1,7 @@
 //! Token exchange of one authentication, from the first token to the user name or an error.
 
 use crate::message::{Final, First};
-use crate::{Credential, Error, Mechanism, Scram};
+use crate::{Bearer, Credential, Error, Mechanism, Scram, jwt, oauth};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -12,6 +12,14 @@ pub trait Users {
 
     /// Returns whether the user has this password. The duration must be the same for an unknown user.
     fn has_password(&self, user: &str, password: &str) -> bool;
+
+    /// Returns the owner of a bearer token.
+    ///
+    /// # Errors
+    /// The token is not valid. Without an identity provider no token is.
+    fn bearer(&self, _token: &str) -> Result<Bearer, jwt::Error> {
+        Err(jwt::Error::UnknownKey)
+    }
 }
 
 /// Result of a token.
@@ -32,6 +40,10 @@ pub enum Step {
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
+    /// User that the protocol has named before the exchange.
+    user: Option<String>,
+    /// Time until the accepted bearer token expires.
+    pub(crate) lifetime_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -42,6 +54,8 @@ enum State {
     },
     /// The SCRAM challenge was sent.
     Challenged(Challenged),
+    /// The refusal of a bearer token was sent.
+    Refused(Error),
     Over,
 }
 
@@ -64,7 +78,14 @@ impl Exchange {
     /// Starts an exchange. `nonce` must be unpredictable and consist of printable ASCII without commas.
     #[must_use]
     pub const fn new(mechanism: Mechanism, nonce: String) -> Self {
-        Self { mechanism, state: State::Begun { nonce } }
+        Self { mechanism, state: State::Begun { nonce }, user: None, lifetime_ms: None }
+    }
+
+    /// Starts a SCRAM exchange as PostgreSQL runs it: the name in the first message is ignored, and the client may
+    /// announce that it supports channel binding.
+    #[must_use]
+    pub fn of_user(scram: Scram, nonce: String, user: String) -> Self {
+        Self { user: Some(user), ..Self::new(Mechanism::Scram(scram), nonce) }
     }
 
     #[must_use]
@@ -80,12 +101,30 @@ impl Exchange {
         match (self.mechanism, std::mem::replace(&mut self.state, State::Over)) {
             (Mechanism::Plain, State::Begun { .. }) => plain(token, users),
             (Mechanism::Scram(scram), State::Begun { nonce }) => {
-                let (challenge, challenged) = first(scram, token, &nonce, users)?;
+                let message = First::parse(scram, token, self.user.as_deref())?;
+                let (challenge, challenged) = first(scram, message, &nonce, users)?;
                 self.state = State::Challenged(challenged);
                 Ok(Step::Challenge(challenge))
             }
             (_, State::Challenged(challenged)) => challenged.finish(token),
+            (Mechanism::OAuthBearer, State::Begun { .. }) => self.bearer(token, users),
+            (_, State::Refused(error)) => Err(error),
             (_, State::Over) => Err(Error::Over),
+        }
+    }
+
+    fn bearer(&mut self, message: &[u8], users: &impl Users) -> Result<Step, Error> {
+        match oauth::authenticate(message, users) {
+            Ok(Bearer { user, lifetime_ms }) => {
+                // A session of 0 ms would tell the client that it never ends.
+                self.lifetime_ms = Some(lifetime_ms.max(1));
+                Ok(Step::Done { user, token: Vec::new() })
+            }
+            Err(error @ Error::Bearer(_)) => {
+                self.state = State::Refused(error);
+                Ok(Step::Challenge(oauth::INVALID_TOKEN.into()))
+            }
+            Err(error) => Err(error),
         }
     }
 }
@@ -113,8 +152,7 @@ fn plain(token: &[u8], users: &impl Users) -> Result<Step, Error> {
     Ok(Step::Done { user: user.to_owned(), token: Vec::new() })
 }
 
-fn first(scram: Scram, token: &[u8], nonce: &str, users: &impl Users) -> Result<(Vec<u8>, Challenged), Error> {
-    let first = First::parse(scram, token)?;
+fn first(scram: Scram, first: First<'_>, nonce: &str, users: &impl Users) -> Result<(Vec<u8>, Challenged), Error> {
     if first.authorization.as_ref().is_some_and(|other| !other.is_empty() && *other != first.user) {
         return Err(Error::ForAnother);
     }

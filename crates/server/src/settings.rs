@@ -1,6 +1,7 @@
 //! Settings of a node. A flag overrides a `MILLSTREAM_*` variable, which overrides the TOML file, which overrides the
 //! default. Each option is defined once.
 
+mod access;
 mod cluster;
 mod definitions;
 mod folders;
@@ -11,6 +12,7 @@ mod users;
 
 pub(crate) use folders::absolute;
 
+pub use access::{AccessSettings, AuditRetention, ProviderSettings};
 pub use cluster::ClusterSettings;
 pub use definitions::all_definitions;
 pub use listeners::KafkaListener;
@@ -71,6 +73,8 @@ pub struct Settings {
     pub cluster: ClusterSettings,
     /// Kafka's `broker.rack`.
     pub rack: Option<String>,
+    /// Permissions, audit log and bearer tokens.
+    pub access: AccessSettings,
     /// Kafka listeners.
     pub listeners: Vec<KafkaListener>,
     /// Users in addition to those in the metadata.
@@ -95,6 +99,8 @@ pub struct Settings {
     pub tier_interval: Duration,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
+    /// Memory limit of all queries together.
+    pub sql_total_memory_bytes: usize,
     /// Time limit of one query.
     pub sql_time: Duration,
     /// Maximum number of concurrent queries.
@@ -103,6 +109,8 @@ pub struct Settings {
     pub task_commit_interval: Duration,
     /// Size limit of a Wasm component.
     pub component_bytes_max: usize,
+    /// `function.memory.bytes`.
+    pub function_memory_bytes: usize,
 }
 
 impl Settings {
@@ -177,6 +185,7 @@ impl Settings {
             node_id: BrokerId(values.number("node.id")?),
             is_node_id_given: values.1.contains("node.id"),
             cluster: cluster::read(values)?,
+            access: access::read(values, &listeners)?,
             rack: Some(values.text("broker.rack").to_owned()).filter(|rack| !rack.is_empty()),
             listeners,
             users: users::read(values)?,
@@ -190,9 +199,11 @@ impl Settings {
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
+            sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),
+            function_memory_bytes: values.number("function.memory.bytes")?,
             component_bytes_max: values.number("function.component.bytes")?,
             data_dir,
             other_dirs,

@@ -1,5 +1,6 @@
 //! The SQL engine: plans statements and runs queries. Each query has its own session, which sees the current topics.
 
+use crate::admission::Admission;
 use crate::bounded::{Bounds, bounded, constant_bytes_max, watch_joins};
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::column_names::{is_repeated_name, number_columns};
@@ -7,11 +8,15 @@ use crate::counters::Counters;
 use crate::guarded::{ROWS_OF_ENDS, guarded, reads_ends};
 use crate::limits::{CONSTANTS_BYTES_MAX, ROWS_TOGETHER_MAX, SMALL_ROWS_TOGETHER_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
+use crate::memory_pool::QueryPool;
 use crate::query::{Context, QueryStream, Threads};
 use crate::statement::parse_query;
 use crate::stream::{StreamSpec, compile};
+use crate::topic::latest::LatestTable;
 use crate::topic::partial::physical_rules;
 use crate::topic::table::TopicTable;
+use crate::view::index::MaterializedViews;
+use crate::view::table::ViewTable;
 use crate::{Error, Limits, SystemTables, functions};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -19,7 +24,6 @@ use datafusion::config::Dialect;
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{FunctionRegistry, SendableRecordBatchStream, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
@@ -29,11 +33,11 @@ use datafusion::sql::parser::Statement;
 use futures::future::{FutureExt, select};
 use millstream_runtime::Runtime;
 use millstream_schema::{SchemaLookup, UTC};
-use millstream_task::Topics;
+use millstream_task::{Deployment, Topics};
 use std::any::Any;
 use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use std::sync::atomic::AtomicUsize;
 
 /// Services and limits of an engine.
 pub struct EngineConfig {
@@ -49,9 +53,12 @@ pub struct EngineConfig {
 /// Plans and runs statements.
 pub struct Engine {
     config: EngineConfig,
+    materialized: Arc<MaterializedViews>,
     /// Functions, rules and options that all queries share.
     base: SessionState,
-    running: Arc<Semaphore>,
+    admission: Admission,
+    /// Reserved memory of all queries.
+    memory_bytes: Arc<AtomicUsize>,
 }
 
 impl Engine {
@@ -62,8 +69,9 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
         let base = base(config.limits.memory_bytes_max)
             .map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
-        let running = Arc::new(Semaphore::new(config.limits.queries_max));
-        Ok(Self { config, base, running })
+        let admission = Admission::new(config.runtime.clock.clone(), config.limits.queries_max, config.limits.idle_max);
+        let materialized = Arc::new(MaterializedViews::new(config.runtime.clock.clone()));
+        Ok(Self { config, materialized, base, admission, memory_bytes: Arc::default() })
     }
 
     /// Runs one statement that returns rows: SELECT, WITH, VALUES, EXPLAIN, SHOW or DESCRIBE. The query reads up to the
@@ -73,8 +81,7 @@ impl Engine {
     /// The statement cannot be parsed or planned, refers to something that does not exist, or too many queries are
     /// running.
     pub async fn query(&self, sql: &str) -> Result<QueryStream, Error> {
-        let limit = self.config.limits.queries_max;
-        let permit = self.running.clone().try_acquire_owned().map_err(|_| Error::Busy { limit })?;
+        let permit = self.admission.admit()?;
         let mut end = self.end().boxed();
         let context = self.context();
         let (state, sql, inner) = (self.session(&context)?, sql.to_owned(), context.clone());
@@ -126,6 +133,15 @@ impl Engine {
         planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
     }
 
+    /// Makes the materialized views among these deployments known to queries. Only the first call has an effect.
+    pub fn watch_views(&self, deployments: tokio::sync::watch::Receiver<Vec<Deployment>>) {
+        self.materialized.deployments.get_or_init(|| deployments);
+    }
+
+    pub(crate) fn topics(&self) -> Arc<dyn Topics> {
+        self.config.topics.clone()
+    }
+
     pub(crate) const fn runtime(&self) -> &Runtime {
         &self.config.runtime
     }
@@ -135,11 +151,13 @@ impl Engine {
     }
 
     pub(crate) fn context(&self) -> Arc<Context> {
+        self.materialized.evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
         let compute = &self.config.runtime.compute;
         Arc::new(Context {
             log: Log::new(self.config.topics.clone(), compute.clone()),
             schemas: self.config.schemas.clone(),
             system: Arc::new(SharedSystem { inner: self.config.system.clone(), compute: compute.clone() }),
+            materialized: self.materialized.clone(),
             counters: Arc::new(Counters::default()),
             limits: self.config.limits.clone(),
         })
@@ -148,7 +166,7 @@ impl Engine {
     /// Creates the session of one query, with its own memory pool and catalog.
     pub(crate) fn session(&self, context: &Arc<Context>) -> Result<SessionState, Error> {
         let internal = |error: DataFusionError| Error::Internal { reason: error.strip_backtrace() };
-        let memory = Arc::new(GreedyMemoryPool::new(self.config.limits.memory_bytes_max));
+        let memory = Arc::new(QueryPool::new(&self.config.limits, self.memory_bytes.clone()));
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let env = RuntimeEnvBuilder::new()
             .with_memory_pool(memory)
@@ -186,6 +204,7 @@ fn base(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
     let mut state = SessionStateBuilder::new_with_default_features()
         .with_config(session)
         .with_type_planner(Arc::new(functions::PostgresTypes))
+        .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])
         .with_analyzer_rule(bounds)
         .with_physical_optimizer_rules(physical_rules())
         .build();
@@ -204,7 +223,7 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
         if let LogicalPlan::TableScan(scan) = node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
-            found |= provider.is::<TopicTable>();
+            found |= provider.is::<TopicTable>() || provider.is::<LatestTable>() || provider.is::<ViewTable>();
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
@@ -228,7 +247,7 @@ async fn physical(
         }
         planned => planned?,
     };
-    let optimized = watch_joins(state.optimize(&logical)?)?;
+    let optimized = watch_joins(functions::parse_json_once(state.optimize(&logical)?)?)?;
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
     let most = if reads_topics(&optimized)? { ROWS_TOGETHER_MAX } else { SMALL_ROWS_TOGETHER_MAX };
     let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, most);

@@ -1,6 +1,6 @@
 //! Operator port: processes the batches of a deployment. Wasm, SQL, connectors and the bus implement it.
 
-use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan};
+use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan, StatefulPlan};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
@@ -77,6 +77,12 @@ pub trait Operator: Send {
     /// attempt to it.
     fn report_to(&mut self, report: Report) {
         drop(report);
+    }
+
+    /// Announces the records of one read, and returns the maximum number of them for each call of [`Self::process`]. The
+    /// task can commit and stop between these calls, so a sink repeats less after a restart.
+    fn begin_batch(&mut self, records: &Columns) -> usize {
+        records.len()
     }
 
     /// Processes one batch. It may get the same records again after an error, a restart or a move to another node.
@@ -185,4 +191,6 @@ pub enum Work {
     Operator(Plan),
     /// The tasks read from an external system and write to the log.
     Source(SourcePlan),
+    /// One task with state reads all partitions of its inputs.
+    Stateful(StatefulPlan),
 }

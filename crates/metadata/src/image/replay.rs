@@ -43,6 +43,9 @@ impl Image {
             Record::EligibleLeaders(record) => {
                 self.partition_mut(record.topic, record.partition)?.elr.clone_from(&record.replicas);
             }
+            Record::LogReports { topic, partition, reports } => {
+                self.partition_mut(*topic, *partition)?.log_reports.clone_from(reports);
+            }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::Home { broker } => self.home = *broker,
             Record::Node { node, directory } => {
@@ -55,6 +58,12 @@ impl Image {
             Record::GroupConfig(record) => self.set_group_config(record),
             Record::UserScramCredential(record) => self.set_scram_credential(record),
             Record::RemoveUserScramCredential { user, mechanism } => self.remove_scram_credential(user, *mechanism)?,
+            Record::EnforcePermissions {} => self.access.is_enforced = true,
+            Record::Acl(acl) => self.access.set_acl(acl, true),
+            Record::RemoveAcl(acl) => self.access.set_acl(acl, false),
+            Record::Role { user, role } => self.access.set_role(user, *role),
+            Record::Token(token) => self.access.add_token(token),
+            Record::RemoveToken { sha256 } => self.access.remove_token(sha256),
             Record::RemoveTopic { topic } => self.remove_topic(*topic)?,
             Record::ProducerIdBlock { next, .. } => self.next_producer_id = self.next_producer_id.max(*next),
             Record::Deployment(record) => self.put_deployment(record),
@@ -120,6 +129,7 @@ impl Image {
             replicas: record.replicas.clone(),
             isr: record.isr.clone(),
             elr: Vec::new(),
+            log_reports: Vec::new(),
         });
         Ok(())
     }
