@@ -180,10 +180,11 @@ impl Simulation {
         events
     }
 
-    /// Returns whether another replica may lead. Without one, a power failure loses records for certain.
+    /// Returns whether a power failure is within the guarantee of KIP-966 for `min.insync.replicas=2`: another replica may
+    /// lead, and the controller knows of all earlier losses. With two unknown losses it can drop the only intact replica.
     fn has_other_copy(&self, node: usize) -> bool {
         let mut eligible = self.state().isr.iter().chain(&self.state().elr);
-        eligible.any(|broker| *broker != id(node) && !self.nodes[index(*broker)].lost_writes)
+        eligible.any(|broker| *broker != id(node)) && !self.nodes.iter().any(|other| other.lost_writes)
     }
 
     /// Performs an event and checks the replicas. Returns whether the event changed something.
