@@ -25,6 +25,10 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
     let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
     let factors: Vec<&TableFactor> = select.from.iter().map(|from| &from.relation).chain(joined).collect();
     let topics: Vec<Relation> = factors.iter().filter_map(|factor| relation(factor, context)).collect();
+    let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
+    if let Some(aliases) = aliases.filter(|_| topics.len() > 1) {
+        select.projection = select.projection.iter().flat_map(|item| qualified(item, &aliases)).collect();
+    }
     for item in &mut select.projection {
         let (qualifier, options) = match item {
             SelectItem::Wildcard(options) => (None, options),
@@ -36,8 +40,7 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
             _ => continue,
         };
         let selected = topics.iter().filter(|topic| qualifier.as_ref().is_none_or(|name| *name == topic.alias));
-        let plain = WildcardAdditionalOptions { wildcard_token: options.wildcard_token.clone(), ..Default::default() };
-        if let Some(has_typed_key) = selected.map(|topic| topic.has_typed_key).max().filter(|_| *options == plain) {
+        if let Some(has_typed_key) = selected.map(|topic| topic.has_typed_key).max().filter(|_| is_plain(options)) {
             let others = [OFFSET, TIMESTAMP, KEY, HEADERS].into_iter().chain(has_typed_key.then_some(TYPED_KEY));
             let additional_elements = others.map(Ident::new).collect();
             options.opt_except = Some(ExceptSelectItem { first_element: Ident::new(PARTITION), additional_elements });
@@ -45,12 +48,37 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
     }
 }
 
+fn is_plain(options: &WildcardAdditionalOptions) -> bool {
+    *options == WildcardAdditionalOptions { wildcard_token: options.wildcard_token.clone(), ..Default::default() }
+}
+
+/// Replaces `*` by `a.*, b.*`, because EXCEPT refuses a name that several tables have.
+fn qualified(item: &SelectItem, aliases: &[String]) -> Vec<SelectItem> {
+    let name = |alias| SelectItemQualifiedWildcardKind::ObjectName(vec![Ident::with_quote('"', alias)].into());
+    match item {
+        SelectItem::Wildcard(options) if is_plain(options) => {
+            aliases.iter().map(|alias| SelectItem::QualifiedWildcard(name(alias), options.clone())).collect()
+        }
+        other => vec![other.clone()],
+    }
+}
+
+fn alias_of(factor: &TableFactor) -> Option<String> {
+    match factor {
+        TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
+            Some(normalized(&alias.name))
+        }
+        TableFactor::Table { name, .. } => last_name(name),
+        _ => None,
+    }
+}
+
 fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
-    let TableFactor::Table { name, alias, args: None, .. } = factor else { return None };
+    let TableFactor::Table { name, args: None, .. } = factor else { return None };
     let name = last_name(name).filter(|name| context.materialized.spec(name).is_none())?;
     let topic = context.log.topic(name.trim_end_matches(LATEST).trim_end_matches(QUARANTINE))?;
     let has_typed_key = key_schema(&topic.name, context.schemas.as_ref()).is_some();
-    Some(Relation { alias: alias.as_ref().map_or(name, |alias| normalized(&alias.name)), has_typed_key })
+    Some(Relation { alias: alias_of(factor)?, has_typed_key })
 }
 
 fn last_name(name: &ObjectName) -> Option<String> {
