@@ -6,6 +6,7 @@
 
 mod hop;
 mod session;
+pub(crate) mod syntax;
 
 pub(crate) use hop::HopStarts;
 pub(crate) use session::{Edge, SessionEdge};
@@ -17,7 +18,7 @@ use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
-use datafusion::sql::sqlparser::ast::{Expr as SqlExpr, FunctionArg, FunctionArgExpr, ObjectName, TableFactor};
+use datafusion::sql::sqlparser::ast::{Expr as SqlExpr, FunctionArg, FunctionArgExpr, TableFactor};
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 const START: &str = "window_start";
@@ -42,8 +43,8 @@ impl RelationPlanner for WindowPlanner {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         };
         let plan = match name.to_string().to_ascii_lowercase().as_str() {
-            "hop" => hop::plan(Call::new(HOP_USAGE, &relation, &arguments.args, context)?)?,
-            "session" => session::plan(Call::new(SESSION_USAGE, &relation, &arguments.args, context)?)?,
+            "hop" => hop::plan(Call::new(HOP_USAGE, &arguments.args, context)?)?,
+            "session" => session::plan(Call::new(SESSION_USAGE, &arguments.args, context)?)?,
             _ => return Ok(RelationPlanning::Original(Box::new(relation))),
         };
         Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, alias.clone()))))
@@ -60,12 +61,7 @@ struct Call {
 }
 
 impl Call {
-    fn new(
-        usage: &'static str,
-        relation: &TableFactor,
-        arguments: &[FunctionArg],
-        context: &mut dyn RelationPlannerContext,
-    ) -> Result<Self> {
+    fn new(usage: &'static str, arguments: &[FunctionArg], context: &mut dyn RelationPlannerContext) -> Result<Self> {
         let mut arguments = arguments.iter().map(|argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr.clone()),
             other => Err(misuse(usage, &format!("the argument {other} is not an expression"))),
@@ -73,8 +69,10 @@ impl Call {
         let (Some(table), Some(time)) = (arguments.next(), arguments.next()) else {
             return Err(misuse(usage, "arguments are missing"));
         };
-        let problem = "the first argument is not the name of a topic or of a WITH query";
-        let table = context.plan(named_table(relation.clone(), table?).ok_or_else(|| misuse(usage, problem))?)?;
+        let SqlExpr::Subquery(subquery) = table? else {
+            return Err(misuse(usage, "the first argument is neither a table nor a subquery"));
+        };
+        let table = context.plan(TableFactor::Derived { lateral: false, subquery, alias: None, sample: None })?;
         let time = timestamp(usage, context.sql_to_expr(time?, table.schema())?, &table)?;
         let rest = arguments.map(|argument| context.sql_to_expr(argument?, table.schema())).collect::<Result<_>>()?;
         Ok(Self { usage, table, time, rest })
@@ -116,19 +114,6 @@ pub(crate) const fn length_in(data_type: &DataType, length_ms: i64) -> i64 {
 /// Returns timestamps, durations or integers as plain numbers.
 pub(crate) fn ticks(times: &ArrayRef) -> Result<Int64Array> {
     Ok(cast(times, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
-}
-
-/// Replaces the function call `relation` by the table that `argument` names.
-fn named_table(mut relation: TableFactor, argument: SqlExpr) -> Option<TableFactor> {
-    let parts = match argument {
-        SqlExpr::Identifier(name) => vec![name],
-        SqlExpr::CompoundIdentifier(parts) => parts,
-        _ => return None,
-    };
-    if let TableFactor::Table { name, alias, args, .. } = &mut relation {
-        (*name, *alias, *args) = (ObjectName::from(parts), None, None);
-    }
-    Some(relation)
 }
 
 /// Checks the type of the time, and gives it a unit of milliseconds or finer.
