@@ -1,1 +1,26 @@
-//! PostgreSQL's wire protocol and catalog over the SQL engine.
+//! PostgreSQL's wire protocol (version 3.0) and catalog over the SQL engine.
+//!
+//! ```text
+//! client --> negotiate (TLS, first packet) --Hello--> Server::serve (login, session) --> Statements
+//!            on the node that it connects to          on the home node
+//! ```
+//!
+//! `pgwire` provides the types and encodes the server's messages. This crate decodes the client's messages itself,
+//! because `pgwire` panics on short ones and buffers up to 1 GiB of one.
+
+mod catalog;
+mod error;
+mod login;
+mod message;
+mod negotiation;
+mod ports;
+mod server;
+mod session;
+mod settings;
+mod values;
+mod wire;
+
+pub use negotiation::{Hello, Negotiated, negotiate, refuse};
+pub use ports::{Logins, Statements};
+pub use server::Server;
+pub use wire::Io;

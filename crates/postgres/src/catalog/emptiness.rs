@@ -1,0 +1,131 @@
+//! Removes the parts of a catalog query that cannot have rows. Topics have no indexes, constraints, defaults or
+//! triggers, so these catalog tables are always empty, and the queries about them use SQL that the engine cannot plan.
+
+use super::syntax::{array, call, cast, is_null, item_name, null, sql_type, take, truth};
+use super::{syntax, tables};
+use datafusion::execution::SessionState;
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, VisitMut,
+    VisitorMut, visit_expressions,
+};
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+
+pub(super) fn simplify(query: &mut Query, state: &SessionState) {
+    // The visitor never stops early.
+    let _ = query.visit(&mut Simplifier(state));
+}
+
+struct Simplifier<'a>(&'a SessionState);
+
+impl VisitorMut for Simplifier<'_> {
+    type Break = ();
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let names: Option<Vec<String>> = select.projection.iter().map(item_name).collect();
+        if let Some(names) = names && select.from.iter().any(is_empty_join) && (has_groups(select) || !self.aggregates(select)) {
+            let mut taken = HashSet::new();
+            let column = |(index, name): (usize, String)| {
+                let name = if taken.insert(name.clone()) { name } else { format!("{name}_{index}") };
+                SelectItem::ExprWithAlias { expr: null(), alias: Ident::with_quote('"', name) }
+            };
+            select.projection = names.into_iter().enumerate().map(column).collect();
+            (select.from, select.selection) = (Vec::new(), Some(truth(false)));
+            (select.distinct, select.having) = (None, None);
+            select.group_by = GroupByExpr::Expressions(Vec::new(), Vec::new());
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        if is_empty(&query.body) {
+            query.order_by = None;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Some(constant) = constant(expr) {
+            *expr = constant;
+        } else if let Expr::Subquery(query) = expr {
+            self.aggregate_lookup(query);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl Simplifier<'_> {
+    fn aggregates(&self, select: &Select) -> bool {
+        let is_aggregate = |expr: &Expr| {
+            let name = syntax::expr_name(expr).filter(|_| matches!(expr, Expr::Function(_)));
+            let found = name.is_some_and(|name| self.0.aggregate_functions().contains_key(&name));
+            if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        select.having.is_some() || visit_expressions(&select.projection, is_aggregate).is_break()
+    }
+
+    /// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated subqueries only if they
+    /// aggregate, and the maximum of at most one row is its value.
+    fn aggregate_lookup(&self, query: &mut Query) {
+        let is_catalog = |from: &TableWithJoins| matches!(&from.relation, TableFactor::Table { name, .. } if tables::find(name).is_some());
+        if let (SetExpr::Select(select), None, None) = (query.body.as_mut(), &query.limit_clause, &query.order_by)
+            && select.from.iter().any(is_catalog)
+            && !has_groups(select)
+            && !self.aggregates(select)
+            && let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] = &mut select.projection[..]
+        {
+            *expr = call("max", [take(expr)]);
+        }
+    }
+}
+
+/// Returns the value of an expression over an empty subquery.
+fn constant(expr: &Expr) -> Option<Expr> {
+    match expr {
+        Expr::Subquery(query) => is_empty(&query.body).then(null),
+        Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. } => is_empty(&subquery.body).then(|| truth(*negated)),
+        Expr::Function(function) if matches!(&function.args, FunctionArguments::Subquery(query) if is_empty(&query.body)) => {
+            Some(cast(array([]), sql_type("text[]")?))
+        }
+        Expr::Case { conditions, else_result, .. } => {
+            conditions.iter().map(|case| &case.result).chain(else_result.as_deref()).all(is_null).then(null)
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether a SELECT has no row without input. ROLLUP and the like have one.
+fn has_groups(select: &Select) -> bool {
+    let has_total = |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_));
+    matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if !keys.iter().all(has_total))
+}
+
+/// Recognizes a query that the simplifier has emptied.
+fn is_empty(body: &SetExpr) -> bool {
+    let is_emptied = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr, .. } if is_null(expr));
+    match body {
+        SetExpr::Select(select) => select.selection == Some(truth(false)) && select.projection.iter().all(is_emptied),
+        SetExpr::Query(query) => is_empty(&query.body),
+        SetExpr::SetOperation { left, right, .. } => is_empty(left) && is_empty(right),
+        _ => false,
+    }
+}
+
+fn is_empty_join(from: &TableWithJoins) -> bool {
+    from.joins.iter().fold(is_empty_table(&from.relation), |left, join| match join.join_operator {
+        JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => left || is_empty_table(&join.relation),
+        JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => left,
+        _ => left && is_empty_table(&join.relation),
+    })
+}
+
+fn is_empty_table(table: &TableFactor) -> bool {
+    match table {
+        TableFactor::Table { name, args: None, .. } => tables::find(name).is_some_and(|(_, name)| tables::is_empty(&name)),
+        TableFactor::Derived { subquery, .. } => is_empty(&subquery.body),
+        TableFactor::NestedJoin { table_with_joins, .. } => is_empty_join(table_with_joins),
+        // No table has storage options.
+        TableFactor::UNNEST { array_exprs, .. } => array_exprs.iter().all(|list| syntax::expr_name(list).as_deref() == Some("reloptions")),
+        _ => false,
+    }
+}

@@ -1,0 +1,239 @@
+//! PostgreSQL's functions about the session and the catalog. They work row by row on text, which suffices for a catalog.
+
+use super::snapshot::{PUBLIC, Snapshot, namespace};
+use super::tables;
+use crate::settings::{DATABASE, VERSION};
+use crate::values::types;
+use arrow::array::{Array, AsArray, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::DataType;
+use datafusion::common::{Result, exec_err};
+use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility};
+use datafusion::sql::sqlparser::keywords::{ALL_KEYWORDS, ALL_KEYWORDS_INDEX, RESERVED_FOR_COLUMN_ALIAS};
+use datafusion_pg_catalog::pg_catalog::generate_series_arg_coercion::CoerceIntArgsToBigInt;
+use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
+use pgwire::api::Type;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// Size limit of the arguments and results of one call for one batch.
+const BATCH_BYTES_MAX: usize = 16 << 20;
+
+type Body = fn(&Snapshot, &Arguments<'_>) -> Option<String>;
+
+/// Returns whether a function needs the list of tables.
+pub(super) fn reads_relations(name: &str) -> bool {
+    of_relations(name).is_some()
+}
+
+/// Registers those of the named functions that this module has.
+pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snapshot: &Arc<Snapshot>) -> Result<()> {
+    if names.contains("pg_get_keywords") {
+        state.register_udtf("pg_get_keywords", tables::library()?.keywords.clone());
+    }
+    // Clients send integer parameters in their smallest type.
+    if let Some(series) = state.table_functions().get("generate_series").map(|series| series.function().clone()) {
+        state.register_udtf("generate_series", Arc::new(CoerceIntArgsToBigInt::new(series)));
+    }
+    for name in names {
+        let function = match (name.as_str(), of_relations(name).or_else(|| of_session(name))) {
+            ("parse_ident", _) => quote_ident_udf::create_parse_ident_udf(),
+            ("array_lower", _) => array_bounds_udf::create_array_lower_udf(),
+            ("array_upper", _) => array_bounds_udf::create_array_upper_udf(),
+            (_, Some((result, body))) => {
+                let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Immutable);
+                ScalarUDF::new_from_impl(TextFunction { name: name.clone(), signature, result, body, snapshot: snapshot.clone() })
+            }
+            (_, None) => continue,
+        };
+        state.register_udf(Arc::new(function))?;
+    }
+    Ok(())
+}
+
+fn of_relations(name: &str) -> Option<(DataType, Body)> {
+    match name {
+        "to_regclass" => integer(|all, given| Some(all.table(given.get(0)?)?.oid.to_string())),
+        "regclassout" => text(|all, given| {
+            let relation = &all.table(given.get(0)?)?.relation;
+            let name = quote_ident(&relation.name);
+            Some(if relation.schema == PUBLIC { name } else { format!("{}.{name}", relation.schema) })
+        }),
+        "pg_table_is_visible" => boolean(|all, given| Some((all.table(given.get(0)?)?.relation.schema == PUBLIC).to_string())),
+        "pg_get_viewdef" => text(|all, given| all.table(given.get(0)?)?.relation.definition.clone()),
+        "has_table_privilege" | "has_any_column_privilege" => boolean(|all, given| {
+            let [.., table, privileges] = given.0[..] else { return None };
+            let (relation, wanted) = (&all.table(table?)?.relation, privileges?.to_ascii_lowercase());
+            Some(((relation.is_readable && wanted.contains("select")) || (relation.is_writable && wanted.contains("insert"))).to_string())
+        }),
+        _ => None,
+    }
+}
+
+fn of_session(name: &str) -> Option<(DataType, Body)> {
+    match name {
+        "version" => text(|_, _| Some(format!("PostgreSQL {VERSION} (Millstream {})", env!("CARGO_PKG_VERSION")))),
+        "current_database" | "current_catalog" => text(|_, _| Some(DATABASE.to_owned())),
+        "current_schema" => text(|_, _| Some(PUBLIC.to_owned())),
+        "current_user" | "session_user" | "pg_get_userbyid" => text(|all, _| Some(all.settings.user.clone())),
+        "current_setting" => text(|all, given| Some(all.settings.get(given.get(0)?).ok()?.1.to_owned())),
+        "pg_backend_pid" => integer(|all, _| Some(all.settings.process.to_string())),
+        "pg_encoding_to_char" => text(|_, _| Some("UTF8".to_owned())),
+        "pg_is_in_recovery" => boolean(|_, _| Some(false.to_string())),
+        "pg_type_is_visible" | "has_schema_privilege" | "has_database_privilege" => boolean(|_, _| Some(true.to_string())),
+        "format_type" | "regtypeout" => text(|_, given| {
+            let modifier = given.get(1).and_then(|modifier| modifier.parse().ok()).unwrap_or(-1);
+            Some(types::sql_name(&Type::from_oid(given.get(0)?.parse().ok()?)?, modifier))
+        }),
+        "to_regtype" => integer(|_, given| {
+            let name = given.get(0)?.trim_start_matches("pg_catalog.");
+            Some(name.parse().ok().or_else(|| types::named(name).map(Type::oid))?.to_string())
+        }),
+        "to_regnamespace" => integer(|_, given| Some(namespace(given.get(0)?)?.0.to_string())),
+        "regnamespaceout" => text(|_, given| Some(namespace(given.get(0)?)?.1.to_owned())),
+        "quote_ident" => text(|_, given| given.get(0).map(quote_ident)),
+        "format" => text(|_, given| format(given)),
+        "like_escape" => text(|_, given| like_escape(given.get(0)?, given.get(1)?.chars().next())),
+        "pg_size_pretty" => text(|_, given| size_pretty(given.get(0)?.parse().ok()?)),
+        // Topics have no comments, defaults, constraints or locks, and `system.topics` has their sizes.
+        "obj_description" | "col_description" | "shobj_description" | "pg_get_expr" => text(|_, _| None),
+        "pg_get_constraintdef" | "pg_get_partkeydef" | "pg_advisory_unlock_all" => text(|_, _| None),
+        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" | "pg_database_size" => integer(|_, _| None),
+        _ => None,
+    }
+}
+
+fn text(body: Body) -> Option<(DataType, Body)> {
+    Some((DataType::Utf8, body))
+}
+
+fn integer(body: Body) -> Option<(DataType, Body)> {
+    Some((DataType::Int32, body))
+}
+
+fn boolean(body: Body) -> Option<(DataType, Body)> {
+    Some((DataType::Boolean, body))
+}
+
+fn quote_ident(name: &str) -> String {
+    let keyword = ALL_KEYWORDS.binary_search(&name.to_ascii_uppercase().as_str()).map(|index| ALL_KEYWORDS_INDEX[index]);
+    let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.chars().all(|character| matches!(character, 'a'..='z' | '0'..='9' | '_'))
+        && !keyword.is_ok_and(|keyword| RESERVED_FOR_COLUMN_ALIAS.contains(&keyword));
+    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+/// Supports `%s`, `%I`, `%L` and `%%`.
+fn format(given: &Arguments<'_>) -> Option<String> {
+    let (mut template, mut values, mut result) = (given.get(0)?.chars(), given.0.iter().copied().skip(1), String::new());
+    while let Some(character) = template.next() {
+        match (character == '%').then(|| template.next()) {
+            None | Some(Some('%')) => result.push(character),
+            Some(Some('s')) => result += values.next()?.unwrap_or_default(),
+            Some(Some('I')) => result += &quote_ident(values.next()??),
+            Some(Some('L')) => result += &values.next()?.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''"))),
+            Some(_) => return None,
+        }
+    }
+    Some(result)
+}
+
+/// Converts a pattern of LIKE to one whose escape character is the backslash.
+fn like_escape(pattern: &str, escape: Option<char>) -> Option<String> {
+    let (mut characters, mut result) = (pattern.chars(), String::new());
+    while let Some(character) = characters.next() {
+        let is_escape = Some(character) == escape;
+        let character = if is_escape { characters.next()? } else { character };
+        if character == '\\' || (is_escape && matches!(character, '%' | '_')) {
+            result.push('\\');
+        }
+        result.push(character);
+    }
+    Some(result)
+}
+
+fn size_pretty(bytes: i64) -> Option<String> {
+    let units = ["bytes", "kB", "MB", "GB", "TB", "PB"].into_iter().zip((0..).step_by(10));
+    let mut sizes = units.map(|(unit, shift): (&str, u32)| ((i128::from(bytes) + (1 << shift >> 1)) >> shift, unit));
+    sizes.find(|(size, _)| size.abs() < 10_240).map(|(size, unit)| format!("{size} {unit}"))
+}
+
+/// Arguments of one call as text.
+struct Arguments<'a>(Vec<Option<&'a str>>);
+
+impl<'a> Arguments<'a> {
+    fn get(&self, index: usize) -> Option<&'a str> {
+        self.0.get(index).copied().flatten()
+    }
+}
+
+/// A function of one statement. Its name identifies it there.
+struct TextFunction {
+    name: String,
+    signature: Signature,
+    result: DataType,
+    body: Body,
+    snapshot: Arc<Snapshot>,
+}
+
+impl ScalarUDFImpl for TextFunction {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
+        Ok(self.result.clone())
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        // A constant stays one value for all rows.
+        let columns = call.args.iter().map(|argument| Ok(cast(&argument.to_array(1)?, &DataType::Utf8)?));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let (mut results, mut bytes) = (Vec::new(), 0);
+        for row in 0..call.number_rows {
+            let values = columns.iter().map(|column| {
+                let row = if column.len() == 1 { 0 } else { row };
+                column.is_valid(row).then(|| column.as_string::<i32>().value(row))
+            });
+            let arguments = Arguments(values.collect());
+            bytes += arguments.0.iter().flatten().map(|text| text.len()).sum::<usize>();
+            if bytes > BATCH_BYTES_MAX {
+                return exec_err!("{} works on at most {BATCH_BYTES_MAX} bytes at a time; use shorter values", self.name);
+            }
+            let result = (self.body)(&self.snapshot, &arguments);
+            if result.is_none() && self.name == "format" && arguments.get(0).is_some() {
+                return exec_err!("format supports %s, %I, %L and %%, and needs a value for each");
+            }
+            bytes += result.as_ref().map_or(0, String::len);
+            results.push(result);
+        }
+        Ok(ColumnarValue::Array(cast(&StringArray::from(results), &self.result)?))
+    }
+}
+
+impl fmt::Debug for TextFunction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl PartialEq for TextFunction {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for TextFunction {}
+
+impl Hash for TextFunction {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.name.hash(hasher);
+    }
+}

@@ -1,0 +1,167 @@
+//! Columns and rows of the catalog tables, as in PostgreSQL 15.
+
+use crate::catalog::snapshot::{NAMESPACES, ROLE, Snapshot, Table, namespace};
+use crate::values::{Column, types};
+use millstream_sql::RelationKind;
+use serde_json::{Value, json};
+
+type Rows = fn(&Snapshot) -> Vec<Value>;
+
+pub(super) struct Definition {
+    pub(super) name: &'static str,
+    /// One word per column: `name` for text, `name:int`, `name:list`, or `name=default` with the type of the default.
+    pub(super) columns: &'static str,
+    /// Returns objects with the values that differ from the defaults. `None` for a table that is always empty.
+    pub(super) rows: Option<Rows>,
+}
+
+const fn table(name: &'static str, rows: Rows, columns: &'static str) -> Definition {
+    Definition { name, columns, rows: Some(rows) }
+}
+
+const fn empty(name: &'static str, columns: &'static str) -> Definition {
+    Definition { name, columns, rows: None }
+}
+
+pub(super) const DEFINITIONS: &[Definition] = &[
+    table("pg_class", classes,
+        "oid:int relname relnamespace:int reltype=0 reloftype=0 relowner=10 relam=0 relfilenode=0 reltablespace=0
+         relpages=0 reltuples=-1 relallvisible=0 reltoastrelid=0 relhasindex=false relisshared=false relpersistence=p
+         relkind relchecks=0 relhasrules=false relhastriggers=false relhassubclass=false relrowsecurity=false
+         relforcerowsecurity=false relispopulated=true relreplident=d relispartition=false relrewrite=0 relacl:list
+         reloptions:list relpartbound"),
+    table("pg_attribute", attributes,
+        "attrelid:int attname atttypid:int attstattarget=-1 attlen:int attnum:int attndims:int atttypmod:int
+         attstorage=p attcompression= attnotnull=false atthasdef=false atthasmissing=false attidentity= attgenerated=
+         attisdropped=false attislocal=true attinhcount=0 attcollation=0 attacl:list attoptions:list
+         attfdwoptions:list"),
+    table("pg_type", data_types,
+        "oid:int typname typnamespace=11 typowner=10 typlen=-1 typbyval=false typtype=b typcategory
+         typispreferred=false typisdefined=true typdelim=, typrelid=0 typelem=0 typarray=0 typinput typoutput typreceive
+         typsend typalign=i typstorage=p typnotnull=false typbasetype=0 typtypmod=-1 typndims=0 typcollation=0
+         typdefault typacl:list"),
+    table("pg_namespace", namespaces, "oid:int nspname nspowner=10 nspacl:list"),
+    table("pg_database", |_| vec![json!({})],
+        "oid=16001 datname=millstream datdba=10 encoding=6 datlocprovider=c datistemplate=false datallowconn=true
+         datconnlimit=-1 dattablespace=0 datcollate=C datctype=C daticulocale datacl:list"),
+    table("pg_roles", |all| vec![json!({"oid": ROLE, "rolname": all.settings.user})],
+        "oid:int rolname rolsuper=false rolinherit=true rolcreaterole=false rolcreatedb=false rolcanlogin=true
+         rolreplication=false rolconnlimit=-1 rolvaliduntil rolbypassrls=false rolconfig:list"),
+    table("pg_user", |all| vec![json!({"usesysid": ROLE, "usename": all.settings.user})], "usename usesysid:int usecreatedb=false usesuper=false"),
+    table("pg_settings", |all| all.settings.all().map(|(name, value)| json!({"name": name, "setting": value})).collect(),
+        "name setting unit category short_desc context=user vartype=string"),
+    table("pg_tables", |all| of_kind(all, RelationKind::Topic, "table"),
+        "schemaname tablename tableowner tablespace hasindexes=false hasrules=false hastriggers=false rowsecurity=false"),
+    table("pg_views", |all| of_kind(all, RelationKind::View, "view"), "schemaname viewname viewowner definition"),
+    table("pg_matviews", |all| of_kind(all, RelationKind::MaterializedView, "matview"),
+        "schemaname matviewname matviewowner tablespace hasindexes=false ispopulated=true definition"),
+    empty("pg_indexes", "schemaname tablename indexname tablespace indexdef"),
+    table("schemata", |all| NAMESPACES.map(|(_, name)| json!({"schema_name": name, "schema_owner": all.settings.user})).into(),
+        "catalog_name=millstream schema_name schema_owner"),
+    table("tables", |all| all.tables.values().map(standard_table).collect(),
+        "table_catalog=millstream table_schema table_name table_type is_insertable_into is_typed=NO"),
+    table("views", |all| all.tables.values().filter(|table| table.relation.kind != RelationKind::Topic).map(standard_table).collect(),
+        "table_catalog=millstream table_schema table_name view_definition check_option=NONE is_updatable=NO"),
+    table("columns", standard_columns,
+        "table_catalog=millstream table_schema table_name column_name ordinal_position:int column_default is_nullable
+         data_type character_maximum_length:int character_octet_length:int numeric_precision:int numeric_scale:int
+         datetime_precision:int collation_name domain_name udt_catalog=millstream udt_schema=pg_catalog udt_name
+         is_identity=NO identity_generation is_generated=NEVER generation_expression is_updatable=NO"),
+    empty("table_constraints",
+        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name constraint_type"),
+    empty("key_column_usage",
+        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name column_name
+         ordinal_position:int position_in_unique_constraint:int"),
+    empty("constraint_column_usage",
+        "table_catalog table_schema table_name column_name constraint_catalog constraint_schema constraint_name"),
+    empty("referential_constraints",
+        "constraint_catalog constraint_schema constraint_name unique_constraint_catalog unique_constraint_schema
+         unique_constraint_name match_option update_rule delete_rule"),
+];
+
+fn classes(all: &Snapshot) -> Vec<Value> {
+    let row = |Table { oid, relation, .. }: &Table| {
+        let kind = match relation.kind {
+            RelationKind::Topic => "r",
+            RelationKind::View => "v",
+            RelationKind::MaterializedView => "m",
+        };
+        let namespace = namespace(&relation.schema).map(|(oid, _)| oid);
+        json!({"oid": oid, "relname": relation.name, "relnamespace": namespace, "relkind": kind})
+    };
+    all.tables.values().map(row).collect()
+}
+
+fn attributes(all: &Snapshot) -> Vec<Value> {
+    columns(all, |table, number, Column { name, data_type, modifier }, is_nullable| {
+        json!({
+            "attrelid": table.oid, "attname": name, "atttypid": data_type.oid(), "attlen": types::size(data_type),
+            "attnum": number, "attndims": i32::from(types::element(data_type).is_some()), "atttypmod": modifier,
+            "attnotnull": !is_nullable,
+        })
+    })
+}
+
+fn data_types(_: &Snapshot) -> Vec<Value> {
+    let rows = |known: &types::Definition| {
+        let (scalar, array, name) = (&known.scalar, &known.array, known.scalar.name());
+        [
+            json!({
+                "oid": scalar.oid(), "typname": name, "typlen": types::size(scalar), "typcategory": known.category,
+                "typarray": array.oid(), "typinput": format!("{name}in"), "typreceive": format!("{name}recv"),
+            }),
+            json!({
+                "oid": array.oid(), "typname": array.name(), "typcategory": "A", "typelem": scalar.oid(),
+                "typinput": "array_in", "typreceive": "array_recv",
+            }),
+        ]
+    };
+    types::ALL.iter().flat_map(rows).collect()
+}
+
+fn namespaces(_: &Snapshot) -> Vec<Value> {
+    NAMESPACES.map(|(oid, name)| json!({"oid": oid, "nspname": name})).into()
+}
+
+fn of_kind(all: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> {
+    let row = |Table { relation, .. }: &Table| {
+        let (name, owner) = (format!("{prefix}name"), format!("{prefix}owner"));
+        json!({
+            "schemaname": relation.schema, name: relation.name, owner: all.settings.user,
+            "definition": relation.definition,
+        })
+    };
+    all.tables.values().filter(|table| table.relation.kind == kind).map(row).collect()
+}
+
+/// Unlike PostgreSQL, the information schema lists materialized views, so that Grafana offers them.
+fn standard_table(Table { relation, .. }: &Table) -> Value {
+    json!({
+        "table_schema": relation.schema, "table_name": relation.name, "view_definition": relation.definition,
+        "table_type": if relation.kind == RelationKind::Topic { "BASE TABLE" } else { "VIEW" },
+        "is_insertable_into": yes_or_no(relation.is_writable),
+    })
+}
+
+fn standard_columns(all: &Snapshot) -> Vec<Value> {
+    columns(all, |table, number, Column { name, data_type, modifier }, is_nullable| {
+        let (precision, scale) = types::precision_and_scale(*modifier).unzip();
+        let sql_name = types::element(data_type).map_or_else(|| types::sql_name(data_type, -1), |_| "ARRAY".to_owned());
+        json!({
+            "table_schema": table.relation.schema, "table_name": table.relation.name, "column_name": name,
+            "ordinal_position": number, "is_nullable": yes_or_no(is_nullable), "data_type": sql_name,
+            "numeric_precision": precision, "numeric_scale": scale, "udt_name": data_type.name(),
+        })
+    })
+}
+
+fn columns(all: &Snapshot, row: fn(&Table, usize, &Column, bool) -> Value) -> Vec<Value> {
+    let rows = all.tables.values().flat_map(|table| {
+        table.columns.iter().zip(1..).map(move |((column, is_nullable), number)| row(table, number, column, *is_nullable))
+    });
+    rows.collect()
+}
+
+const fn yes_or_no(truth: bool) -> &'static str {
+    if truth { "YES" } else { "NO" }
+}

@@ -1,0 +1,106 @@
+//! The sessions of the home node: their limit, their loop over messages, and cancel requests.
+
+use crate::error::{Error, code};
+use crate::login::{Login, random};
+use crate::message::{Fields, Message};
+use crate::negotiation::CANCEL_REQUEST;
+use crate::session::Session;
+use crate::settings::Settings;
+use crate::wire::{self, Io, LOGIN_TIME_MAX, MESSAGE_BYTES_MAX, Reader, Writer};
+use crate::{Hello, Logins};
+use millstream_runtime::Runtime;
+use parking_lot::Mutex;
+use pgwire::messages::startup::{BackendKeyData, SecretKey};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Process id and secret, with which a client cancels the statement of its session.
+type Key = (i32, i32);
+
+/// Serves connections until the tasks of its runtime are stopped.
+pub struct Server {
+    runtime: Runtime,
+    logins: Arc<dyn Logins>,
+    sessions_max: usize,
+    sessions: Mutex<HashMap<Key, Weak<Notify>>>,
+}
+
+impl Server {
+    #[must_use]
+    pub fn new(runtime: Runtime, logins: Arc<dyn Logins>, sessions_max: usize) -> Self {
+        Self { runtime, logins, sessions_max, sessions: Mutex::default() }
+    }
+
+    /// Serves a connection from its first packet to its end.
+    pub async fn serve(&self, stream: Box<dyn Io>, hello: Hello) {
+        let (mut reader, mut writer) = wire::split(stream);
+        let shutdown = self.runtime.tasks.shutdown();
+        let served = tokio::select! {
+            served = self.connection(&mut reader, &mut writer, hello) => served,
+            () = shutdown.requested() => Err(Error::new(code::SHUTDOWN, "the node stops or another one takes over; connect again")),
+        };
+        if let Err(error) = served {
+            writer.close(error).await;
+        }
+    }
+
+    async fn connection(&self, reader: &mut Reader, writer: &mut Writer, hello: Hello) -> Result<(), Error> {
+        let mut packet = Fields(hello.packet.clone().into());
+        if packet.unsigned()? == CANCEL_REQUEST {
+            self.cancel((packet.signed()?, packet.signed()?));
+            return Ok(());
+        }
+        let login = Login { logins: self.logins.as_ref(), reader, writer }.run(hello);
+        let client = tokio::time::timeout(LOGIN_TIME_MAX, login).await.map_err(std::io::Error::from)??;
+        let ((process, secret), cancelled) = self.register()?;
+        writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
+        let settings = Settings::new(&client, process);
+        let mut session = Session::start(writer, client.statements, settings).await?;
+        loop {
+            let (tag, body) = reader.next(MESSAGE_BYTES_MAX).await?;
+            if tag == Message::TERMINATE {
+                return Ok(());
+            }
+            if client.is_anonymous && self.logins.needs_login() {
+                return Err(Error::new(code::INVALID_AUTHORIZATION, "the node has users now; connect again and log in"));
+            }
+            let timeout = session.statement_timeout();
+            let handled = tokio::select! {
+                biased;
+                () = cancelled.notified() => Err(Error::new(code::CANCELLED, "the statement was cancelled by its client")),
+                handled = session.handle(tag, body) => handled,
+                error = self.expired(timeout) => Err(error),
+                error = reader.closed() => Err(error),
+            };
+            session.conclude(tag, handled).await?;
+        }
+    }
+
+    /// Adds a session, which counts until the returned signal is dropped.
+    fn register(&self) -> Result<(Key, Arc<Notify>), Error> {
+        let key = (i32::from_be_bytes(random()?) & i32::MAX, i32::from_be_bytes(random()?));
+        let mut sessions = self.sessions.lock();
+        sessions.retain(|_, signal| signal.strong_count() > 0);
+        if sessions.len() >= self.sessions_max {
+            let message = format!("{} sessions are open, which is the limit; close one, or raise postgres.max.connections", self.sessions_max);
+            return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
+        }
+        let signal = Arc::new(Notify::new());
+        sessions.insert(key, Arc::downgrade(&signal));
+        Ok((key, signal))
+    }
+
+    fn cancel(&self, key: Key) {
+        if let Some(signal) = self.sessions.lock().get(&key).and_then(Weak::upgrade) {
+            signal.notify_waiters();
+        }
+    }
+
+    async fn expired(&self, timeout: Option<Duration>) -> Error {
+        let Some(timeout) = timeout else { return std::future::pending().await };
+        self.runtime.clock.sleep(timeout).await;
+        Error::new(code::CANCELLED, format!("the statement was cancelled by the statement_timeout of {} ms", timeout.as_millis()))
+    }
+}

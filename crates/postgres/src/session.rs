@@ -1,0 +1,186 @@
+//! State of one connection after its login, and the simple query protocol.
+
+mod control;
+mod cursor;
+mod extended;
+mod registry;
+mod statement;
+
+use self::cursor::Cursor;
+use self::extended::{Portal, Prepared};
+use self::registry::Registry;
+use self::statement::Statement;
+use crate::Statements;
+use crate::catalog::PostgresFrontend;
+use crate::error::{Error, code};
+use crate::message::{Formats, Message};
+use crate::settings::Settings;
+use crate::wire::Writer;
+use bytes::Bytes;
+use millstream_sql::{Outcome, Parameter, Request, split_statements};
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::startup::ParameterStatus;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PREPARED_MAX: usize = 2_000;
+const PORTALS_MAX: usize = 32;
+
+pub(crate) struct Session<'a> {
+    writer: &'a mut Writer,
+    statements: Arc<dyn Statements>,
+    settings: Settings,
+    /// Values of the settings as the client knows them.
+    reported: HashMap<&'static str, String>,
+    /// Clients expect this status, although every statement commits by itself.
+    transaction: TransactionStatus,
+    /// Set if a statement since `BEGIN` has changed something.
+    has_changed: bool,
+    /// Set from an error in the extended protocol to the next `Sync`.
+    is_skipping: bool,
+    prepared: Registry<Arc<Prepared>>,
+    portals: Registry<Portal>,
+}
+
+/// Result of a statement that has started.
+enum Response {
+    Empty,
+    Rows(Box<Cursor>),
+    /// Command tag.
+    Done(String),
+}
+
+impl<'a> Session<'a> {
+    pub(crate) async fn start(writer: &'a mut Writer, statements: Arc<dyn Statements>, settings: Settings) -> Result<Self, Error> {
+        let mut session = Self {
+            writer,
+            statements,
+            settings,
+            reported: HashMap::new(),
+            transaction: TransactionStatus::Idle,
+            has_changed: false,
+            is_skipping: false,
+            prepared: Registry::new("prepared statement", PREPARED_MAX, [code::UNKNOWN_STATEMENT, code::DUPLICATE_STATEMENT]),
+            portals: Registry::new("portal", PORTALS_MAX, [code::UNKNOWN_PORTAL, code::DUPLICATE_PORTAL]),
+        };
+        session.ready().await?;
+        Ok(session)
+    }
+
+    pub(crate) fn statement_timeout(&self) -> Option<Duration> {
+        self.settings.statement_timeout()
+    }
+
+    /// Handles one message. Dropping the future cancels its statement. [`Self::conclude`] must follow in either case.
+    pub(crate) async fn handle(&mut self, tag: u8, body: Bytes) -> Result<(), Error> {
+        if self.is_skipping {
+            return Ok(());
+        }
+        match Message::decode(tag, body)? {
+            Message::Query(text) => self.query(&text).await,
+            Message::Parse { name, sql, types } => self.parse(name, &sql, &types).await,
+            Message::Bind(bind) => self.bind(bind),
+            Message::Describe(target) => self.describe(target).await,
+            Message::Execute { portal, rows_max } => self.execute(portal, rows_max).await,
+            Message::Close(target) => self.close(&target),
+            Message::Flush => self.writer.flush().await,
+            Message::Sync => Ok(()),
+        }
+    }
+
+    /// Sends the error of a message, and `ReadyForQuery` where the protocol has one.
+    pub(crate) async fn conclude(&mut self, tag: u8, handled: Result<(), Error>) -> Result<(), Error> {
+        match handled {
+            Ok(()) => {}
+            Err(error) if error.is_fatal => return Err(error),
+            Err(error) => {
+                self.is_skipping |= tag != Message::QUERY;
+                self.portals.clear();
+                if self.transaction != TransactionStatus::Idle {
+                    self.transaction = TransactionStatus::Error;
+                }
+                self.writer.error(&error)?;
+                self.writer.flush().await?;
+            }
+        }
+        if tag == Message::SYNC || (tag == Message::QUERY && !self.is_skipping) {
+            self.is_skipping = false;
+            return self.ready().await;
+        }
+        self.writer.flush_if_full().await
+    }
+
+    async fn ready(&mut self) -> Result<(), Error> {
+        if self.transaction == TransactionStatus::Idle {
+            self.end_transaction();
+        }
+        for (name, value) in self.settings.reported() {
+            if self.reported.get(name).is_none_or(|known| known != value) {
+                self.reported.insert(name, value.to_owned());
+                self.writer.send(&ParameterStatus::new(name.to_owned(), value.to_owned()))?;
+            }
+        }
+        self.writer.send(&ReadyForQuery::new(self.transaction))?;
+        self.writer.flush().await
+    }
+
+    fn end_transaction(&mut self) {
+        (self.transaction, self.has_changed) = (TransactionStatus::Idle, false);
+        self.portals.clear();
+        self.settings.end_transaction();
+    }
+
+    async fn query(&mut self, text: &str) -> Result<(), Error> {
+        let statements = split_statements(text)?;
+        if statements.is_empty() {
+            return self.writer.send(&EmptyQueryResponse::new());
+        }
+        for sql in statements {
+            let mut response = self.run(&Statement::parse(sql)?, Vec::new()).await?;
+            if let Response::Rows(cursor) = &response {
+                self.writer.send(&cursor::description(&cursor.columns, &Formats::default())?)?;
+            }
+            self.respond(&mut response, &Formats::default(), 0).await?;
+            self.writer.flush_if_full().await?;
+        }
+        Ok(())
+    }
+
+    async fn run(&mut self, statement: &Statement, parameters: Vec<Parameter>) -> Result<Response, Error> {
+        if self.transaction == TransactionStatus::Error && !statement.ends_failure() {
+            return Err(Error::new(code::FAILED_TRANSACTION, "a statement since BEGIN has failed; send ROLLBACK to go on"));
+        }
+        let sql = match statement {
+            Statement::Empty => return Ok(Response::Empty),
+            Statement::Control(control) => return self.control(control).map(|tag| Response::Done(tag.to_owned())),
+            Statement::Show(name) => return Ok(Response::Rows(Box::new(self.show(name)?))),
+            Statement::Change(_) if self.settings.is_read_only() => {
+                let message = "the transaction is read-only; run this statement after BEGIN READ WRITE";
+                return Err(Error::new(code::READ_ONLY_TRANSACTION, message));
+            }
+            Statement::Query(sql) | Statement::Change(sql) => sql,
+        };
+        let (request, frontend) = self.request(sql, parameters);
+        match self.statements.execute(request).await? {
+            Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(frontend.columns(&rows.schema), rows)))),
+            Outcome::Done { tag, .. } => {
+                self.has_changed = true;
+                Ok(Response::Done(tag))
+            }
+        }
+    }
+
+    fn request(&self, sql: &str, parameters: Vec<Parameter>) -> (Request, Arc<PostgresFrontend>) {
+        let frontend = Arc::new(PostgresFrontend::new(self.settings.clone()));
+        (Request { sql: sql.to_owned(), parameters, frontend: Some(frontend.clone()) }, frontend)
+    }
+
+    async fn respond(&mut self, response: &mut Response, formats: &Formats, rows_max: u64) -> Result<(), Error> {
+        match response {
+            Response::Empty => self.writer.send(&EmptyQueryResponse::new()),
+            Response::Rows(cursor) => cursor.send(self.writer, formats, rows_max).await,
+            Response::Done(tag) => self.writer.send(&CommandComplete::new(tag.clone())),
+        }
+    }
+}

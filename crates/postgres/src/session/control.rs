@@ -1,0 +1,91 @@
+//! Runs the statements about the session: transactions and settings.
+
+use super::Session;
+use super::cursor::Cursor;
+use super::statement::{Control, Modes};
+use crate::error::{Error, code};
+use crate::values::Column;
+use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use futures::StreamExt;
+use millstream_sql::Rows;
+use pgwire::messages::response::TransactionStatus;
+use std::sync::Arc;
+
+const ALL: &str = "all";
+
+impl Session<'_> {
+    /// Runs a statement and returns its command tag.
+    pub(super) fn control(&mut self, control: &Control) -> Result<&'static str, Error> {
+        match control {
+            Control::Begin(modes) => {
+                self.transaction = TransactionStatus::Transaction;
+                self.set_modes(modes, false).map(|()| "BEGIN")
+            }
+            Control::Commit if self.transaction != TransactionStatus::Error => {
+                self.end_transaction();
+                Ok("COMMIT")
+            }
+            Control::Commit | Control::Rollback => self.roll_back().inspect(|_| self.end_transaction()),
+            Control::RollbackToSavepoint => self.roll_back(),
+            Control::SetModes { modes, is_default } => self.set_modes(modes, *is_default).map(|()| "SET"),
+            Control::Set { name, value, is_local } => self.settings.set(name, value.as_deref(), *is_local).map(|()| "SET"),
+            Control::Reset(name) if name == ALL => {
+                self.settings.reset();
+                Ok("RESET")
+            }
+            Control::Reset(name) => self.settings.set(name, None, false).map(|()| "RESET"),
+            Control::Deallocate(name) if name == ALL => {
+                self.prepared.clear();
+                Ok("DEALLOCATE ALL")
+            }
+            Control::Deallocate(name) => {
+                self.prepared.get(name)?;
+                self.prepared.remove(name);
+                Ok("DEALLOCATE")
+            }
+            Control::CloseAll => {
+                self.portals.clear();
+                Ok("CLOSE CURSOR ALL")
+            }
+            Control::DiscardAll => {
+                self.prepared.clear();
+                self.settings.reset();
+                Ok("DISCARD ALL")
+            }
+            Control::Ignored(tag) => Ok(tag),
+        }
+    }
+
+    pub(super) fn show(&self, name: &str) -> Result<Cursor, Error> {
+        let columns = if name == ALL {
+            let (names, values) = self.settings.all().unzip();
+            vec![("name", names), ("setting", values)]
+        } else {
+            let (name, value) = self.settings.get(name)?;
+            vec![(name, vec![value])]
+        };
+        let columns = columns.into_iter().map(|(name, texts)| (name, Arc::new(StringArray::from(texts)) as ArrayRef));
+        let batch = RecordBatch::try_from_iter(columns).map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
+        let rows = Rows { schema: batch.schema(), batches: futures::stream::iter([Ok(batch)]).boxed(), left_out: Box::new(Vec::new) };
+        Ok(Cursor::new(Column::all(&rows.schema), rows))
+    }
+
+    fn roll_back(&mut self) -> Result<&'static str, Error> {
+        if self.has_changed {
+            self.writer.warn("the changes since BEGIN stay, because every statement commits by itself")?;
+        }
+        if self.transaction == TransactionStatus::Error {
+            self.transaction = TransactionStatus::Transaction;
+        }
+        Ok("ROLLBACK")
+    }
+
+    fn set_modes(&mut self, modes: &Modes, is_default: bool) -> Result<(), Error> {
+        if modes.wants_snapshot {
+            self.writer.warn("the isolation level stays READ COMMITTED: every statement reads the newest records")?;
+        }
+        let Some(is_read_only) = modes.is_read_only else { return Ok(()) };
+        let name = if is_default { "default_transaction_read_only" } else { "transaction_read_only" };
+        self.settings.set(name, Some(if is_read_only { "on" } else { "off" }), false)
+    }
+}

@@ -1,0 +1,142 @@
+//! Separates the statements about the session from those for the engine.
+
+use crate::error::Error;
+use millstream_sql::{Command, Words};
+
+/// Objects of the `SHOW` statements that the engine answers.
+const SHOWN_BY_ENGINE: [&str; 11] =
+    ["TABLES", "COLUMNS", "FULL", "EXTENDED", "FUNCTIONS", "TOPICS", "STREAMS", "VIEWS", "MATERIALIZED", "QUERIES", "CREATE"];
+
+/// Settings that have a phrase besides their name.
+const PHRASES: [(&str, &str); 4] = [
+    ("TIME ZONE", "TimeZone"),
+    ("NAMES", "client_encoding"),
+    ("SCHEMA", "search_path"),
+    ("TRANSACTION ISOLATION LEVEL", "transaction_isolation"),
+];
+
+pub(super) enum Statement {
+    Empty,
+    /// Returns rows from the engine.
+    Query(String),
+    /// Changes topics, views or streams.
+    Change(String),
+    /// Returns a setting.
+    Show(String),
+    Control(Control),
+}
+
+/// A statement that changes only the session.
+pub(super) enum Control {
+    Begin(Modes),
+    Commit,
+    Rollback,
+    RollbackToSavepoint,
+    /// `SET TRANSACTION`, or `SET SESSION CHARACTERISTICS` for the default.
+    SetModes { modes: Modes, is_default: bool },
+    Set { name: String, value: Option<String>, is_local: bool },
+    Reset(String),
+    Deallocate(String),
+    CloseAll,
+    DiscardAll,
+    /// Has a command tag and no effect.
+    Ignored(&'static str),
+}
+
+/// Modes of a transaction.
+#[derive(Default)]
+pub(super) struct Modes {
+    pub(super) is_read_only: Option<bool>,
+    /// Set for isolation levels above READ COMMITTED.
+    pub(super) wants_snapshot: bool,
+}
+
+impl Statement {
+    pub(super) fn parse(sql: String) -> Result<Self, Error> {
+        let words = &mut Words::new(&sql)?;
+        let statement = match words.next().map(|word| word.to_string().to_ascii_uppercase()).as_deref() {
+            None => Self::Empty,
+            Some("SHOW") if !SHOWN_BY_ENGINE.iter().any(|object| words.follows(object)) => Self::Show(name(words)?),
+            Some(verb) => match control(verb, words)? {
+                Some(control) => Self::Control(control),
+                None if Command::parse(&sql)? == Command::Query => return Ok(Self::Query(sql.clone())),
+                None => return Ok(Self::Change(sql.clone())),
+            },
+        };
+        words.end()?;
+        Ok(statement)
+    }
+
+    /// Returns whether the statement may run in a failed transaction.
+    pub(super) const fn ends_failure(&self) -> bool {
+        matches!(self, Self::Empty | Self::Control(Control::Commit | Control::Rollback | Control::RollbackToSavepoint))
+    }
+}
+
+fn control(verb: &str, words: &mut Words<'_>) -> Result<Option<Control>, Error> {
+    if ["BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT"].contains(&verb) && !words.skip_over("TRANSACTION") {
+        words.skip_over("WORK");
+    }
+    let object = |words: &mut Words<'_>, noise: &str| {
+        words.skip_over(noise);
+        words.value()
+    };
+    Ok(Some(match verb {
+        "BEGIN" | "START" => Control::Begin(modes(words)),
+        "COMMIT" | "END" => Control::Commit,
+        "ROLLBACK" if words.skip_over("TO") => object(words, "SAVEPOINT").map(|_| Control::RollbackToSavepoint)?,
+        "ROLLBACK" | "ABORT" => Control::Rollback,
+        "SAVEPOINT" => words.value().map(|_| Control::Ignored("SAVEPOINT"))?,
+        "RELEASE" => object(words, "SAVEPOINT").map(|_| Control::Ignored("RELEASE"))?,
+        "UNLISTEN" if words.skip_over("*") => Control::Ignored("UNLISTEN"),
+        "SET" => set(words)?,
+        "RESET" => Control::Reset(name(words)?),
+        "DEALLOCATE" => Control::Deallocate(object(words, "PREPARE")?),
+        "CLOSE" if words.skip_over("ALL") => Control::CloseAll,
+        "DISCARD" if words.skip_over("ALL") => Control::DiscardAll,
+        _ => return Ok(None),
+    }))
+}
+
+fn set(words: &mut Words<'_>) -> Result<Control, Error> {
+    let is_local = !words.skip_over("SESSION") && words.skip_over("LOCAL");
+    let is_default = words.skip_over("CHARACTERISTICS AS");
+    if words.skip_over("TRANSACTION") {
+        return Ok(Control::SetModes { modes: modes(words), is_default });
+    }
+    let name = name(words)?;
+    if !words.skip_over("TO") {
+        words.skip_over("=");
+    }
+    if words.skip_over("DEFAULT") || words.skip_over("LOCAL") {
+        return Ok(Control::Set { name, value: None, is_local });
+    }
+    let mut values = vec![words.value()?];
+    while words.skip_over(",") {
+        values.push(words.value()?);
+    }
+    Ok(Control::Set { name, value: Some(values.join(", ")), is_local })
+}
+
+fn name(words: &mut Words<'_>) -> Result<String, Error> {
+    match PHRASES.into_iter().find(|(phrase, _)| words.skip_over(phrase)) {
+        Some((_, name)) => Ok(name.to_owned()),
+        None => Ok(words.path()?.join(".")),
+    }
+}
+
+fn modes(words: &mut Words<'_>) -> Modes {
+    const WITHOUT_EFFECT: [&str; 6] = [",", "ISOLATION LEVEL", "READ COMMITTED", "READ UNCOMMITTED", "NOT DEFERRABLE", "DEFERRABLE"];
+    let mut modes = Modes::default();
+    loop {
+        if words.skip_over("READ ONLY") {
+            modes.is_read_only = Some(true);
+        } else if words.skip_over("READ WRITE") {
+            modes.is_read_only = Some(false);
+        } else if words.skip_over("SERIALIZABLE") || words.skip_over("REPEATABLE READ") {
+            modes.wants_snapshot = true;
+        } else if !WITHOUT_EFFECT.iter().any(|phrase| words.skip_over(phrase)) {
+            return modes;
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Decodes the values of parameters to text that the engine casts to their type.
+
+use super::{EPOCH_DAYS, EPOCH_MICROS, numeric, text, types};
+use crate::message::Fields;
+use bytes::{Buf, Bytes};
+use millstream_sql::Parameter;
+use pgwire::api::Type;
+use serde_json::Value;
+
+/// Maximum number of elements of an array.
+const ELEMENTS_MAX: usize = 65_536;
+/// Maximum precision of a decimal of 128 bits.
+const DIGITS_MAX: usize = 38;
+
+pub(crate) fn null(data_type: &Type) -> Parameter {
+    Parameter { value: Value::Null, sql_type: (*data_type != Type::UNKNOWN).then(|| engine_type(data_type)) }
+}
+
+/// Returns `None` for a malformed value, and for the binary format of a type that is not supported.
+pub(crate) fn decode(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option<Parameter> {
+    let value: Value = match (types::element(data_type), is_binary) {
+        (Some(&Type::BYTEA), _) => return None,
+        (Some(element), true) => binary_array(element, Fields(bytes.clone()))?.into(),
+        (Some(_), false) => text_array(std::str::from_utf8(bytes).ok()?)?.into(),
+        (None, true) => binary(data_type, bytes.clone())?.into(),
+        (None, false) => plain(data_type, std::str::from_utf8(bytes).ok()?)?.into(),
+    };
+    let sql_type = match (data_type, &value) {
+        (&Type::NUMERIC, value) => exact_numeric(std::slice::from_ref(value)),
+        (&Type::NUMERIC_ARRAY, Value::Array(values)) => exact_numeric(values) + "[]",
+        _ => engine_type(data_type),
+    };
+    Some(Parameter { value, sql_type: Some(sql_type) })
+}
+
+/// Returns the type of the engine that holds the values of a type.
+pub(crate) fn engine_type(data_type: &Type) -> String {
+    if let Some(element) = types::element(data_type) {
+        return engine_type(element) + "[]";
+    }
+    match *data_type {
+        Type::OID => "bigint".to_owned(),
+        // Nanoseconds, the engine's default, end in the year 2262.
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => format!("{}(6)", data_type.name()),
+        Type::BOOL | Type::BYTEA | Type::DATE | Type::TIME | Type::INTERVAL => types::sql_name(data_type, -1),
+        Type::INT2 | Type::INT4 | Type::INT8 | Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => types::sql_name(data_type, -1),
+        _ => "text".to_owned(),
+    }
+}
+
+/// Parses an array of one dimension, such as `{a,"b c",NULL}`.
+pub(crate) fn text_array(text: &str) -> Option<Vec<Option<String>>> {
+    let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
+    let mut elements = Vec::new();
+    while !rest.is_empty() && elements.len() < ELEMENTS_MAX {
+        let (element, after) = text_element(rest)?;
+        elements.push(element);
+        rest = if after.is_empty() { after } else { after.trim_start().strip_prefix(',')?.trim_start() };
+    }
+    rest.is_empty().then_some(elements)
+}
+
+/// Returns the first element and the text after it.
+fn text_element(text: &str) -> Option<(Option<String>, &str)> {
+    let Some(quoted) = text.strip_prefix('"') else {
+        let (word, rest) = text.split_at(text.find([',', '{', '"', '\\']).unwrap_or(text.len()));
+        return Some((Some(word.trim().to_owned()).filter(|word| !word.eq_ignore_ascii_case("null")), rest));
+    };
+    let (mut characters, mut element) = (quoted.chars(), String::new());
+    loop {
+        match characters.next()? {
+            '"' => return Some((Some(element), characters.as_str())),
+            '\\' => element.push(characters.next()?),
+            other => element.push(other),
+        }
+    }
+}
+
+/// Returns a decimal type that holds these numbers without rounding.
+fn exact_numeric(numbers: &[Value]) -> String {
+    let (mut before, mut scale) = (0, 0);
+    for number in numbers.iter().filter_map(Value::as_str) {
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        before = whole.trim_start_matches(['-', '+', '0']).len().max(before);
+        scale = fraction.len().max(scale);
+    }
+    format!("numeric({},{scale})", (before + scale).clamp(1, 2 * DIGITS_MAX))
+}
+
+fn plain(data_type: &Type, text: &str) -> Option<String> {
+    match *data_type {
+        Type::BYTEA => match text.strip_prefix("\\x") {
+            Some(digits) => hex::decode(digits).ok().map(hex::encode),
+            None => (!text.contains('\\')).then(|| hex::encode(text)),
+        },
+        // JDBC adds its time zone to dates and times.
+        Type::DATE => text.split_whitespace().next().map(str::to_owned),
+        Type::TIME => text.split(['+', '-']).next().map(str::to_owned),
+        Type::TIMESTAMP => {
+            let zone = text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':'));
+            Some(text[..zone.unwrap_or(text.len())].trim().to_owned())
+        }
+        Type::TIMESTAMPTZ if !text.contains(':') => Some(text.replacen(' ', " 00:00:00", 1)),
+        Type::NUMERIC => without_exponent(text),
+        _ => Some(text.to_owned()),
+    }
+}
+
+/// Rewrites `1.5E-7` as `0.00000015`.
+fn without_exponent(text: &str) -> Option<String> {
+    let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return Some(text.to_owned()) };
+    let exponent: i8 = exponent.parse().ok()?;
+    let (sign, unsigned) = mantissa.split_at(usize::from(mantissa.starts_with(['-', '+'])));
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let zeros = "0".repeat(exponent.unsigned_abs().into());
+    let digits = format!("{zeros}{whole}{fraction}{zeros}");
+    let (whole, fraction) = digits.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
+    Some(format!("{sign}0{whole}.{}", fraction.trim_end_matches('0')).trim_end_matches('.').to_owned())
+}
+
+fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
+    let text = match *data_type {
+        Type::BOOL => (bytes.try_get_u8().ok()? != 0).to_string(),
+        Type::INT2 => bytes.try_get_i16().ok()?.to_string(),
+        Type::INT4 => bytes.try_get_i32().ok()?.to_string(),
+        Type::INT8 => bytes.try_get_i64().ok()?.to_string(),
+        Type::OID => bytes.try_get_u32().ok()?.to_string(),
+        Type::FLOAT4 => format!("{:e}", bytes.try_get_f32().ok()?),
+        Type::FLOAT8 => format!("{:e}", bytes.try_get_f64().ok()?),
+        Type::NUMERIC => numeric::decode(&mut bytes)?,
+        Type::DATE => text::date(bytes.try_get_i32().ok()?.checked_add(EPOCH_DAYS)?)?,
+        Type::TIME => text::time(bytes.try_get_i64().ok()?),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => text::timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?)?,
+        Type::INTERVAL => {
+            let (micros, days, months) = (bytes.try_get_i64().ok()?, bytes.try_get_i32().ok()?, bytes.try_get_i32().ok()?);
+            format!("{months} months {days} days {micros} microseconds")
+        }
+        Type::UUID => {
+            let digits = format!("{:032x}", bytes.try_get_u128().ok()?);
+            [0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-")
+        }
+        Type::BYTEA => return Some(hex::encode(bytes)),
+        Type::JSONB => return String::from_utf8(bytes.strip_prefix(&[1])?.to_vec()).ok(),
+        Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::JSON => return String::from_utf8(bytes.to_vec()).ok(),
+        _ => return None,
+    };
+    bytes.is_empty().then_some(text)
+}
+
+fn binary_array(element: &Type, mut fields: Fields) -> Option<Vec<Option<String>>> {
+    let mut next = || fields.unsigned().ok();
+    let (dimensions, _has_nulls, _type) = (next()?, next()?, next()?);
+    let (count, _first_index) = if dimensions == 0 { (0, 1) } else { (next()?, next()?) };
+    if dimensions > 1 || count as usize > ELEMENTS_MAX {
+        return None;
+    }
+    (0..count).map(|_| fields.value().ok()?.map_or(Some(None), |bytes| binary(element, bytes).map(Some))).collect()
+}

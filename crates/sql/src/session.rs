@@ -1,0 +1,115 @@
+//! Statements of one caller: queries with parameters over the topics and views that the caller may use.
+
+pub(crate) mod access;
+mod command;
+mod frontend;
+mod lateral;
+mod parameters;
+mod planner;
+mod records;
+mod saved_views;
+mod show;
+mod words;
+
+pub use access::{Access, Right};
+pub use command::{Command, CreateTable, CreateView, Insert, OnExisting};
+pub use frontend::{Frontend, Relation, RelationKind, Relations};
+pub use parameters::{Parameter, parameter_count};
+pub use records::{RecordWriter, table_schema};
+pub use saved_views::SavedViews;
+pub use words::Words;
+
+use self::access::VisibleRows;
+use self::planner::{Goal, Planner};
+use crate::query::Context;
+use crate::{Engine, Error, QueryStream};
+use arrow::datatypes::{DataType, SchemaRef};
+use std::sync::Arc;
+
+/// One statement with the values of its parameters.
+#[derive(Clone, Default)]
+pub struct Request {
+    pub sql: String,
+    /// Values of `$1`, `$2` and so on.
+    pub parameters: Vec<Parameter>,
+    pub frontend: Option<Arc<dyn Frontend>>,
+}
+
+impl Request {
+    #[must_use]
+    pub fn new(sql: impl Into<String>) -> Self {
+        Self { sql: sql.into(), ..Self::default() }
+    }
+}
+
+/// The engine with the permissions of one caller.
+#[derive(Clone)]
+pub struct Session {
+    pub engine: Arc<Engine>,
+    pub access: Arc<dyn Access>,
+    pub views: Arc<dyn SavedViews>,
+}
+
+impl Session {
+    /// Runs one statement that returns rows.
+    ///
+    /// # Errors
+    /// Those of [`Engine::query`], a missing parameter, or a topic that the caller may not read.
+    pub async fn query(&self, request: Request) -> Result<QueryStream, Error> {
+        self.start(request, Goal::Rows).await
+    }
+
+    /// Returns the columns of a query without running it.
+    ///
+    /// # Errors
+    /// As for [`Self::query`].
+    pub async fn columns(&self, request: Request) -> Result<SchemaRef, Error> {
+        Ok(self.start(request, Goal::Columns).await?.schema())
+    }
+
+    /// Infers the types of the parameters that have none from their use. Returns one entry per parameter, which is
+    /// `Null` if nothing was inferred.
+    ///
+    /// # Errors
+    /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
+    pub async fn parameter_types(&self, request: Request) -> Result<Vec<DataType>, Error> {
+        let insert = match Command::parse(&request.sql)? {
+            Command::Insert(insert) => Some(insert),
+            _ => None,
+        };
+        let sql = insert.as_ref().map_or(request.sql, |insert| insert.query.clone());
+        let inferred = self.start(Request { sql, ..request }, Goal::ParameterTypes).await?.schema();
+        let mut types: Vec<DataType> = inferred.fields().iter().map(|field| field.data_type().clone()).collect();
+        if let Some(insert) = insert.filter(|insert| self.access.may(Right::Write, &insert.topic)) {
+            let columns = records::column_types(&insert, self.engine.schemas().as_ref())?;
+            for (parameter, column) in parameters::in_values(&insert.query)? {
+                if let (Some(inferred), Some(column)) = (types.get_mut(parameter), columns.get(column)) {
+                    inferred.clone_from(column);
+                }
+            }
+        }
+        Ok(types)
+    }
+
+    /// Checks that the query of a new view can be planned, and that the view does not read itself.
+    ///
+    /// # Errors
+    /// As for [`Self::query`].
+    pub async fn check_view(&self, view: &CreateView) -> Result<(), Error> {
+        self.start(Request::new(&view.query), Goal::View(view.name.clone())).await.map(drop)
+    }
+
+    async fn start(&self, request: Request, goal: Goal) -> Result<QueryStream, Error> {
+        let context = self.context();
+        let planner = Planner::new(self.clone(), context.clone());
+        self.engine.run(context, async move { planner.start(request, goal).await }).await
+    }
+
+    /// Creates the context of one query, without the topics and system rows that the caller may not see.
+    pub(crate) fn context(&self) -> Arc<Context> {
+        let mut context = self.engine.unshared_context();
+        context.log.restrict(self.access.clone());
+        context.system = Arc::new(VisibleRows { all: context.system, access: self.access.clone() });
+        Arc::new(context)
+    }
+}

@@ -1,0 +1,46 @@
+//! Port to the permissions of the caller of a statement.
+
+use crate::{Error, SystemTable, SystemTables};
+use async_trait::async_trait;
+use millstream_task::Error as TaskError;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+
+/// A right on a topic or view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    /// Shows the name and the columns. Without it, the table does not exist for the caller.
+    Describe,
+    Read,
+    Write,
+}
+
+/// Permissions of one caller.
+pub trait Access: Send + Sync + 'static {
+    /// Returns whether the caller has a right. Listings use it, so a refusal is not audited.
+    fn may(&self, right: Right, topic: &str) -> bool;
+
+    /// Checks a right.
+    ///
+    /// # Errors
+    /// The caller does not have it.
+    fn require(&self, right: Right, topic: &str) -> Result<(), Error>;
+
+    /// Returns whether the caller may see a row of a system table.
+    fn sees(&self, table: SystemTable, row: &Map<String, Value>) -> bool;
+}
+
+/// The rows of the system tables that one caller may see.
+pub(super) struct VisibleRows {
+    pub(super) all: Arc<dyn SystemTables>,
+    pub(super) access: Arc<dyn Access>,
+}
+
+#[async_trait]
+impl SystemTables for VisibleRows {
+    async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
+        let mut rows = self.all.rows(table).await?;
+        rows.retain(|row| self.access.sees(table, row));
+        Ok(rows)
+    }
+}

@@ -1,0 +1,142 @@
+//! Classifies statements, and parses those that change topics and views up to the query that they contain.
+
+use super::Words;
+use crate::statement::refused;
+use crate::{Error, StatementKind, statement_kind};
+use std::collections::BTreeMap;
+
+/// A statement by its effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Command {
+    /// Returns rows, or is refused by the engine.
+    Query,
+    /// Creates a stream or a materialized view.
+    CreateStream,
+    /// Drops a stream or a materialized view.
+    DropStream,
+    CreateView(CreateView),
+    DropView { name: String, if_exists: bool },
+    CreateTable(CreateTable),
+    Insert(Insert),
+    /// `CANCEL QUERY id`.
+    Cancel(u64),
+}
+
+/// Effect of a `CREATE` statement whose name is in use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnExisting {
+    Fail,
+    /// `OR REPLACE`.
+    Replace,
+    /// `IF NOT EXISTS`.
+    Keep,
+}
+
+/// `CREATE [OR REPLACE] VIEW [IF NOT EXISTS] name AS query`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateView {
+    pub name: String,
+    pub on_existing: OnExisting,
+    pub query: String,
+}
+
+/// `CREATE TABLE [IF NOT EXISTS] name [(column type, ...)] [WITH (option = value, ...)] [AS query]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateTable {
+    pub name: String,
+    pub if_not_exists: bool,
+    pub partitions: i32,
+    /// Options of the topic by Kafka's names.
+    pub configs: BTreeMap<String, String>,
+    /// Source of the columns and rows. A list of columns becomes a query without rows.
+    pub query: String,
+}
+
+/// `INSERT INTO topic [(column, ...)] query`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Insert {
+    pub topic: String,
+    /// Empty if the statement names no columns.
+    pub columns: Vec<String>,
+    pub query: String,
+}
+
+impl Command {
+    /// Parses one statement.
+    ///
+    /// # Errors
+    /// The statement is too large or malformed.
+    pub fn parse(sql: &str) -> Result<Self, Error> {
+        let words = &mut Words::new(sql)?;
+        if words.skip_over("INSERT INTO") {
+            insert(words)
+        } else if words.skip_over("CREATE TABLE") {
+            create_table(words)
+        } else if words.skip_over("CREATE VIEW IF NOT EXISTS") {
+            create_view(words, OnExisting::Keep)
+        } else if words.skip_over("CREATE VIEW") {
+            create_view(words, OnExisting::Fail)
+        } else if words.skip_over("CREATE OR REPLACE VIEW") {
+            create_view(words, OnExisting::Replace)
+        } else if words.skip_over("DROP VIEW") {
+            let (if_exists, name) = (words.skip_over("IF EXISTS"), words.table()?);
+            words.end().map(|()| Self::DropView { name, if_exists })
+        } else if words.skip_over("CANCEL QUERY") {
+            let wrong = words.expected("an id from SHOW QUERIES");
+            let id = words.value().ok().and_then(|id| id.parse().ok()).ok_or(wrong)?;
+            words.end().map(|()| Self::Cancel(id))
+        } else {
+            Ok(match statement_kind(sql)? {
+                StatementKind::Query => Self::Query,
+                StatementKind::CreateStream => Self::CreateStream,
+                StatementKind::DropStream => Self::DropStream,
+            })
+        }
+    }
+}
+
+fn insert(words: &mut Words<'_>) -> Result<Command, Error> {
+    let topic = words.table()?;
+    let has_columns = words.follows("(") && !["( SELECT", "( WITH", "( VALUES ("].iter().any(|one| words.follows(one));
+    let columns = if has_columns { words.list(Words::name)? } else { Vec::new() };
+    Ok(Command::Insert(Insert { topic, columns, query: words.query()? }))
+}
+
+fn create_view(words: &mut Words<'_>, on_existing: OnExisting) -> Result<Command, Error> {
+    let name = words.table()?;
+    words.require("AS")?;
+    Ok(Command::CreateView(CreateView { name, on_existing, query: words.query()? }))
+}
+
+fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
+    let (if_not_exists, name) = (words.skip_over("IF NOT EXISTS"), words.table()?);
+    let columns = words.follows("(").then(|| words.list(column)).transpose()?;
+    let options = if words.skip_over("WITH") { words.list(option)? } else { Vec::new() };
+    let mut configs = BTreeMap::from_iter(options);
+    let partitions = configs.remove("partitions").map_or(Ok(1), |text| {
+        let reason = format!("the option partitions = {text:?} is not a number from 1 to 10000");
+        text.parse().ok().filter(|count| (1..=10_000).contains(count)).ok_or(Error::Invalid { reason })
+    })?;
+    let query = match columns {
+        Some(columns) => words.end().map(|()| format!("SELECT {} WHERE false", columns.join(", ")))?,
+        None => words.require("AS").and_then(|()| words.query())?,
+    };
+    Ok(Command::CreateTable(CreateTable { name, if_not_exists, partitions, configs, query }))
+}
+
+/// Reads the definition of a column, and returns a null of its type and name.
+fn column(words: &mut Words<'_>) -> Result<String, Error> {
+    const CONSTRAINTS: [&str; 7] = ["NULL", "KEY", "UNIQUE", "DEFAULT", "CHECK", "REFERENCES", "GENERATED"];
+    let name = words.name()?;
+    let sql_type: Vec<String> = words.item().iter().map(ToString::to_string).collect();
+    if sql_type.iter().any(|word| CONSTRAINTS.contains(&word.to_ascii_uppercase().as_str())) {
+        return Err(refused("a constraint or default", "write only names and types, or register a schema with rules"));
+    }
+    Ok(format!("CAST(NULL AS {}) AS \"{}\"", sql_type.join(" "), name.replace('"', "\"\"")))
+}
+
+fn option(words: &mut Words<'_>) -> Result<(String, String), Error> {
+    let name = words.path()?.join(".");
+    words.require("=")?;
+    Ok((name, words.value()?))
+}

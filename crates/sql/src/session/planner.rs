@@ -1,0 +1,140 @@
+//! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of the right to read.
+
+use super::saved_views::WithViews;
+use super::{Relations, Request, Right, Session, lateral, parameters, show};
+use crate::Error;
+use crate::catalog::CATALOG;
+use crate::engine::{logical, physical};
+use crate::query::Context;
+use crate::statement::parse_query;
+use arrow::datatypes::SchemaRef;
+use datafusion::error::DataFusionError;
+use datafusion::execution::{SendableRecordBatchStream, SessionState};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::EmptyRecordBatchStream;
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::Statement as Sql;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Maximum depth of views that read views.
+const VIEWS_DEEP_MAX: usize = 8;
+
+/// Result of planning. All goals but `Rows` give a stream that has only a schema.
+#[derive(PartialEq, Eq)]
+pub(super) enum Goal {
+    Rows,
+    Columns,
+    /// One column per parameter, with its inferred type.
+    ParameterTypes,
+    /// Columns of a new view with this name.
+    View(String),
+}
+
+#[derive(Clone)]
+pub(super) struct Planner {
+    pub(super) session: Session,
+    pub(super) context: Arc<Context>,
+    /// Views that are being planned, outermost first.
+    views: Vec<String>,
+    /// Set after the check of permissions. Later lookups of tables come from `information_schema`.
+    is_planned: Arc<AtomicBool>,
+}
+
+impl Planner {
+    pub(super) fn new(session: Session, context: Arc<Context>) -> Self {
+        Self { session, context, views: Vec::new(), is_planned: Arc::default() }
+    }
+
+    pub(super) async fn start(&self, request: Request, goal: Goal) -> Result<SendableRecordBatchStream, Error> {
+        self.stream(request, goal).await.map_err(|error| self.context.explain(error))
+    }
+
+    pub(super) fn is_planned(&self) -> bool {
+        self.is_planned.load(Ordering::Relaxed)
+    }
+
+    /// Plans the query of a view.
+    pub(super) async fn view(&self, name: &str, query: &str) -> Result<LogicalPlan, DataFusionError> {
+        let invalid = |reason: &str| Err(Error::Invalid { reason: format!("the view {name:?} {reason}") }.into());
+        if self.views.iter().any(|outer| outer == name) {
+            return invalid("reads itself; give the new view another name");
+        }
+        if self.views.len() >= VIEWS_DEEP_MAX {
+            return invalid(&format!("is nested in {VIEWS_DEEP_MAX} views, which is the limit; combine some of them"));
+        }
+        let mut inner = self.clone();
+        inner.views.push(name.to_owned());
+        let mut statement = parse_query(query)?;
+        standard(&mut statement).map(|sql| parameters::bind(sql, &[], false)).transpose()?;
+        let plan = lateral::rewrite(logical(&inner.state()?, statement).await?)?;
+        let mut names = HashSet::new();
+        if let Some(repeated) = plan.schema().fields().iter().find(|field| !names.insert(field.name())) {
+            return invalid(&format!("has the column {:?} twice; name its columns with AS", repeated.name()));
+        }
+        Ok(plan)
+    }
+
+    async fn stream(&self, request: Request, goal: Goal) -> Result<SendableRecordBatchStream, DataFusionError> {
+        let mut state = self.state()?;
+        let plan = match &goal {
+            Goal::ParameterTypes => {
+                // Many functions cannot be planned with an argument of unknown type.
+                let plan = self.plan(&mut state, &request, &goal).await.ok();
+                return Ok(empty(Arc::new(parameters::inferred(plan.as_ref(), request.parameters.len())?)));
+            }
+            Goal::View(name) => {
+                let plan = self.view(name, &request.sql).await?;
+                self.context.log.require_named(Right::Read)?;
+                plan
+            }
+            Goal::Rows | Goal::Columns => self.plan(&mut state, &request, &goal).await?,
+        };
+        if goal == Goal::Rows {
+            self.is_planned.store(true, Ordering::Relaxed);
+            return physical(state, plan).await;
+        }
+        let analyzed = state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})?;
+        Ok(empty(analyzed.schema().inner().clone()))
+    }
+
+    async fn plan(&self, state: &mut SessionState, request: &Request, goal: &Goal) -> Result<LogicalPlan, DataFusionError> {
+        let shown = show::query(&request.sql, &self.context).await?;
+        let mut statement = parse_query(shown.as_ref().unwrap_or(&request.sql))?;
+        let mut right = Right::Read;
+        if let Some(sql) = standard(&mut statement) {
+            parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;
+            if let Some(frontend) = &request.frontend {
+                // The topics that a catalog describes are not read, so it gets a context of its own.
+                let relations = Relations(Self::new(self.session.clone(), self.session.context()));
+                frontend.prepare(sql, state, &relations).await?;
+            }
+            if matches!(sql, Sql::ExplainTable { .. } | Sql::ShowColumns { .. }) {
+                right = Right::Describe;
+            }
+        }
+        let plan = logical(state, statement).await?;
+        self.context.log.require_named(right)?;
+        lateral::rewrite(plan)
+    }
+
+    fn state(&self) -> Result<SessionState, Error> {
+        let state = self.session.engine.session(&self.context)?;
+        state.catalog_list().register_catalog(CATALOG.to_owned(), Arc::new(WithViews(self.clone())));
+        Ok(state)
+    }
+}
+
+/// Returns the standard SQL in a statement of DataFusion.
+fn standard(statement: &mut Statement) -> Option<&mut Sql> {
+    match statement {
+        Statement::Explain(explain) => standard(&mut explain.statement),
+        Statement::Statement(sql) => Some(sql),
+        _ => None,
+    }
+}
+
+fn empty(schema: SchemaRef) -> SendableRecordBatchStream {
+    Box::pin(EmptyRecordBatchStream::new(schema))
+}

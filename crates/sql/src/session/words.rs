@@ -1,0 +1,153 @@
+//! Reads the start of a statement word by word. It is not recursive, so it is safe on any thread.
+
+use crate::Error;
+use crate::catalog::{CATALOG, PUBLIC};
+use crate::guard::{Placed, tokens};
+use datafusion::sql::sqlparser::tokenizer::Token;
+
+/// A position in the tokens of a statement, without white space and comments.
+pub struct Words<'a> {
+    text: &'a str,
+    tokens: Vec<Placed>,
+    next: usize,
+}
+
+impl<'a> Words<'a> {
+    /// # Errors
+    /// The text is too large, or a string in it is not terminated.
+    pub fn new(text: &'a str) -> Result<Self, Error> {
+        let mut tokens = tokens(text)?;
+        tokens.retain(|placed| !matches!(placed.token, Token::Whitespace(_) | Token::SemiColon));
+        Ok(Self { text, tokens, next: 0 })
+    }
+
+    /// Returns whether these keywords and signs follow. They are separated by spaces, and their case is ignored.
+    #[must_use]
+    pub fn follows(&self, phrase: &str) -> bool {
+        let mut rest = self.tokens[self.next..].iter().map(|placed| placed.token.to_string());
+        phrase.split(' ').all(|word| rest.next().is_some_and(|token| token.eq_ignore_ascii_case(word)))
+    }
+
+    /// Skips a phrase if it follows, and returns whether it did.
+    pub fn skip_over(&mut self, phrase: &str) -> bool {
+        let follows = self.follows(phrase);
+        if follows {
+            self.next += phrase.split(' ').count();
+        }
+        follows
+    }
+
+    /// Skips a phrase.
+    ///
+    /// # Errors
+    /// Something else follows.
+    pub fn require(&mut self, phrase: &str) -> Result<(), Error> {
+        if self.skip_over(phrase) { Ok(()) } else { Err(self.expected(phrase)) }
+    }
+
+    /// Reads names that are joined by dots. Those without quotes become lower case.
+    ///
+    /// # Errors
+    /// Something else follows.
+    pub fn path(&mut self) -> Result<Vec<String>, Error> {
+        let mut path = vec![self.name()?];
+        while self.skip_over(".") {
+            path.push(self.name()?);
+        }
+        Ok(path)
+    }
+
+    /// Reads a string, a number or a name.
+    ///
+    /// # Errors
+    /// Something else follows.
+    pub fn value(&mut self) -> Result<String, Error> {
+        let sign = if self.skip_over("-") { "-" } else { "" };
+        let value = match self.peek() {
+            Some(Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) | Token::Number(text, _)) => {
+                format!("{sign}{text}")
+            }
+            _ => return self.name().map_err(|_| self.expected("a value")),
+        };
+        self.next += 1;
+        Ok(value)
+    }
+
+    /// Checks that the statement ends here.
+    ///
+    /// # Errors
+    /// It continues.
+    pub fn end(&self) -> Result<(), Error> {
+        self.peek().map_or(Ok(()), |_| Err(self.expected("the end of the statement")))
+    }
+
+    pub(super) fn name(&mut self) -> Result<String, Error> {
+        let Some(Token::Word(word)) = self.peek() else { return Err(self.expected("a name")) };
+        let name = if word.quote_style.is_some() { word.value.clone() } else { word.value.to_ascii_lowercase() };
+        self.next += 1;
+        Ok(name)
+    }
+
+    /// Reads the name of a topic or view, with or without its schema.
+    pub(super) fn table(&mut self) -> Result<String, Error> {
+        let path = self.path()?;
+        match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            [name] | [PUBLIC, name] | [CATALOG, PUBLIC, name] => Ok(name.to_owned()),
+            _ => Err(Error::Invalid {
+                reason: format!("{} is not in the schema public; a name with dots needs double quotes", path.join(".")),
+            }),
+        }
+    }
+
+    /// Reads items that are separated by commas, in parentheses.
+    pub(super) fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+        self.require("(")?;
+        let mut items = vec![item(self)?];
+        while self.skip_over(",") {
+            items.push(item(self)?);
+        }
+        self.require(")")?;
+        Ok(items)
+    }
+
+    /// Reads the tokens up to the end of an item of a list.
+    pub(super) fn item(&mut self) -> Vec<Token> {
+        let (mut depth, mut tokens) = (0_usize, Vec::new());
+        while let Some(token) = self.peek() {
+            match token {
+                Token::Comma | Token::RParen if depth == 0 => break,
+                Token::LParen | Token::LBracket => depth += 1,
+                Token::RParen | Token::RBracket => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            tokens.extend(self.next());
+        }
+        tokens
+    }
+
+    /// Returns the rest of the text, which must be a query.
+    pub(super) fn query(&self) -> Result<String, Error> {
+        let is_query = ["SELECT", "WITH", "VALUES", "("].iter().any(|word| self.follows(word));
+        let first = self.tokens.get(self.next).filter(|_| is_query).ok_or_else(|| self.expected("SELECT or VALUES"))?;
+        Ok(self.text[first.at..].to_owned())
+    }
+
+    fn peek(&self) -> Option<&Token> {
+        self.tokens.get(self.next).map(|placed| &placed.token)
+    }
+
+    pub(super) fn expected(&self, what: &str) -> Error {
+        let found = self.peek().map_or_else(|| "the end".to_owned(), ToString::to_string);
+        Error::Syntax { reason: format!("expected {what}, found {found}") }
+    }
+}
+
+impl Iterator for Words<'_> {
+    type Item = Token;
+
+    fn next(&mut self) -> Option<Token> {
+        let token = self.peek()?.clone();
+        self.next += 1;
+        Some(token)
+    }
+}
