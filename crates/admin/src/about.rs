@@ -1,5 +1,6 @@
 //! Descriptions of routes for the OpenAPI document: purpose, parameters, bodies and examples.
 
+use crate::authorization::{Need, Policy};
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa::openapi::schema::{ArrayBuilder, ArrayItems, ObjectBuilder, SchemaType, Type};
@@ -40,6 +41,7 @@ pub struct About {
     pub answer: Option<Media>,
     /// Named schemas that the bodies refer to.
     pub schemas: Vec<(String, RefOr<Schema>)>,
+    pub policy: Policy,
 }
 
 impl About {
@@ -51,8 +53,20 @@ impl About {
             queries: Vec::new(),
             request: None,
             answer: None,
-            schemas: Vec::new(),
+            schemas: Vec::new(), policy: Policy::ADMIN,
         }
+    }
+
+    /// Sets the permission that the route needs, which is that of an administrator by default.
+    pub const fn needs(mut self, need: Need) -> Self {
+        self.policy = Policy::of(need);
+        self
+    }
+
+    /// Turns off the automatic audit record, for a route that changes no metadata or writes a more detailed one.
+    pub const fn unaudited(mut self) -> Self {
+        self.policy.is_audited = false;
+        self
     }
 
     /// Sets the status of success, which is 200 by default.

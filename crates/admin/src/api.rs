@@ -2,6 +2,7 @@
 //! exactly the routes that are served.
 
 use crate::about::{About, Operation};
+use crate::authorization::{Need, Needs};
 use crate::openapi;
 use crate::ports::Node;
 use axum::Router;
@@ -64,10 +65,14 @@ impl Api {
         self.operations.iter().filter_map(of).collect()
     }
 
+    /// Permissions that the routes need.
+    pub fn needs(&self) -> Needs {
+        Needs::new(self.operations.iter().chain([&document_operation()]))
+    }
+
     /// Builds the router and adds the route of the OpenAPI document.
     pub fn into_router(mut self) -> Router<Arc<Node>> {
-        let about = About::new("Get this document.").shows(json!({"openapi": "3.1.0"}));
-        self.operations.push(Operation { method: HttpMethod::Get, path: DOCUMENT.to_owned(), about });
+self.operations.push(document_operation());
         let document = Arc::new(openapi::document(&self.operations));
         let show = move || {
             let document = document.clone();
@@ -81,4 +86,9 @@ impl Api {
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
+}
+
+fn document_operation() -> Operation {
+    let about = About::new("Get this document.").needs(Need::Login).shows(json!({"openapi": "3.1.0"}));
+    Operation { method: HttpMethod::Get, path: DOCUMENT.to_owned(), about }
 }

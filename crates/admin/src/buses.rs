@@ -1,6 +1,8 @@
 //! `/v1/buses`: event buses, and CloudEvents posted to them.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
 use crate::ports::{NewTopic, Node};
@@ -20,13 +22,13 @@ pub fn routes() -> Api {
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
     let put_about = About::new(
         "Send CloudEvents to a bus in structured, binary or batched mode. Events with a known id are dropped as duplicates.",
-    );
-    let made = About::new("Create a bus.").takes::<Create>(json!({"name": "shop", "partitions": 3})).status(201);
+    ).needs(Need::Login);
+    let made = About::new("Create a bus.").needs(Need::Login).takes::<Create>(json!({"name": "shop", "partitions": 3})).status(201);
     Api::default()
-        .get("/v1/buses", list, About::new("List the event buses.").shows(json!([row])))
+        .get("/v1/buses", list, About::new("List the event buses.").needs(Need::Login).shows(json!([row])))
         .post("/v1/buses", create, made.shows(row.clone()))
-        .get("/v1/buses/{name}", describe, About::new("Show a bus.").shows(row))
-        .delete("/v1/buses/{name}", delete, About::new("Delete a bus and its events.").status(204))
+        .get("/v1/buses/{name}", describe, About::new("Show a bus.").needs(Need::Login).shows(row))
+        .delete("/v1/buses/{name}", delete, About::new("Delete a bus and its events.").needs(Need::Login).status(204))
         .post(
             "/v1/buses/{name}/events",
             put,
@@ -47,33 +49,40 @@ struct Create {
     partitions: Option<i32>,
 }
 
-async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
-    Json(rows(&node))
+async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>> {
+    let is_visible = |row: &Value| row["topic"].as_str().is_some_and(|topic| caller.may(Right::Describe(topic)));
+Json(rows(&node).into_iter().filter(is_visible).collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
     let topic =
         NewTopic { name: node.buses.topic(&create.name), partitions: create.partitions, configs: BTreeMap::new() };
-    node.cluster.create_topic(topic).await?;
+    caller.require(Right::Create(&topic.name))?;
+node.cluster.create_topic(topic).await?;
+caller.changed("create", &format!("bus:{}", create.name));
     Ok((StatusCode::CREATED, Json(one(&node, &create.name)?)))
 }
 
-async fn describe(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<Json<Value>> {
+async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<Value>> {
+caller.require(Right::Describe(&node.buses.topic(&name)))?;
     Ok(Json(one(&node, &name)?))
 }
 
-async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
+async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
+caller.require(Right::Delete(&node.buses.topic(&name)))?;
     one(&node, &name)?;
     node.cluster.delete_topic(&node.buses.topic(&name)).await?;
+caller.changed("delete", &format!("bus:{name}"));
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn put(
-    State(node): State<Arc<Node>>,
+    State(node): State<Arc<Node>>, caller: Caller,
     Path(name): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Answer<(StatusCode, Json<Value>)> {
+caller.require(Right::Write(&node.buses.topic(&name)))?;
     let headers = headers.iter().filter_map(text).collect::<Answer<Vec<(String, String)>>>()?;
     let (accepted, duplicates) = node.buses.put(&name, &headers, body).await?;
     Ok((StatusCode::ACCEPTED, Json(json!({"accepted": accepted, "duplicates": duplicates}))))

@@ -1,6 +1,8 @@
 //! `/v1/cluster`: the nodes of the cluster.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::ports::{BrokerRow, Node};
@@ -18,13 +20,18 @@ pub fn routes() -> Api {
     );
     let remove = About::new("Remove a stopped node, which must not be needed for any partition.").status(204);
     Api::default()
-        .get("/v1/cluster", status, About::new("List the nodes.").gives::<Vec<BrokerRow>>(json!([row])))
+        .get("/v1/cluster", status, About::new("List the nodes.").needs(Need::Login).gives::<Vec<BrokerRow>>(json!([row])))
         .get("/v1/cluster/join-token", join_token, token.shows(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 
-async fn status(State(node): State<Arc<Node>>) -> Json<Vec<BrokerRow>> {
-    Json(node.cluster.brokers())
+async fn status(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<BrokerRow>> {
+    let mut rows = node.cluster.brokers();
+    // Every Kafka client learns the nodes too. The text about risks can name topics.
+    if !caller.may(Right::DescribeCluster) {
+        rows.iter_mut().filter(|row| !row.at_risk.is_empty()).for_each(|row| "yes".clone_into(&mut row.at_risk));
+    }
+    Json(rows)
 }
 
 async fn join_token(State(node): State<Arc<Node>>) -> Answer<Json<Value>> {

@@ -1,9 +1,11 @@
 //! `/v1/connector-types` and the creation of connectors.
 
 use crate::about::About;
+use crate::access::Caller;
+use crate::authorization::Need;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
-use crate::deployments::{Deploy, deploy};
+use crate::deployments::{Deploy, deploy, require_stored};
 use crate::ports::Node;
 use axum::Json;
 use axum::extract::{Path, State};
@@ -18,13 +20,13 @@ pub fn routes() -> Api {
     let file = json!({"type": "file", "topics": ["people"], "settings": {"path": "/data/people.csv", "key": "name"}});
     let mut named = file.clone();
     named["name"] = json!("people");
-    let types_about = About::new("List the connector types.");
+    let types_about = About::new("List the connector types.").needs(Need::Login);
     let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic."});
     let schema = json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
-    let settings_about = About::new("Get the JSON Schema of a connector type's settings.");
-    let create_about = About::new("Create a connector, or change its settings.").takes::<Connector>(named.clone());
+    let settings_about = About::new("Get the JSON Schema of a connector type's settings.").needs(Need::Login);
+    let create_about = About::new("Create a connector, or change its settings.").needs(Need::Login).takes::<Connector>(named.clone());
     let validate_about =
-        About::new("Check a connector's settings without creating anything.").takes::<Connector>(named);
+        About::new("Check a connector's settings without creating anything.").needs(Need::Login).takes::<Connector>(named);
     Api::default()
         .get("/v1/connector-types", types, types_about.shows(json!([kind])))
         .get("/v1/connector-types/{name}", settings, settings_about.gives::<Value>(schema))
@@ -54,13 +56,16 @@ async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> An
     })
 }
 
-async fn create(State(node): State<Arc<Node>>, Body(connector): Body<Connector>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(connector): Body<Connector>) -> Answer<(StatusCode, Json<Value>)> {
     let spec = Value::Object(connector.spec);
-    deploy(&node, DeploymentKind::Connector, Body(Deploy { name: connector.name, spec })).await
+    deploy(&node, &caller, DeploymentKind::Connector, Body(Deploy { name: connector.name, spec })).await
 }
 
-async fn validate(State(node): State<Arc<Node>>, Body(connector): Body<Connector>) -> Answer<Json<Value>> {
+async fn validate(State(node): State<Arc<Node>>, caller: Caller, Body(connector): Body<Connector>) -> Answer<Json<Value>> {
     let key = DeploymentKey { kind: DeploymentKind::Connector, name: connector.name.clone() };
-    node.host.validate(&key, Value::Object(connector.spec)).await?;
+    let spec = Value::Object(connector.spec);
+require_stored(&node, &caller, &key)?;
+caller.require_deployment(&key, &spec)?;
+node.host.validate(&key, spec).await?;
     Ok(Json(json!({"name": connector.name, "valid": true})))
 }

@@ -83,6 +83,11 @@ impl File {
     }
 }
 
+/// Returns whether `path` is that of a file of the console.
+pub fn has_file(path: &str) -> bool {
+    path == "/" || FILES.iter().any(|(name, ..)| *name == path.trim_start_matches('/'))
+}
+
 /// Serves the console's files, and an error for every other unknown path.
 pub async fn file_or_error(request: Request) -> Response {
     let path = request.uri().path();

@@ -1,5 +1,5 @@
-//! Rejects cross-site requests from browsers. The API does not authenticate clients, and a browser on the node's
-//! machine can reach it.
+//! Rejects cross-site requests from browsers. A node without users trusts every browser on its machine, and browsers
+//! add cookies and client certificates to requests of any page.
 //!
 //! A web page may send GET and POST requests to any server without a preflight (a "simple" request of the Fetch
 //! standard), although it cannot read the response. For any other method, header or content type the browser first

@@ -1,6 +1,8 @@
 //! Actions common to functions, streams, connectors and rules, under `/v1/{functions|streams|connectors|rules}`.
 
 use crate::about::About;
+use crate::access::Caller;
+use crate::authorization::Need;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
 use crate::ports::Node;
@@ -28,25 +30,28 @@ pub fn routes() -> Api {
 /// Routes of one kind of deployment. The creation differs by kind and has its own file.
 fn of(path: &str, kind: DeploymentKind) -> Api {
     let key = move |name: String| DeploymentKey { kind, name };
-    let list = move |State(node): State<Arc<Node>>| async move { Json(rows(&node, kind)) };
+    let list = move |State(node): State<Arc<Node>>, caller: Caller| async move { Json(rows(&node, &caller, kind)) };
     let describe =
-        move |State(node): State<Arc<Node>>, Path(name): Path<String>| async move { describe(&node, &key(name)) };
-    let delete = move |State(node): State<Arc<Node>>, Path(name): Path<String>| async move {
-        node.host.delete(&key(name)).await?;
+        move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
+    let delete = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
+        let key = key(name);
+        require_stored(&node, &caller, &key)?;
+        node.host.delete(&key).await?;
+        audit(&caller, "delete", &key);
         Answer::Ok(StatusCode::NO_CONTENT)
     };
-    let act = move |State(node): State<Arc<Node>>,
+    let act = move |State(node): State<Arc<Node>>, caller: Caller,
                     Path((name, verb)): Path<(String, String)>,
-                    body: axum::body::Bytes| async move { act(&node, key(name), &verb, &body).await };
-    let logs = move |State(node): State<Arc<Node>>, Path(name): Path<String>| async move { logs(&node, &key(name)) };
+                    body: axum::body::Bytes| async move { act(&node, &caller, key(name), &verb, &body).await };
+    let logs = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move { logs(&node, &caller, &key(name)) };
     let about = RouteDescriptions { kind: kind.word() };
     let one = format!("{path}/{{name}}");
     Api::default()
-        .get(path, list, about.list())
-        .get(one.as_str(), describe, about.describe())
-        .delete(one.as_str(), delete, about.delete())
-        .get(format!("{one}/logs"), logs, about.logs())
-        .post(format!("{one}/{{verb}}"), act, about.act())
+        .get(path, list, about.list().needs(Need::Login))
+        .get(one.as_str(), describe, about.describe().needs(Need::Login))
+        .delete(one.as_str(), delete, about.delete().needs(Need::Login))
+        .get(format!("{one}/logs"), logs, about.logs().needs(Need::Login))
+        .post(format!("{one}/{{verb}}"), act, about.act().needs(Need::Login))
 }
 
 /// Descriptions of the routes of one kind.
@@ -70,7 +75,8 @@ impl RouteDescriptions {
         described["spec"] = json!({});
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
-        described["status"] = json!({});
+        described["may_change"] = json!(true);
+described["status"] = json!({});
         described["history"] = json!([]);
         About::new(format!("Show a {}: its spec, tasks, progress, last error and earlier generations.", self.kind))
             .shows(described)
@@ -102,7 +108,7 @@ impl RouteDescriptions {
 /// Describes the route that deploys a `kind`.
 pub fn deploy_about(kind: &str, name: &str, spec: Value) -> About {
     About::new(format!("Deploy a {kind}, or the next generation of an existing one."))
-        .takes::<Deploy>(json!({"name": name, "spec": spec}))
+        .needs(Need::Login).takes::<Deploy>(json!({"name": name, "spec": spec}))
         .status(201)
         .shows(json!({"name": name, "generation": 1}))
 }
@@ -120,13 +126,19 @@ struct Reset {
     to: String,
 }
 
-async fn act(node: &Node, key: DeploymentKey, verb: &str, body: &[u8]) -> Answer<Json<Value>> {
+async fn act(node: &Node, caller: &Caller, key: DeploymentKey, verb: &str, body: &[u8]) -> Answer<Json<Value>> {
+    require_stored(node, caller, &key)?;
     match verb {
         "pause" => drop(node.host.pause(&key).await?),
         "resume" => drop(node.host.resume(&key).await?),
         "restart" => drop(node.host.restart(&key).await?),
         "rollback" => {
             let rollback: Rollback = if body.is_empty() { Rollback::default() } else { parse(body)? };
+            let history = node.host.deployment(&key).map(|stored| stored.history).unwrap_or_default();
+            let is_wanted = |generation: u32| rollback.generation.is_none_or(|wanted| wanted == generation);
+            if let Some((_, spec)) = history.iter().rfind(|(generation, _)| is_wanted(*generation)) {
+                caller.require_deployment(&key, spec)?;
+            }
             drop(node.host.rollback(&key, rollback.generation).await?);
         }
         "reset" => {
@@ -139,6 +151,7 @@ async fn act(node: &Node, key: DeploymentKey, verb: &str, body: &[u8]) -> Answer
             )));
         }
     }
+    audit(caller, verb, &key);
     let generation = node.host.deployment(&key).map(|deployment| deployment.generation);
     Ok(Json(json!({"name": key.name, "generation": generation})))
 }
@@ -148,9 +161,10 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> Answer<T> {
         .map_err(|error| crate::answer::invalid(format!("the request body is invalid: {error}")))
 }
 
-/// List entries of all deployments of one kind.
-pub fn rows(node: &Node, kind: DeploymentKind) -> Vec<Value> {
-    node.host.status().iter().filter(|status| status.key.kind == kind).map(row).collect()
+/// List entries of the deployments of one kind that the caller may see.
+fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
+    let visible = node.host.deployments().into_iter().filter(|one| one.key.kind == kind && caller.sees(one));
+    visible.filter_map(|one| node.host.status_one(&one.key)).map(|status| row(&status)).collect()
 }
 
 fn row(status: &DeploymentStatus) -> Value {
@@ -162,7 +176,7 @@ fn row(status: &DeploymentStatus) -> Value {
     })
 }
 
-fn describe(node: &Node, key: &DeploymentKey) -> Answer<Json<Value>> {
+fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Value>> {
     let missing = || {
         not_found(format!(
             "{} {:?} does not exist; `millstream {} list` shows all",
@@ -171,7 +185,8 @@ fn describe(node: &Node, key: &DeploymentKey) -> Answer<Json<Value>> {
             key.kind.word()
         ))
     };
-    let (status, stored) = node.host.status_one(key).zip(node.host.deployment(key)).ok_or_else(missing)?;
+    let stored = node.host.deployment(key).filter(|stored| caller.sees(stored));
+    let (status, stored) = node.host.status_one(key).zip(stored).ok_or_else(missing)?;
     let mut described = row(&status);
     described["spec"] = secret::hide(&stored.spec);
     described["last_error"] = json!(
@@ -181,6 +196,7 @@ fn describe(node: &Node, key: &DeploymentKey) -> Answer<Json<Value>> {
             .map(|last| json!({"time": time(last.at), "kind": last.kind, "message": last.message}))
     );
     described["group"] = json!(key.group());
+    described["may_change"] = json!(caller.may_change(&stored));
     described["status"] = json!(status);
     described["history"] = json!(
         stored
@@ -193,9 +209,9 @@ fn describe(node: &Node, key: &DeploymentKey) -> Answer<Json<Value>> {
 }
 
 /// Returns the recent log lines and errors of a deployment.
-fn logs(node: &Node, key: &DeploymentKey) -> Answer<Json<Vec<Value>>> {
+fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Vec<Value>>> {
     let missing = || not_found(format!("{} {:?} does not exist", key.kind.word(), key.name));
-    node.host.deployment(key).ok_or_else(missing)?;
+    node.host.deployment(key).filter(|stored| caller.sees(stored)).ok_or_else(missing)?;
     let guest = node
         .components
         .as_ref()
@@ -230,11 +246,23 @@ pub struct Deploy {
 
 /// Stores the next generation of a deployment and returns its number.
 pub async fn deploy(
-    node: &Node,
+    node: &Node, caller: &Caller,
     kind: DeploymentKind,
     Body(deploy): Body<Deploy>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     let key = DeploymentKey { kind, name: deploy.name };
+    require_stored(node, caller, &key)?;
+    caller.require_deployment(&key, &deploy.spec)?;
     let stored = node.host.deploy(key, deploy.spec).await?;
+    audit(caller, "deploy", &stored.key);
     Ok((StatusCode::CREATED, Json(json!({"name": stored.key.name, "generation": stored.generation}))))
+}
+
+/// Checks the rights to change the deployment, if it exists.
+pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<()> {
+    Ok(node.host.deployment(key).map_or(Ok(()), |stored| caller.require_deployment(key, &stored.spec))?)
+}
+
+fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {
+    caller.changed(action, &format!("{}:{}", key.kind.word(), key.name));
 }

@@ -1,6 +1,8 @@
 //! `/v1/groups`: consumer groups.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
 use crate::ports::{GroupDetail, GroupRow, Node};
@@ -13,7 +15,8 @@ use serde_json::json;
 use std::sync::Arc;
 
 pub fn routes() -> Api {
-    let row = json!({"group": "billing", "state": "Stable", "protocol_type": "consumer", "group_type": "classic", "members": 2, "lag": 17});
+    let row = json!({"group": "billing", "state": "Stable", "protocol_type": "consumer", "group_type": "classic", "members": 2,
+        "lag": 17, "topics": {"orders": 17}});
     let mut detail = row.clone();
     detail["member_details"] =
         json!([{"member_id": "billing-1-6f1c", "client_id": "billing-1", "client_host": "127.0.0.1"}]);
@@ -21,11 +24,11 @@ pub fn routes() -> Api {
     let moved = json!({"group": "billing", "applied": false, "partitions": [{"topic": "orders", "partition": 0, "old_offset": 383,
         "new_offset": 0, "read_again": 383, "skipped": 0}]});
     let reset_about =
-        About::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.");
+        About::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.").needs(Need::Named(|name| Right::ChangeGroup(name))).unaudited();
     Api::default()
-        .get("/v1/groups", list, About::new("List the consumer groups.").gives::<Vec<GroupRow>>(json!([row])))
-        .get("/v1/groups/{name}", describe, About::new("Show a group.").gives::<GroupDetail>(detail))
-        .delete("/v1/groups/{name}", delete, About::new("Delete a group without members.").status(204))
+        .get("/v1/groups", list, About::new("List the consumer groups.").needs(Need::Login).gives::<Vec<GroupRow>>(json!([row])))
+        .get("/v1/groups/{name}", describe, About::new("Show a group.").needs(Need::Named(|name| Right::DescribeGroup(name))).gives::<GroupDetail>(detail))
+        .delete("/v1/groups/{name}", delete, About::new("Delete a group without members.").needs(Need::Named(|name| Right::ChangeGroup(name))).status(204))
         .post(
             "/v1/groups/{name}/reset",
             reset,
@@ -35,12 +38,18 @@ pub fn routes() -> Api {
         )
 }
 
-async fn list(State(node): State<Arc<Node>>) -> Answer<Json<Vec<GroupRow>>> {
-    Ok(Json(node.groups.list().await?))
+async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Json<Vec<GroupRow>>> {
+    let mut rows = node.groups.list().await?;
+    rows.retain(|row| caller.may(Right::DescribeGroup(&row.group)));
+    rows.iter_mut().for_each(|row| hide_topics(&caller, row));
+    Ok(Json(rows))
 }
 
-async fn describe(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<Json<GroupDetail>> {
-    Ok(Json(node.groups.describe(&name).await?))
+async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<GroupDetail>> {
+    let mut group = node.groups.describe(&name).await?;
+    hide_topics(&caller, &mut group.row);
+    group.offsets.retain(|offset| group.row.topics.contains_key(&offset.topic));
+    Ok(Json(group))
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
@@ -53,9 +62,15 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answ
 }
 
 async fn reset(
-    State(node): State<Arc<Node>>,
+    State(node): State<Arc<Node>>, caller: Caller,
     Path(name): Path<String>,
     Body(request): Body<Reset>,
 ) -> Answer<Json<Done>> {
-    Ok(Json(reset::reset(&node, &name, &request).await?))
+    Ok(Json(reset::reset(&node, &caller, &name, &request).await?))
+}
+
+/// Removes the topics that the caller may not see, and their lag.
+fn hide_topics(caller: &Caller, row: &mut GroupRow) {
+    row.topics.retain(|topic, _| caller.may(Right::Describe(topic)));
+    row.lag = row.topics.values().sum();
 }

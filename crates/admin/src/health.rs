@@ -1,8 +1,11 @@
 //! `/healthz`, `/readyz` and `/metrics`.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::api::Api;
 use crate::ports::Node;
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,18 +18,18 @@ pub fn routes() -> Api {
         .get(
             "/healthz",
             alive,
-            About::new("Check that the process responds.").text("text/plain; charset=utf-8", "ok\n"),
+            About::new("Check that the process responds.").needs(Need::Nothing).text("text/plain; charset=utf-8", "ok\n"),
         )
         .get(
             "/readyz",
             ready,
-            About::new("Check that the node serves clients; otherwise 503 and the reason. Lists partitions with damaged or missing records.")
+            About::new("Check that the node serves clients; otherwise 503 and the reason. Lists partitions with damaged or missing records.").needs(Need::Nothing)
                 .text("text/plain; charset=utf-8", "ready\n"),
         )
         .get(
             "/metrics",
             metrics,
-            About::new("Get all metrics in Prometheus text format.")
+            About::new("Get all metrics in Prometheus text format.").needs(Need::Right(Right::DescribeCluster))
                 .text("text/plain; version=0.0.4; charset=utf-8", prometheus),
         )
 }
@@ -36,9 +39,13 @@ async fn alive() -> &'static str {
     "ok\n"
 }
 
-/// Returns success if the node serves clients, otherwise 503 and the reason.
-async fn ready(State(node): State<Arc<Node>>) -> Response {
+/// Returns success if the node serves clients, otherwise 503 and the reason. Details name topics and folders, so they
+/// need a right. The probe listener has no caller and shows them.
+async fn ready(State(node): State<Arc<Node>>, caller: Option<Extension<Caller>>) -> Response {
+    let is_brief = caller.is_some_and(|caller| !caller.may(Right::DescribeCluster));
     match node.cluster.ready() {
+        Ok(()) if is_brief => "ready\n".into_response(),
+        Err(_) if is_brief => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response(),
         // Everything else on the node works, so it stays in service.
         Ok(()) => {
             let problems = node.cluster.problems().into_iter();

@@ -1,7 +1,9 @@
-//! Passes requests on to the home node, which runs tasks and queries and leads the partitions. Health and metrics are
-//! those of each node itself.
+//! Passes requests on to the home node, which runs tasks and queries and leads the partitions. Each node answers
+//! for its own health, metrics and logins.
 
+use crate::access::Caller;
 use crate::answer::refuse;
+use crate::{authentication, session};
 use crate::ports::Node;
 use async_trait::async_trait;
 use axum::extract::{Request, State};
@@ -38,14 +40,15 @@ pub trait Connection: Send {
 }
 
 /// Handles the request here if this is the home node, and passes it on otherwise.
-pub async fn pass_on(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
-    if node.home.is_here() || LOCAL.contains(&request.uri().path()) {
+pub async fn pass_on(State(node): State<Arc<Node>>, caller: Caller, mut request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    if node.home.is_here() || LOCAL.contains(&path) || path.starts_with(session::PATH) {
         return next.run(request).await;
     }
-    let path = request.uri().path().to_owned();
+    let path = path.to_owned();
     let answered = match node.home.connect().await {
         Ok(None) => return next.run(request).await,
-        Ok(Some(connection)) => connection.send(request).await,
+        Ok(Some(connection)) => { authentication::forward(&caller, request.headers_mut()); connection.send(request).await }
         Err(error) => Err(error),
     };
     answered.unwrap_or_else(|error| refuse(&path, error))

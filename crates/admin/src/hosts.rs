@@ -14,6 +14,7 @@ const PRIVATE_ENDINGS: [&str; 5] = [".local", ".internal", ".home.arpa", ".svc",
 pub struct Hosts {
     names: Vec<String>,
     private_names: bool,
+    has_tls: bool,
 }
 
 impl Hosts {
@@ -21,7 +22,13 @@ impl Hosts {
     /// `.internal`, which containers use to find each other. A node that only its own machine can reach does not need
     /// them.
     pub fn new(names: impl IntoIterator<Item = String>, private_names: bool) -> Self {
-        Self { names: names.into_iter().map(|name| normal(&name)).collect(), private_names }
+        Self { names: names.into_iter().map(|name| normal(&name)).collect(), private_names, has_tls: false }
+    }
+
+    /// Allows every name if the listener has TLS, because a rebound name does not match the certificate.
+    #[must_use]
+    pub fn with_tls(self, has_tls: bool) -> Self {
+        Self { has_tls, ..self }
     }
 
     /// Returns whether `name` was given to [`Self::new`].
@@ -34,7 +41,7 @@ impl Hosts {
         let host = normal(host);
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(&host);
         let is_private = || !host.contains('.') || PRIVATE_ENDINGS.iter().any(|ending| host.ends_with(ending));
-        address.parse::<IpAddr>().is_ok()
+        self.has_tls || address.parse::<IpAddr>().is_ok()
             || host == "localhost"
             || host.ends_with(".localhost")
             || self.names.contains(&host)

@@ -1,11 +1,17 @@
 //! HTTP on one port: the console at `/`, Millstream's own API under `/v1`, the schema registry's paths, metrics and
 //! health.
 //!
-//! This crate translates between HTTP and the ports in [`ports`], which the composition root implements. It makes no
-//! decisions itself.
+//! This crate translates between HTTP and the ports in [`ports`], which the composition root implements. It also
+//! authenticates clients ([`Access`]) and maps each route to a permission, about which `metadata` decides.
 
 mod about;
+mod access;
 mod answer;
+mod authentication;
+mod authorization;
+mod oidc;
+mod permissions;
+mod session;
 mod api;
 mod buses;
 mod cluster;
@@ -33,6 +39,9 @@ mod tier;
 mod topics;
 mod traffic;
 
+pub use access::{Access, AccessConfig, Caller, Right};
+pub use authentication::Peer;
+pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use home::{Connection, Home};
 pub use hosts::Hosts;
 pub use ports::{
@@ -55,7 +64,7 @@ const JSON_BYTES_MAX: usize = 8 << 20;
 fn api() -> api::Api {
     api::Api::default()
         .merge(health::routes())
-        .merge(topics::routes())
+        .merge(session::routes()).merge(oidc::routes()).merge(permissions::routes()).merge(topics::routes())
         .merge(records::routes())
         .merge(groups::routes())
         .merge(deployments::routes())
@@ -70,14 +79,15 @@ fn api() -> api::Api {
         .merge(registry::routes())
 }
 
-/// Builds the router over `node`. The layers apply to all routes; the last one sees a request first.
+/// Builds the router over `node`. The layers apply to all routes; the last one sees a request first. Requests
+/// need the extension [`Peer`].
 pub fn router(node: Arc<Node>) -> Router {
     let api = api();
-    let types = Arc::new(api.media_types());
+    let (types, needs) = (Arc::new(api.media_types()), Arc::new(api.needs()));
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(from_fn_with_state(node.clone(), home::pass_on))
+        .layer(from_fn_with_state(needs.clone(), authorization::enforce)).layer(from_fn_with_state(node.clone(), home::pass_on)).layer(from_fn_with_state((node.clone(), needs), authentication::of_client))
         .layer(from_fn_with_state(node.clone(), slow_body::limit))
         .layer(from_fn_with_state((node.clone(), types), cross_site::refuse_cross_site))
         .layer(from_fn_with_state(node.clone(), meter::measure))
@@ -86,13 +96,17 @@ pub fn router(node: Arc<Node>) -> Router {
 
 /// Builds the router for requests that another node has checked and passed on.
 pub fn router_for_nodes(node: Arc<Node>) -> Router {
-    api()
-        .into_router()
+let api = api(); let needs = Arc::new(api.needs()); api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(from_fn_with_state(node.clone(), home::only_at_home))
+        .layer(from_fn_with_state(needs, authorization::enforce)).layer(from_fn_with_state(node.clone(), authentication::of_node)).layer(from_fn_with_state(node.clone(), home::only_at_home))
         .layer(from_fn_with_state(node.clone(), meter::measure))
         .with_state(node)
+}
+
+/// Builds the router of the probe listener: health and metrics without authentication.
+pub fn router_for_probes(node: Arc<Node>) -> Router {
+health::routes().into_router().with_state(node)
 }
 
 #[cfg(test)]

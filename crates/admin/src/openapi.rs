@@ -11,7 +11,7 @@ use utoipa::openapi::{ComponentsBuilder, InfoBuilder, OpenApiBuilder, Paths, Ref
 
 /// Descriptions of the path parameters.
 const PARAMETERS: [(&str, &str); 6] = [
-    ("name", "Name of the topic, group, bus, connector type or deployment."),
+    ("name", "Name of the topic, group, bus, user, token, connector type or deployment."),
     ("verb", "Action: pause, resume, restart, rollback or reset."),
     ("id", "Schema id."),
     ("subject", "Subject name; by convention the topic name followed by `-value` or `-key`."),
@@ -27,7 +27,7 @@ pub fn document(operations: &[Operation]) -> Value {
         components = components.schemas_from_iter(about.schemas.iter().cloned());
         paths.add_path_operation(path, vec![method.clone()], operation(path, about));
     }
-    let about = "API of a Millstream node. Errors have the form `{\"error\": {\"kind\", \"message\"}}`; those of the schema \
+    let about = "API of a Millstream node. A node with users takes HTTP Basic credentials or a bearer token. Errors have the form `{\"error\": {\"kind\", \"message\"}}`; those of the schema \
                  registry's paths have the form `{\"error_code\", \"message\"}`.";
     let info = InfoBuilder::new().title("Millstream").version(env!("CARGO_PKG_VERSION")).description(Some(about));
     let document = OpenApiBuilder::new().info(info.build()).paths(paths).components(Some(components.build())).build();
@@ -60,6 +60,7 @@ const fn success(status: u16) -> &'static str {
         201 => "Created.",
         202 => "Accepted.",
         204 => "Done. The response has no body.",
+        303 => "Redirect.",
         _ => "Success.",
     }
 }

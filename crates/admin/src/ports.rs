@@ -1,5 +1,6 @@
 //! Ports that the composition root implements for the API, and the types they return.
 
+use crate::access::{Access, Caller};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -19,6 +20,10 @@ use utoipa::ToSchema;
 /// Everything that the routes use.
 pub struct Node {
     pub runtime: Runtime,
+    /// Authentication of clients.
+    pub access: Arc<Access>,
+    /// OpenID provider for logins to the console.
+    pub oidc: Option<crate::Oidc>,
     /// Metrics exported at `/metrics`.
     pub metrics: Metrics,
     /// Gauges that are computed only when metrics are read.
@@ -210,6 +215,8 @@ pub struct GroupRow {
     pub members: usize,
     /// Total lag in records, over all partitions with a committed offset.
     pub lag: i64,
+    /// Lag by topic.
+    pub topics: BTreeMap<String, i64>,
 }
 
 /// A consumer group with its members and offsets.
@@ -377,14 +384,15 @@ pub struct LeftOut {
     pub records: u64,
 }
 
+/// SQL engine. It checks the rights of the caller on every topic that a statement uses.
 #[async_trait]
 pub trait Sql: Send + Sync + 'static {
     /// Runs statements and encodes their rows. `CREATE STREAM` and `DROP STREAM` are allowed.
-    async fn query(&self, sql: &str, format: Format) -> Result<QueryAnswer, Error>;
+    async fn query(&self, caller: &Caller, sql: &str, format: Format) -> Result<QueryAnswer, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
-    async fn create_stream(&self, sql: &str) -> Result<(String, u32), Error>;
+    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
-    async fn condition(&self, topic: &str, text: &str) -> Result<Arc<dyn Condition>, Error>;
+    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, Error>;
 }
 
 /// A compiled condition over the records of one topic.

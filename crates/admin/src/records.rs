@@ -15,6 +15,8 @@ use self::reader::{Cursor, Reader};
 use self::select::{Selection, Source};
 use self::translate::{Decode, Decoder};
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::answer::{Answer, invalid, not_found};
 use crate::api::Api;
 use crate::ports::Node;
@@ -49,7 +51,7 @@ pub fn routes() -> Api {
     let line = "{\"partition\":2,\"offset\":41,\"timestamp\":1700000000000,\"key\":\"ada\",\"value\":\"...\",\"headers\":[[\"source\",\"web\"]]}\n";
     let produce_about = About::new(
         "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
-    );
+    ).needs(Need::Named(|name| Right::Write(name))).unaudited();
     Api::default().get("/v1/topics/{name}/records", consume, consume_about().text("application/x-ndjson", line)).post(
         "/v1/topics/{name}/records",
         append::produce,
@@ -60,7 +62,7 @@ pub fn routes() -> Api {
 fn consume_about() -> About {
     About::new(
         "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}.",
-    )
+    ).needs(Need::Named(|name| Right::Read(name)))
     .query(
         "from",
         "Start position: earliest (default), latest, an offset, -N for N records before the end of each partition, or a time such as 2026-01-31T12:00:00Z.",
@@ -114,7 +116,7 @@ struct Consume {
 }
 
 async fn consume(
-    State(node): State<Arc<Node>>,
+    State(node): State<Arc<Node>>, caller: Caller,
     Path(name): Path<String>,
     Query(query): Query<Consume>,
 ) -> Answer<Response> {
@@ -126,7 +128,7 @@ async fn consume(
         return Err(invalid("from and since both set the start position: use one of them"));
     }
     let condition = match &query.condition {
-        Some(text) => Some(engine(&node)?.condition(&name, text).await?),
+        Some(text) => Some(engine(&node)?.condition(&caller, &name, text).await?),
         None => None,
     };
     let key = query.key.as_ref().map(|key| key.clone().into_bytes());
@@ -147,7 +149,7 @@ async fn consume(
     let cursors = ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect();
     let decoder = Decoder::new(&name, query.decode, node.lookup.clone());
     let left = query.limit.unwrap_or(u64::MAX);
-    Ok(lines(Reader {
+    Ok(lines(caller, Reader {
         source,
         cursors,
         decoder,
@@ -226,12 +228,17 @@ fn begin(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
     TopicPosition::parse(text).or_else(|error| moment::parse(time, now).map(TopicPosition::Time).map_err(|_| error))
 }
 
-/// Returns the records as a response. An error is its last line.
-fn lines(reader: Reader) -> Response {
-    let lines = futures::stream::unfold(Some(reader), |reader| async {
-        let mut reader = reader?;
-        match reader.next().await {
-            Ok(Some(lines)) => Some((Ok::<_, std::convert::Infallible>(lines), Some(reader))),
+/// Returns the records as a response. An error is its last line. A reader that follows a topic gets no more records
+/// after its session or its right has ended.
+fn lines(caller: Caller, reader: Reader) -> Response {
+    let lines = futures::stream::unfold(Some((caller, reader)), |state| async {
+        let (caller, mut reader) = state?;
+        let mut next = reader.next().await;
+        if reader.follow {
+            next = caller.require_current().and_then(|()| caller.require(Right::Read(&reader.source.name))).and(next);
+        }
+        match next {
+            Ok(Some(lines)) => Some((Ok::<_, std::convert::Infallible>(lines), Some((caller, reader)))),
             Ok(None) => None,
             Err(error) => {
                 let last = json!({"error": {"kind": error.kind, "message": error.message}});

@@ -1,5 +1,6 @@
 //! Reset of the committed offsets of a consumer group: parsing of the request, plan for each partition, and commit.
 
+use crate::access::{Caller, Right};
 use crate::ports::{GroupDetail, Node};
 use crate::position::TopicPosition;
 use millstream_task::{CommittedOffset, Error, TopicView, Topics};
@@ -200,7 +201,7 @@ async fn plan(
 /// # Errors
 /// `Conflict` if the group has members or belongs to a deployment, `NotFound` if the group or a topic does not exist,
 /// `Invalid` if the new position is invalid.
-pub async fn reset(node: &Node, group: &str, request: &Reset) -> Result<Done, Error> {
+pub async fn reset(node: &Node, caller: &Caller, group: &str, request: &Reset) -> Result<Done, Error> {
     let target = Target::parse(&request.to, node.runtime.clock.now())?;
     if request.topics.is_empty() != request.all_topics {
         let message = "name the topics to reset, as in \"topics\": [\"orders\"], or set \"all_topics\": true";
@@ -212,13 +213,14 @@ pub async fn reset(node: &Node, group: &str, request: &Reset) -> Result<Done, Er
         refuse_members(&known, "its offsets can only be reset while the group is inactive")?;
         if request.all_topics {
             // Only partitions with a committed offset, as kafka-consumer-groups does.
-            let exists = |topic: &str| node.topics.topic(topic).is_some();
+            let exists = |topic: &str| node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic));
             let offsets = known.offsets.into_iter().filter(|one| exists(&one.topic));
             names = offsets.map(|one| format!("{}:{}", one.topic, one.partition)).collect();
         }
     }
     let (mut moves, mut offsets) = (Vec::new(), Vec::new());
     for name in &names {
+ caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
         let (topic, partitions) = named(&*node.topics, name)?;
         let planned = plan(&*node.topics, group, (&topic.name, &partitions), target).await?;
         offsets.extend(partitions.into_iter().zip(&planned).map(|(partition, planned)| CommittedOffset {
@@ -231,6 +233,7 @@ pub async fn reset(node: &Node, group: &str, request: &Reset) -> Result<Done, Er
     }
     if !request.dry_run {
         node.topics.commit(group, &offsets).await?;
+caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
     }
     Ok(Done { group: group.to_owned(), applied: !request.dry_run, partitions: moves })
 }

@@ -7,6 +7,8 @@
 //! of the error that ended the rows early.
 
 use crate::about::About;
+use crate::access::Caller;
+use crate::authorization::Need;
 use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
 use crate::ports::{Format, LeftOut, Node, QueryAnswer, Sql};
@@ -40,10 +42,10 @@ const HELD_TIME_MAX: Duration = Duration::from_millis(250);
 pub fn routes() -> Api {
     let query_about = About::new(
         "Run SQL statements and stream the rows of the last one as JSON lines (default), a table, CSV or an Arrow IPC stream.",
-    );
+    ).needs(Need::Login);
     let ask = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
     let statement = json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
-    let create_about = About::new("Create a stream from a `CREATE STREAM` statement.");
+    let create_about = About::new("Create a stream from a `CREATE STREAM` statement.").needs(Need::Login);
     Api::default()
         .post("/v1/sql", query, query_about.takes::<Query>(ask).text("application/x-ndjson", "{\"orders\":3}\n"))
         .post(
@@ -81,8 +83,8 @@ pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
     node.sql.as_ref().ok_or_else(without)
 }
 
-async fn query(State(node): State<Arc<Node>>, Body(query): Body<Query>) -> Answer<Response> {
-    let answer = engine(&node)?.query(&query.query, query.format).await?;
+async fn query(State(node): State<Arc<Node>>, caller: Caller, Body(query): Body<Query>) -> Answer<Response> {
+    let answer = engine(&node)?.query(&caller, &query.query, query.format).await?;
     respond(node.runtime.clock.as_ref(), answer, query.format).await
 }
 
@@ -179,8 +181,8 @@ fn last_words(format: Format, error: Error) -> Result<Bytes, Error> {
     }
 }
 
-async fn create(State(node): State<Arc<Node>>, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
-    let (name, generation) = engine(&node)?.create_stream(&create.sql).await?;
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
+    let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;
     Ok((StatusCode::CREATED, Json(json!({"name": name, "generation": generation}))))
 }
 

@@ -1,6 +1,8 @@
 //! `/v1/tier`: tiered storage.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
 use crate::ports::{Node, TierRow};
@@ -22,7 +24,7 @@ pub fn routes() -> Api {
         .get(
             "/v1/tier",
             status,
-            About::new("Show the local and remote storage of each partition.").gives::<Vec<TierRow>>(json!([row])),
+            About::new("Show the local and remote storage of each partition.").needs(Need::Login).gives::<Vec<TierRow>>(json!([row])),
         )
         .post(
             "/v1/tier/offload",
@@ -55,8 +57,8 @@ struct Recover {
     topic: String,
 }
 
-async fn status(State(node): State<Arc<Node>>) -> Json<Vec<TierRow>> {
-    Json(node.tier.status().await)
+async fn status(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TierRow>> {
+    Json(node.tier.status().await.into_iter().filter(|row| caller.may(Right::Describe(&row.topic))).collect())
 }
 
 async fn offload(State(node): State<Arc<Node>>, Body(offload): Body<Offload>) -> Answer<Json<Value>> {

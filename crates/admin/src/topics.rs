@@ -1,6 +1,8 @@
 //! `/v1/topics`: topics.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::answer::{Answer, Body, invalid};
 use crate::api::Api;
 use crate::ports::{AlterTopic, NewTopic, Node, TopicDetail, TopicRow};
@@ -12,6 +14,9 @@ use millstream_types::TOPIC_CONFIGS;
 use serde_json::json;
 use std::sync::Arc;
 
+/// Topic option that needs an administrator, because it makes the node write to its object store.
+const COLD_STORAGE: &str = "remote.storage.enable";
+
 pub fn routes() -> Api {
     let row = json!({"name": "orders", "id": "mfWb0DppRw6rwYHTn7Ez2g", "internal": false, "partitions": 3, "records": 1200,
         "bytes": 48100, "cleanup_policy": "delete", "cold": false});
@@ -22,31 +27,35 @@ pub fn routes() -> Api {
         "high_watermark": 400, "bytes": 16033}]);
     let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "3600000"}});
     let change = json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});
-    let made = About::new("Create a topic.").takes::<NewTopic>(new).status(201).gives::<TopicDetail>(detail.clone());
+    let made = About::new("Create a topic.").needs(Need::Login).takes::<NewTopic>(new).status(201).gives::<TopicDetail>(detail.clone());
     let altered =
-        About::new("Set topic options (null restores the default) or add partitions.").takes::<AlterTopic>(change);
+        About::new("Set topic options (null restores the default) or add partitions.").needs(Need::Login).takes::<AlterTopic>(change);
     Api::default()
-        .get("/v1/topics", list, About::new("List the topics.").gives::<Vec<TopicRow>>(json!([row])))
+        .get("/v1/topics", list, About::new("List the topics.").needs(Need::Login).gives::<Vec<TopicRow>>(json!([row])))
         .post("/v1/topics", create, made)
-        .get("/v1/topics/{name}", describe, About::new("Show a topic.").gives::<TopicDetail>(detail.clone()))
+        .get("/v1/topics/{name}", describe, About::new("Show a topic.").needs(Need::Named(|name| Right::Describe(name))).gives::<TopicDetail>(detail.clone()))
         .patch("/v1/topics/{name}", alter, altered.gives::<TopicDetail>(detail))
-        .delete("/v1/topics/{name}", delete, About::new("Delete a topic and all its records.").status(204))
+        .delete("/v1/topics/{name}", delete, About::new("Delete a topic and all its records.").needs(Need::Named(|name| Right::Delete(name))).status(204))
 }
 
-async fn list(State(node): State<Arc<Node>>) -> Json<Vec<TopicRow>> {
-    Json(node.cluster.topics())
+async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TopicRow>> {
+    Json(node.cluster.topics().into_iter().filter(|topic| caller.may(Right::Describe(&topic.name))).collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, Body(topic): Body<NewTopic>) -> Answer<(StatusCode, Json<TopicDetail>)> {
-    Ok((StatusCode::CREATED, Json(node.cluster.create_topic(topic).await?)))
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(topic): Body<NewTopic>) -> Answer<(StatusCode, Json<TopicDetail>)> {
+    caller.require(Right::Create(&topic.name))?;
+    check_cold_storage(&caller, topic.configs.contains_key(COLD_STORAGE))?;
+    let created = node.cluster.create_topic(topic).await?;
+    caller.changed("create", &format!("topic:{}", created.row.name));
+    Ok((StatusCode::CREATED, Json(created)))
 }
 
-async fn describe(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<Json<TopicDetail>> {
-    Ok(Json(node.cluster.topic(&name).await?))
+async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<TopicDetail>> {
+    Ok(Json(visible(&caller, node.cluster.topic(&name).await?)))
 }
 
 async fn alter(
-    State(node): State<Arc<Node>>,
+    State(node): State<Arc<Node>>, caller: Caller,
     Path(name): Path<String>,
     Body(change): Body<AlterTopic>,
 ) -> Answer<Json<TopicDetail>> {
@@ -64,12 +73,35 @@ async fn alter(
     }
     if change.partitions.is_some() {
         check_not_internal(&name)?;
+        caller.require(Right::Alter(&name))?;
     }
-    Ok(Json(node.cluster.alter_topic(&name, change).await?))
+    if !change.configs.is_empty() {
+        caller.require(Right::AlterConfigs(&name))?;
+        check_cold_storage(&caller, change.configs.contains_key(COLD_STORAGE))?;
+    }
+    let action = format!("alter {}", json!({"configs": change.configs, "partitions": change.partitions}));
+    let altered = node.cluster.alter_topic(&name, change).await?;
+    caller.changed(&action, &format!("topic:{name}"));
+    Ok(Json(visible(&caller, altered)))
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
     check_not_internal(&name)?;
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+fn check_cold_storage(caller: &Caller, is_changed: bool) -> Answer<()> {
+    if is_changed {
+        caller.require(Right::Admin)?;
+    }
+    Ok(())
+}
+
+/// Removes the options if the caller may not see them.
+fn visible(caller: &Caller, mut topic: TopicDetail) -> TopicDetail {
+    if !caller.may(Right::DescribeConfigs(&topic.row.name)) {
+        topic.configs.clear();
+    }
+    topic
 }

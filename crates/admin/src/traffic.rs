@@ -3,6 +3,8 @@
 //! Prometheus keeps longer histories. This one exists so that the console has something to draw on any node.
 
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::api::Api;
 use crate::ports::Node;
 use axum::Json;
@@ -55,6 +57,8 @@ struct Report {
     history: Vec<(i64, f64, f64, f64)>,
     /// Current rates of the topics that are written or read.
     topics: BTreeMap<String, Rates>,
+    /// Time of the last write to each topic that was written since the node started, in seconds since the epoch.
+    last_writes: BTreeMap<String, i64>,
     /// Disks of the data folders.
     disk: Vec<DiskSpace>,
 }
@@ -66,6 +70,7 @@ type Totals = [u64; 3];
 struct History {
     totals: BTreeMap<String, Totals>,
     topics: BTreeMap<String, Rates>,
+    last_writes: BTreeMap<String, i64>,
     points: VecDeque<(i64, Rates)>,
 }
 
@@ -86,6 +91,9 @@ impl History {
             });
             self.topics = rates.filter(|(_, rates)| *rates != Rates::default()).collect();
         }
+        let written = self.topics.iter().filter(|(_, rates)| rates.records_in > 0.0);
+        self.last_writes.extend(written.map(|(topic, _)| (topic.clone(), at)));
+        self.last_writes.retain(|topic, _| totals.contains_key(topic));
         let sum = self.topics.values().fold(Rates::default(), |sum, one| Rates {
             records_in: sum.records_in + one.records_in,
             bytes_in: sum.bytes_in + one.bytes_in,
@@ -128,16 +136,19 @@ impl Traffic {
 pub fn routes() -> Api {
     let example = json!({"interval_seconds": 10, "history": [[1_769_860_800, 1200.5, 48100.0, 96200.0]],
         "topics": {"orders": {"records_in": 1200.5, "bytes_in": 48100.0, "bytes_out": 96200.0}},
+        "last_writes": {"orders": 1_769_860_800},
         "disk": [{"folder": "/var/lib/millstream", "free_bytes": 50_000_000_000_u64, "used_bytes": 12_000_000_000_u64}]});
     let about = About::new(
         "Get the records and bytes per second of the last hour, the current rates of each topic, and the disk space.",
-    );
+    ).needs(Need::Login);
     Api::default().get("/v1/traffic", report, about.gives::<Report>(example))
 }
 
-async fn report(State(node): State<Arc<Node>>) -> Json<Report> {
+async fn report(State(node): State<Arc<Node>>, caller: Caller) -> Json<Report> {
+    // The history and the disks cover all topics.
+    let sees_cluster = caller.may(Right::DescribeCluster);
     let mut disk = Vec::new();
-    for folder in node.cluster.data_folders() {
+    for folder in node.cluster.data_folders().into_iter().filter(|_| sees_cluster) {
         // A folder whose disk is gone has no space to report.
         if let Ok((free, total)) = node.runtime.disk.space(&folder).await {
             let folder = folder.display().to_string();
@@ -147,10 +158,15 @@ async fn report(State(node): State<Arc<Node>>) -> Json<Report> {
     let history = node.traffic.0.lock();
     Json(Report {
         interval_seconds: INTERVAL.as_secs(),
-        history: history.points.iter().map(|(at, sum)| (*at, sum.records_in, sum.bytes_in, sum.bytes_out)).collect(),
-        topics: history.topics.clone(),
+        history: history.points.iter().filter(|_| sees_cluster).map(|(at, sum)| (*at, sum.records_in, sum.bytes_in, sum.bytes_out)).collect(),
+        topics: visible(&caller, &history.topics), last_writes: visible(&caller, &history.last_writes),
         disk,
     })
+}
+
+fn visible<T: Copy>(caller: &Caller, topics: &BTreeMap<String, T>) -> BTreeMap<String, T> {
+    let visible = topics.iter().filter(|(topic, _)| caller.may(Right::Describe(topic)));
+    visible.map(|(topic, value)| (topic.clone(), *value)).collect()
 }
 
 #[cfg(test)]
@@ -171,6 +187,7 @@ mod tests {
         assert_eq!(history.points[1].1, Rates { records_in: 6.0, bytes_in: 110.0, bytes_out: 10.0 });
         history.add(20, 10.0, totals(&[("a", [150, 2000, 0])]));
         assert!(history.topics.is_empty());
+assert_eq!(history.last_writes, BTreeMap::from([("a".to_owned(), 10)]));
     }
 
     #[test]

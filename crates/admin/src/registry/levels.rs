@@ -1,7 +1,9 @@
 //! `/config` and `/mode`: compatibility levels and modes.
 
 use super::answer::{Answer, Refusal, Registry};
+use super::{CONFIGURE, DESCRIBE};
 use crate::about::About;
+use crate::authorization::Need;
 use crate::api::Api;
 use crate::ports::Node;
 use crate::query::Query;
@@ -21,11 +23,11 @@ pub fn routes() -> Api {
         takes.registry(json!({"compatibility": "FULL"}))
     };
     let unset = |summary: &str| About::new(summary).registry(json!("BACKWARD"));
-    let own_about = About::new("Get the compatibility level of a subject.")
+    let own_about = About::new("Get the compatibility level of a subject.").needs(DESCRIBE)
         .query("defaultToGlobal", "`true` returns the global level if the subject has none of its own.");
-    let mode_about = |summary: &str| About::new(summary).registry(json!({"mode": "READWRITE"}));
+    let mode_about = |summary: &str| About::new(summary).needs(Need::Login).registry(json!({"mode": "READWRITE"}));
     Api::default()
-        .get("/config", common, About::new("Get the global compatibility level.").registry(level()))
+        .get("/config", common, About::new("Get the global compatibility level.").needs(Need::Login).registry(level()))
         .put("/config", set_common, set("Set the global compatibility level."))
         .delete(
             "/config",
@@ -33,11 +35,12 @@ pub fn routes() -> Api {
             unset("Restore the default global compatibility level. Returns the previous level."),
         )
         .get("/config/{subject}", own, own_about.registry(level()))
-        .put("/config/{subject}", set_own, set("Set the compatibility level of a subject."))
+        .put("/config/{subject}", set_own, set("Set the compatibility level of a subject.").needs(CONFIGURE))
         .delete(
             "/config/{subject}",
             delete_own,
-            unset("Remove the compatibility level of a subject, so that the global level applies. Returns the previous level."),
+            unset("Remove the compatibility level of a subject, so that the global level applies. Returns the previous level.")
+                .needs(CONFIGURE),
         )
         .get("/mode", mode, mode_about("Get the global mode, which is always READWRITE."))
         .get("/mode/{subject}", mode_of, mode_about("Get the mode of a subject, which is always READWRITE."))

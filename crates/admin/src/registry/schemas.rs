@@ -1,7 +1,10 @@
 //! `/schemas`: schemas by id.
 
 use super::answer::{Answer, Refusal, Registry};
+use super::sees;
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::api::Api;
 use crate::ports::Node;
 use axum::extract::{Path, State};
@@ -11,19 +14,19 @@ use std::sync::Arc;
 
 pub fn routes() -> Api {
     let schema = "{\"type\":\"object\"}";
-    let versions_about = About::new("List the subjects and versions that use a schema.");
+    let versions_about = About::new("List the subjects and versions that use a schema.").needs(Need::Login);
     Api::default()
-        .get("/schemas/types", types, About::new("List the supported schema types.").registry(json!(["JSON", "AVRO"])))
-        .get("/schemas/ids/{id}", by_id, About::new("Get a schema by id.").registry(json!({"schema": schema})))
+        .get("/schemas/types", types, About::new("List the supported schema types.").needs(Need::Login).registry(json!(["JSON", "AVRO"])))
+        .get("/schemas/ids/{id}", by_id, About::new("Get a schema by id.").needs(Need::Login).registry(json!({"schema": schema})))
         .get(
             "/schemas/ids/{id}/schema",
             text,
-            About::new("Get the text of a schema by id.").text("text/plain; charset=utf-8", schema),
+            About::new("Get the text of a schema by id.").needs(Need::Login).text("text/plain; charset=utf-8", schema),
         )
         .get(
             "/schemas/ids/{id}/subjects",
             subjects,
-            About::new("List the subjects that use a schema.").registry(json!(["orders-value"])),
+            About::new("List the subjects that use a schema.").needs(Need::Login).registry(json!(["orders-value"])),
         )
         .get(
             "/schemas/ids/{id}/versions",
@@ -44,29 +47,32 @@ pub fn add_type(shown: &mut Value, content: &Schema) {
     }
 }
 
-fn content(image: &Image, id: i32) -> Result<&Arc<Schema>, Refusal> {
-    image.schema(id).ok_or_else(|| MetadataError::UnknownSchema { id }.into())
+/// Finds a schema that the caller may see through one of its subjects. Deleted versions count: records still use them.
+fn content<'a>(image: &'a Image, caller: &Caller, id: i32) -> Result<&'a Arc<Schema>, Refusal> {
+    let mut subjects = image.subjects().iter().filter(|(_, stored)| stored.versions.values().any(|one| one.id == id));
+    let is_visible = caller.may(Right::Admin) || subjects.any(|(name, _)| sees(caller, name));
+    image.schema(id).filter(|_| is_visible).ok_or_else(|| MetadataError::UnknownSchema { id }.into())
 }
 
 async fn types() -> Registry<[&'static str; 2]> {
     Registry(["JSON", "AVRO"])
 }
 
-async fn by_id(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> Answer<Value> {
+async fn by_id(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Answer<Value> {
     let image = node.schemas.image();
-    let content = content(&image, id)?;
+    let content = content(&image, &caller, id)?;
     let mut shown = json!({"schema": content.text});
     add_type(&mut shown, content);
     Ok(Registry(shown))
 }
 
-async fn text(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> Result<String, Refusal> {
+async fn text(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Result<String, Refusal> {
     let image = node.schemas.image();
-    Ok(content(&image, id)?.text.clone())
+    Ok(content(&image, &caller, id)?.text.clone())
 }
 
 /// Finds the subjects and versions that use a schema id.
-fn uses(image: &Image, id: i32) -> Vec<(String, i32)> {
+fn uses(image: &Image, caller: &Caller, id: i32) -> Vec<(String, i32)> {
     let of = |(name, stored): (&Arc<str>, &Arc<millstream_metadata::Subject>)| {
         let name = name.to_string();
         stored
@@ -75,20 +81,20 @@ fn uses(image: &Image, id: i32) -> Vec<(String, i32)> {
             .map(move |(number, _)| (name.clone(), number))
             .collect::<Vec<_>>()
     };
-    image.subjects().iter().flat_map(of).collect()
+    image.subjects().iter().flat_map(of).filter(|(subject, _)| sees(caller, subject)).collect()
 }
 
-async fn subjects(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> Answer<Vec<String>> {
+async fn subjects(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Answer<Vec<String>> {
     let image = node.schemas.image();
-    content(&image, id)?;
-    Ok(Registry(uses(&image, id).into_iter().map(|(subject, _)| subject).collect()))
+    content(&image, &caller, id)?;
+    Ok(Registry(uses(&image, &caller, id).into_iter().map(|(subject, _)| subject).collect()))
 }
 
-async fn versions(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> Answer<Vec<Value>> {
+async fn versions(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Answer<Vec<Value>> {
     let image = node.schemas.image();
-    content(&image, id)?;
+    content(&image, &caller, id)?;
     Ok(Registry(
-        uses(&image, id)
+        uses(&image, &caller, id)
             .into_iter()
             .map(|(subject, version)| json!({"subject": subject, "version": version}))
             .collect(),

@@ -1,7 +1,10 @@
 //! `/subjects` and `/compatibility`: versioned schemas by subject.
 
 use super::answer::{Answer, Refusal, Registry};
+use super::{DELETE, DESCRIBE, WRITE, sees, topic_of};
 use crate::about::About;
+use crate::access::{Caller, Right};
+use crate::authorization::Need;
 use crate::api::Api;
 use crate::ports::{Node, SchemasError};
 use crate::query::Query;
@@ -27,7 +30,7 @@ pub fn routes() -> Api {
 fn compatibility_routes(api: Api) -> Api {
     let verdict = |about: About| {
         let verbose = takes(about).query("verbose", "`true` adds the reasons for incompatibility.");
-        verbose.registry(json!({"is_compatible": true}))
+        verbose.needs(DESCRIBE).unaudited().registry(json!({"is_compatible": true}))
     };
     api.post(
         "/compatibility/subjects/{subject}/versions/{version}",
@@ -45,49 +48,49 @@ fn subject_routes() -> Api {
     let shown = || json!({"subject": "orders-value", "version": 1, "id": 1, "schema": SCHEMA});
     let deleted =
         |about: About| about.query("permanent", "`true` permanently removes a soft-deleted subject or version.");
-    let list_about = About::new("List the subjects.").query("subjectPrefix", "List only subjects with this prefix.");
+    let list_about = About::new("List the subjects.").needs(Need::Login).query("subjectPrefix", "List only subjects with this prefix.");
     let hidden = |about: About| about.query("deleted", "`true` includes soft-deleted subjects and versions.");
     Api::default()
         .get("/subjects", list, hidden(list_about).registry(json!(["orders-value"])))
         .post(
             "/subjects/{subject}",
             find,
-            takes(About::new("Find the version of a subject that has this schema.")).registry(shown()),
+            takes(About::new("Find the version of a subject that has this schema.").needs(DESCRIBE).unaudited()).registry(shown()),
         )
         .delete(
             "/subjects/{subject}",
             delete,
-            deleted(About::new("Delete a subject. Returns its versions.")).registry(json!([1])),
+            deleted(About::new("Delete a subject. Returns its versions.").needs(DELETE)).registry(json!([1])),
         )
         .get(
             "/subjects/{subject}/versions",
             versions,
-            hidden(About::new("List the versions of a subject.")).registry(json!([1])),
+            hidden(About::new("List the versions of a subject.").needs(DESCRIBE)).registry(json!([1])),
         )
         .post(
             "/subjects/{subject}/versions",
             register,
-            takes(About::new("Register a schema.")).registry(json!({"id": 1})),
+            takes(About::new("Register a schema.").needs(WRITE)).registry(json!({"id": 1})),
         )
         .get(
             "/subjects/{subject}/versions/{version}",
             show,
-            hidden(About::new("Get a version of a subject.")).registry(shown()),
+            hidden(About::new("Get a version of a subject.").needs(DESCRIBE)).registry(shown()),
         )
         .delete(
             "/subjects/{subject}/versions/{version}",
             delete_version,
-            deleted(About::new("Delete a version of a subject. Returns its number.")).registry(json!(1)),
+            deleted(About::new("Delete a version of a subject. Returns its number.").needs(DELETE)).registry(json!(1)),
         )
         .get(
             "/subjects/{subject}/versions/{version}/schema",
             text,
-            About::new("Get the schema text of a version.").text("text/plain; charset=utf-8", SCHEMA),
+            About::new("Get the schema text of a version.").needs(DESCRIBE).text("text/plain; charset=utf-8", SCHEMA),
         )
         .get(
             "/subjects/{subject}/versions/{version}/referencedby",
             referenced_by,
-            About::new("List the ids of schemas that reference a version.").registry(json!([2])),
+            About::new("List the ids of schemas that reference a version.").needs(DESCRIBE).registry(json!([2])),
         )
 }
 
@@ -124,7 +127,7 @@ struct PostedReference {
 }
 
 /// Parses a posted schema. Serializers send different content types, so the content type is ignored.
-fn posted(node: &Node, body: &Bytes) -> Result<Schema, Refusal> {
+fn posted(node: &Node, caller: &Caller, body: &Bytes) -> Result<Schema, Refusal> {
     let posted: Posted = serde_json::from_slice(body)
         .map_err(|error| Refusal::new(42201, format!("the body is not a schema to register: {error}")))?;
     let kind: SchemaType =
@@ -135,6 +138,9 @@ fn posted(node: &Node, body: &Bytes) -> Result<Schema, Refusal> {
         .into_iter()
         .map(|one| Reference { name: one.name, subject: one.subject, version: one.version })
         .collect();
+    for reference in &references {
+caller.require(Right::Describe(topic_of(&reference.subject))).map_err(SchemasError::Other)?;
+}
     let parsed = Schema::parse(kind, &posted.schema, &references, &*node.lookup);
     parsed.map_err(|error| Refusal::invalid_schema(&error))
 }
@@ -173,12 +179,12 @@ fn shown(image: &Image, name: &str, version: i32, id: i32) -> Result<Value, Refu
     Ok(shown)
 }
 
-async fn list(State(node): State<Arc<Node>>, Query(flags): Query<Flags>) -> Registry<Vec<String>> {
+async fn list(State(node): State<Arc<Node>>, caller: Caller, Query(flags): Query<Flags>) -> Registry<Vec<String>> {
     let image = node.schemas.image();
     let seen = image.subjects().iter().filter(|(name, stored)| {
         name.starts_with(flags.prefix.as_str()) && (flags.deleted || stored.latest().is_some())
     });
-    Registry(seen.map(|(name, _)| name.to_string()).collect())
+    Registry(seen.filter(|(name, _)| sees(&caller, name)).map(|(name, _)| name.to_string()).collect())
 }
 
 async fn versions(
@@ -246,10 +252,10 @@ fn known(node: &Node, image: &Image, name: &str, schema: &Schema) -> Option<(i32
         .map(|(number, state)| (number, state.id))
 }
 
-async fn find(State(node): State<Arc<Node>>, Path(name): Path<String>, body: Bytes) -> Answer<Value> {
+async fn find(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, body: Bytes) -> Answer<Value> {
     let image = node.schemas.image();
     subject(&image, &name)?;
-    let schema = posted(&node, &body)?;
+    let schema = posted(&node, &caller, &body)?;
     let (number, id) = known(&node, &image, &name, &schema)
         .ok_or_else(|| Refusal::new(40403, format!("schema not found in subject {name:?}")))?;
     Ok(Registry(shown(&image, &name, number, id)?))
@@ -269,8 +275,8 @@ fn earlier(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
         .collect()
 }
 
-async fn register(State(node): State<Arc<Node>>, Path(name): Path<String>, body: Bytes) -> Answer<Value> {
-    let schema = posted(&node, &body)?;
+async fn register(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, body: Bytes) -> Answer<Value> {
+    let schema = posted(&node, &caller, &body)?;
     let references: Posted = serde_json::from_slice(&body).map_err(|error| Refusal::new(42201, error.to_string()))?;
     for _ in 0..TRIES {
         let image = node.schemas.image();
@@ -330,26 +336,26 @@ async fn delete_version(
 }
 
 async fn check(
-    State(node): State<Arc<Node>>,
+    State(node): State<Arc<Node>>, caller: Caller,
     Path((name, wanted)): Path<(String, String)>,
     Query(flags): Query<Flags>,
     body: Bytes,
 ) -> Answer<Value> {
     let image = node.schemas.image();
-    let schema = posted(&node, &body)?;
+    let schema = posted(&node, &caller, &body)?;
     let (_, state) = version(&image, &name, &wanted, false)?;
     let before = node.lookup.by_id(state.id).and_then(|registered| Schema::of(&registered, &*node.lookup).ok());
     Ok(verdict(&Compatibility::check(level(&image, &name), &schema, before.as_slice()), flags.verbose))
 }
 
 async fn check_all(
-    State(node): State<Arc<Node>>,
+    State(node): State<Arc<Node>>, caller: Caller,
     Path(name): Path<String>,
     Query(flags): Query<Flags>,
     body: Bytes,
 ) -> Answer<Value> {
     let image = node.schemas.image();
-    let schema = posted(&node, &body)?;
+    let schema = posted(&node, &caller, &body)?;
     subject(&image, &name)?;
     Ok(verdict(&Compatibility::check(level(&image, &name), &schema, &earlier(&node, &image, &name)), flags.verbose))
 }

@@ -1,0 +1,224 @@
+//! Authentication for the HTTP and PostgreSQL listeners: passwords, tokens and client certificates of the users that
+//! Kafka's listeners have.
+
+mod caller;
+mod footprint;
+mod passwords;
+mod throttle;
+
+pub use self::caller::{Caller, Right};
+pub(crate) use self::caller::{Identity, Proof};
+
+use self::passwords::Passwords;
+use self::throttle::Throttle;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use millstream_metadata::access::{ANONYMOUS, Authorizer, CreateToken, Outcome, Token};
+use millstream_metadata::{Command, Image};
+use millstream_quorum::Handle as Quorum;
+use millstream_runtime::Runtime;
+use millstream_sasl::jwt::Verifier;
+use millstream_sasl::{Credential, Scram};
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use ring::rand::{SecureRandom, SystemRandom};
+use sha2::{Digest, Sha256};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Prefix of the node's own tokens. Other bearer tokens are JWTs.
+const TOKEN_PREFIX: &str = "mst_";
+/// Prefix of the names of sessions that began at the OpenID provider. Their users have no password on the node.
+pub(crate) const OIDC_SESSION: &str = "oidc-";
+/// Maximum number of passwords that are hashed at the same time.
+const HASHING_MAX: usize = 2;
+
+/// Services and options of [`Access`].
+pub struct AccessConfig {
+    pub runtime: Runtime,
+    pub quorum: Quorum,
+    pub authorizer: Authorizer,
+    /// Verifier of JWTs (`sasl.oauthbearer.*`).
+    pub jwts: Option<Arc<dyn Verifier>>,
+    /// Set if the node's options require a login, even without users in the metadata.
+    pub requires_login: bool,
+    /// Lifetime of a session of the console.
+    pub session_lifetime: Duration,
+}
+
+/// Authenticates the clients of one listener.
+pub struct Access {
+    pub(crate) config: AccessConfig,
+    /// Name of the listener's protocol in the audit log.
+    protocol: &'static str,
+    pub(crate) passwords: Passwords,
+    throttle: Mutex<Throttle>,
+    hashing: Semaphore,
+}
+
+impl Access {
+    /// `users` are the names and passwords from the node's options.
+    ///
+    /// # Errors
+    /// The operating system has no random numbers.
+    pub fn new(protocol: &'static str, config: AccessConfig, users: &[(String, String)]) -> Result<Arc<Self>, Error> {
+        let (passwords, hashing) = (Passwords::new(users)?, Semaphore::new(HASHING_MAX));
+        Ok(Arc::new(Self { config, protocol, passwords, throttle: Mutex::default(), hashing }))
+    }
+
+    /// Returns whether the node has users. This changes when the first SCRAM credential is stored.
+    #[must_use]
+    pub fn needs_login(&self) -> bool {
+        self.config.requires_login || !self.image().scram_credentials().is_empty()
+    }
+
+    /// Returns the caller without a login. It has no rights while [`Self::needs_login`] holds.
+    #[must_use]
+    pub fn anonymous(self: &Arc<Self>, from: IpAddr) -> Caller {
+        self.caller(ANONYMOUS, from, Proof::None)
+    }
+
+    /// Returns the caller with a verified client certificate of `principal`.
+    #[must_use]
+    pub fn certified(self: &Arc<Self>, principal: &str, from: IpAddr) -> Caller {
+        self.caller(principal.strip_prefix("User:").unwrap_or(principal), from, Proof::Certificate)
+    }
+
+    /// Authenticates a user by password.
+    ///
+    /// # Errors
+    /// `Unauthorized` for a wrong name or password, `Throttled` after too many of them.
+    pub async fn check_password(self: &Arc<Self>, user: &str, password: &str, from: IpAddr) -> Result<Caller, Error> {
+        let (scram, credential) = self.passwords.any_credential(&self.image(), user);
+        let fingerprint = self.passwords.fingerprint(&credential, password);
+        if self.passwords.is_verified(&fingerprint) {
+            return self.end_login(user, from, true);
+        }
+        self.begin_login(user, from)?;
+        let _permit = self.hashing.acquire().await;
+        // Other attempts may have failed during the wait.
+        self.begin_login(user, from)?;
+        let password = password.to_owned();
+        let hashed = self.config.runtime.compute.run(async move { credential.has_password(scram, &password) }).await;
+        let is_proven = hashed.map_err(|error| Error::new(ErrorKind::Unavailable, error.to_string()))?;
+        if is_proven {
+            self.passwords.remember(fingerprint);
+        }
+        self.end_login(user, from, is_proven)
+    }
+
+    /// Checks that the client may try a password now.
+    ///
+    /// # Errors
+    /// `Throttled` after too many failures.
+    pub fn begin_login(&self, user: &str, from: IpAddr) -> Result<(), Error> {
+        let wait = self.throttle.lock().wait(user, from, self.config.runtime.clock.elapsed());
+        if wait.is_zero() {
+            return Ok(());
+        }
+        let message = format!("too many logins from {from} have failed; try again in {} s", wait.as_secs() + 1);
+        Err(Error::new(ErrorKind::Throttled, message))
+    }
+
+    /// Returns the SCRAM credential of a user. An unknown user gets one that no password matches.
+    #[must_use]
+    pub fn credential(&self, scram: Scram, user: &str) -> Credential {
+        self.passwords.credential(&self.image(), scram, user)
+    }
+
+    /// Concludes a login by password. The throttle applies again, so that parallel attempts reveal no more than
+    /// sequential ones.
+    ///
+    /// # Errors
+    /// The same as [`Self::check_password`].
+    pub fn end_login(self: &Arc<Self>, user: &str, from: IpAddr, is_proven: bool) -> Result<Caller, Error> {
+        self.begin_login(user, from)?;
+        if is_proven {
+            return Ok(self.caller(user, from, Proof::Password));
+        }
+        self.throttle.lock().fail(user, from, self.config.runtime.clock.elapsed());
+        // An unknown name may be a password that was typed into the wrong field.
+        let name = if self.passwords.has_user(&self.image(), user) { user } else { ANONYMOUS };
+        self.caller(name, from, Proof::None).audit(Outcome::LoginFailed, "login", &format!("user:{name}"));
+        Err(Error::new(ErrorKind::Unauthorized, "the user name or the password is wrong"))
+    }
+
+    /// Authenticates a session, an API token or a JWT.
+    pub(crate) fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
+        if let Some(jwts) = self.config.jwts.as_ref().filter(|_| !secret.starts_with(TOKEN_PREFIX)) {
+            let claims = jwts.verify(secret).map_err(|error| Error::new(ErrorKind::Unauthorized, error.to_string()))?;
+            return Ok(self.caller(&claims.user, from, Proof::Jwt { expires_ms: claims.expires_ms }));
+        }
+        let Token { user, sha256, is_session, .. } = self.token(&digest(secret)).ok_or_else(expired)?;
+        Ok(self.caller(&user, from, Proof::Token { sha256, is_session }))
+    }
+
+    /// Finds a valid token. The tokens of a user who was removed from the node's options are not valid.
+    pub(crate) fn token(&self, sha256: &str) -> Option<Token> {
+        let image = self.image();
+        let token = image.access().token(sha256, self.now_ms())?;
+        let is_external = token.is_session && token.name.starts_with(OIDC_SESSION);
+        (is_external || self.passwords.has_user(&image, &token.user)).then(|| token.clone())
+    }
+
+    /// Stores the hash of a new token and returns its secret.
+    pub(crate) async fn issue(&self, token: NewToken<'_>) -> Result<String, Error> {
+        let NewToken { name, user, lifetime, is_session } = token;
+        let (secret, created_ms) = (format!("{TOKEN_PREFIX}{}", random_text()?), self.now_ms());
+        let expires_ms = lifetime.map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
+        let token = Token { name, user: user.to_owned(), sha256: digest(&secret), created_ms, expires_ms, is_session };
+        self.ask(CreateToken(token)).await?;
+        Ok(secret)
+    }
+
+    pub(crate) async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, Error> {
+        self.config.quorum.ask(command).await.map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
+
+    pub(crate) fn image(&self) -> Arc<Image> {
+        self.config.quorum.image()
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.config.runtime.clock.now().0
+    }
+
+    pub(crate) fn is_enforced(&self) -> bool {
+        self.config.authorizer.is_enforced(&self.image())
+    }
+
+    pub(crate) fn caller(self: &Arc<Self>, user: &str, host: IpAddr, proof: Proof) -> Caller {
+        Caller::new(self.clone(), Identity { user: user.to_owned(), host: host.to_canonical(), proof })
+    }
+}
+
+/// A session or an API token to issue.
+pub(crate) struct NewToken<'a> {
+    pub name: String,
+    pub user: &'a str,
+    pub lifetime: Option<Duration>,
+    pub is_session: bool,
+}
+
+fn expired() -> Error {
+    Error::new(ErrorKind::Unauthorized, "the session or token has expired, was deleted or is unknown; log in again")
+}
+
+fn digest(secret: &str) -> String {
+    hex::encode(Sha256::digest(secret))
+}
+
+/// Returns random bytes for secrets, for which the runtime's random numbers are not suitable.
+pub(crate) fn random<const LEN: usize>() -> Result<[u8; LEN], Error> {
+    let mut bytes = [0; LEN];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map(|()| bytes).map_err(|_| Error::new(ErrorKind::Internal, "the operating system has no random numbers"))
+}
+
+/// Returns 256 random bits as text that is safe in URLs and cookies.
+pub(crate) fn random_text() -> Result<String, Error> {
+    Ok(URL_SAFE_NO_PAD.encode(random::<32>()?))
+}

@@ -1,0 +1,185 @@
+//! An authenticated client, and the checks of its rights against the current roles and ACLs.
+
+use super::footprint::Footprint;
+use super::{Access, expired};
+use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
+use millstream_task::{Deployment, DeploymentKey, Error};
+use millstream_types::ErrorKind;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// An operation on a resource. The variants without a resource type in their name take a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right<'a> {
+    Describe(&'a str),
+    Read(&'a str),
+    Write(&'a str),
+    Create(&'a str),
+    Delete(&'a str),
+    Alter(&'a str),
+    DescribeConfigs(&'a str),
+    AlterConfigs(&'a str),
+    DescribeGroup(&'a str),
+    /// Deleting a group or moving its offsets. Read is not enough, because read-only users have it for their consumers.
+    ChangeGroup(&'a str),
+    DescribeCluster,
+    Admin,
+}
+
+impl<'a> Right<'a> {
+    fn in_acls(self, permissions: &Permissions) -> (Operation, Resource<'a>) {
+        match self {
+            Self::Describe(topic) => (Operation::Describe, Resource::topic(topic)),
+            Self::Read(topic) => (Operation::Read, Resource::topic(topic)),
+            Self::Write(topic) => (Operation::Write, Resource::topic(topic)),
+            // As in Kafka, Create on the cluster covers every topic.
+            Self::Create(name) if name != access::AUDIT_TOPIC && permissions.allows(Operation::Create, Resource::CLUSTER) => {
+                (Operation::Create, Resource::CLUSTER)
+            }
+            Self::Create(topic) => (Operation::Create, Resource::topic(topic)),
+            Self::Delete(topic) => (Operation::Delete, Resource::topic(topic)),
+            Self::Alter(topic) => (Operation::Alter, Resource::topic(topic)),
+            Self::DescribeConfigs(topic) => (Operation::DescribeConfigs, Resource::topic(topic)),
+            Self::AlterConfigs(topic) => (Operation::AlterConfigs, Resource::topic(topic)),
+            Self::DescribeGroup(group) => (Operation::Describe, Resource::group(group)),
+            Self::ChangeGroup(group) => (Operation::Delete, Resource::group(group)),
+            Self::DescribeCluster => (Operation::Describe, Resource::CLUSTER),
+            Self::Admin => (Operation::Alter, Resource::CLUSTER),
+        }
+    }
+}
+
+/// Result of an authentication. A node sends it along with a request that it forwards.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub user: String,
+    pub host: IpAddr,
+    pub proof: Proof,
+}
+
+/// Method of an authentication.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Proof {
+    None,
+    Password,
+    Certificate,
+    Jwt { expires_ms: i64 },
+    Token { sha256: String, is_session: bool },
+}
+
+/// The client of a request or connection.
+#[derive(Clone)]
+pub struct Caller {
+    access: Arc<Access>,
+    pub(crate) identity: Identity,
+}
+
+impl Caller {
+    pub(crate) const fn new(access: Arc<Access>, identity: Identity) -> Self {
+        Self { access, identity }
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.identity.user
+    }
+
+    /// Returns whether the caller has a right. A refusal is not audited, so listings can use it as a filter.
+    #[must_use]
+    pub fn may(&self, right: Right<'_>) -> bool {
+        let permissions = self.permissions();
+        let (operation, resource) = right.in_acls(&permissions);
+        !self.lacks_login() && permissions.allows(operation, resource)
+    }
+
+    /// Checks a right and audits a refusal.
+    ///
+    /// # Errors
+    /// `Unauthorized`, with the missing right.
+    pub fn require(&self, right: Right<'_>) -> Result<(), Error> {
+        self.require_login()?;
+        let permissions = self.permissions();
+        let (operation, resource) = right.in_acls(&permissions);
+        permissions.check(operation, resource).map_err(|denied| Error::new(ErrorKind::Unauthorized, denied.to_string()))
+    }
+
+    /// Returns whether the caller may see a deployment with its errors and logs, which can quote records.
+    #[must_use]
+    pub fn sees(&self, deployment: &Deployment) -> bool {
+        Footprint::of(&deployment.key, &deployment.spec).to_see().into_iter().all(|right| self.may(right))
+    }
+
+    /// Checks the rights to deploy, change or delete a deployment with this spec.
+    ///
+    /// # Errors
+    /// `Unauthorized`, with the first missing right.
+    pub fn require_deployment(&self, key: &DeploymentKey, spec: &Value) -> Result<(), Error> {
+        let footprint = Footprint::of(key, spec);
+        self.to_run(&footprint).into_iter().try_for_each(|right| {
+            self.require(right).map_err(|error| {
+                let needs = match right {
+                    Right::Admin => "an administrator, because it can reach the node's disk, network or secrets",
+                    _ => "the rights on its topics",
+                };
+                Error::new(error.kind, format!("{} {:?} needs {needs}: {}", key.kind.word(), key.name, error.message))
+            })
+        })
+    }
+
+    /// Writes a change to the audit log.
+    pub fn changed(&self, operation: &str, resource: &str) {
+        self.audit(Outcome::Changed, operation, resource);
+    }
+
+    /// Returns the caller's permissions as they are now.
+    #[must_use]
+    pub fn permissions(&self) -> Permissions {
+        let Identity { user, host, .. } = &self.identity;
+        let caller = access::Caller { user: user.clone(), host: *host, protocol: self.access.protocol };
+        self.access.config.authorizer.permissions(&self.access.image(), caller)
+    }
+
+    /// Checks that the credentials are still valid, for connections and responses that last.
+    ///
+    /// # Errors
+    /// `Unauthorized` if the user or token was deleted, or the token has expired.
+    pub fn require_current(&self) -> Result<(), Error> {
+        let is_current = match &self.identity.proof {
+            Proof::None | Proof::Certificate => return self.require_login(),
+            Proof::Password => self.access.passwords.has_user(&self.access.image(), self.name()),
+            Proof::Jwt { expires_ms } => self.access.now_ms() < *expires_ms,
+            Proof::Token { sha256, .. } => self.access.token(sha256).is_some(),
+        };
+        is_current.then_some(()).ok_or_else(expired)
+    }
+
+    pub(crate) fn may_change(&self, deployment: &Deployment) -> bool {
+        self.to_run(&Footprint::of(&deployment.key, &deployment.spec)).into_iter().all(|right| self.may(right))
+    }
+
+    /// Returns whether the caller has the operation on at least one topic.
+    pub(crate) fn may_on_some_topic(&self, operation: Operation) -> bool {
+        !self.lacks_login() && self.permissions().allows_any(operation, ResourceType::Topic)
+    }
+
+    pub(crate) fn lacks_login(&self) -> bool {
+        self.identity.proof == Proof::None && self.access.needs_login()
+    }
+
+    pub(crate) fn require_login(&self) -> Result<(), Error> {
+        let message = "this node needs a login: run `millstream profile login`, or send HTTP Basic credentials or a bearer token";
+        if self.lacks_login() { Err(Error::new(ErrorKind::Unauthorized, message)) } else { Ok(()) }
+    }
+
+    pub(crate) fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
+        self.permissions().audit(outcome, action, resource);
+    }
+
+    fn to_run<'a>(&self, footprint: &'a Footprint) -> Vec<Right<'a>> {
+        let image = self.access.image();
+        footprint.to_run(|topic| image.topic_named(topic).is_some())
+    }
+}

@@ -1,0 +1,116 @@
+//! Derives from the spec of a deployment the rights to run it and to see it. A spec of an unknown form needs an
+//! administrator.
+
+use super::Right;
+use millstream_bus::{RuleSpec, Target};
+use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy, secret};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// Resources that a deployment uses.
+#[derive(Default)]
+pub struct Footprint {
+    reads: Vec<String>,
+    writes: Vec<String>,
+    group: String,
+    /// Set if it uses nothing but topics: no files, no network and no secrets of the node.
+    is_contained: bool,
+}
+
+impl Footprint {
+    pub fn of(key: &DeploymentKey, spec: &Value) -> Self {
+        let mut footprint = match key.kind {
+            DeploymentKind::Function | DeploymentKind::Stream => Self::of_operator(spec),
+            DeploymentKind::Connector => Self::of_connector(spec),
+            DeploymentKind::Rule => Self::of_rule(spec),
+        };
+        footprint.writes.extend(dead_letters(key, spec));
+        Self { group: key.group(), ..footprint }
+    }
+
+    /// Returns the rights to deploy, change or delete the deployment. It creates the outputs that do not exist.
+    pub fn to_run(&self, exists: impl Fn(&str) -> bool) -> Vec<Right<'_>> {
+        let mut rights = Vec::from_iter((!self.is_contained).then_some(Right::Admin));
+        rights.extend(self.reads.iter().map(|topic| Right::Read(topic)));
+        rights.extend(self.writes.iter().map(|topic| Right::Write(topic)));
+        rights.extend(self.writes.iter().filter(|topic| !exists(topic)).map(|topic| Right::Create(topic)));
+        // Without this, every reader could deploy and delete functions that have no output.
+        rights.extend((self.is_contained && self.writes.is_empty()).then_some(Right::ChangeGroup(&self.group)));
+        rights
+    }
+
+    pub fn to_see(&self) -> Vec<Right<'_>> {
+        let quoted = if self.reads.is_empty() { &self.writes } else { &self.reads };
+        if quoted.is_empty() {
+            return vec![Right::Admin];
+        }
+        let described = self.writes.iter().map(|topic| Right::Describe(topic));
+        quoted.iter().map(|topic| Right::Read(topic)).chain(described).collect()
+    }
+
+    fn of_operator(spec: &Value) -> Self {
+        let (reads, writes) = (names(spec, &["input", "inputs"]), names(spec, &["output", "outputs", "late_topic"]));
+        Self { is_contained: !reads.is_empty(), reads, writes, ..Self::default() }
+    }
+
+    fn of_connector(spec: &Value) -> Self {
+        let topics = names(spec, &["topics"]);
+        match spec["type"].as_str() {
+            Some("generator") => Self { writes: topics, is_contained: !secret::is_named_in(&spec.to_string()), ..Self::default() },
+            Some("http-sink" | "object-store") => Self { reads: topics, ..Self::default() },
+            _ => Self { writes: topics, ..Self::default() },
+        }
+    }
+
+    fn of_rule(spec: &Value) -> Self {
+        let Ok(rule) = RuleSpec::deserialize(spec) else { return Self::default() };
+        let (reads, dead_letters) = (vec![rule.input.topic()], rule.dead_letter_topic().to_owned());
+        match rule.target {
+            Target::Topic(topic) => Self { reads, writes: vec![topic, dead_letters], is_contained: true, ..Self::default() },
+            Target::Http(_) => Self { reads, writes: vec![dead_letters], ..Self::default() },
+        }
+    }
+}
+
+/// Collects the topic names in `fields`, each of which is a name or a list of names.
+fn names(spec: &Value, fields: &[&str]) -> Vec<String> {
+    let values = fields.iter().map(|field| &spec[*field]);
+    let values = values.flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
+    values.filter_map(Value::as_str).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+}
+
+fn dead_letters(key: &DeploymentKey, spec: &Value) -> Option<String> {
+    let is_set = |field: &str| ErrorPolicy::deserialize(&spec[field]).is_ok_and(|policy| policy == ErrorPolicy::DeadLetter);
+    let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
+    (is_set("on_error") || is_set("errors")).then(|| named.unwrap_or_else(|| format!("{}-dead-letters", key.name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use DeploymentKind::{Connector, Function, Rule, Stream};
+    use Right::{Admin, ChangeGroup, Create, Read, Write};
+    use serde_json::json;
+
+    #[test]
+    fn every_topic_and_every_way_out_needs_a_right() {
+        let rule = |target| json!({"input": {"bus": "b"}, "pattern": {}, "target": target, "dead_letter_topic": "d"});
+        let generator = |settings| json!({"type": "generator", "topics": ["b"], "settings": settings});
+        let dead_letters = json!({"input": "a", "output": "b", "on_error": {"dead-letter": null}});
+        for (kind, spec, expected) in [
+            (Function, json!({"inputs": ["a"], "outputs": ["new"]}), vec![Read("a"), Write("new"), Create("new")]),
+            (Function, json!({"inputs": ["a"]}), vec![Read("a"), ChangeGroup("millstream-function-x")]),
+            // Serde also reads a struct from an array.
+            (Function, json!(["hash", ["a"], ["b"]]), vec![Admin]),
+            (Stream, dead_letters, vec![Read("a"), Write("b"), Write("x-dead-letters")]),
+            (Rule, rule(json!({"topic": "t"})), vec![Read("bus.b"), Write("t"), Write("d")]),
+            (Rule, rule(json!({"http": {"url": "http://a"}})), vec![Admin, Read("bus.b"), Write("d")]),
+            (Connector, generator(json!({})), vec![Write("b")]),
+            (Connector, generator(json!({"key": "${env:MILLSTREAM_SECRET_A}"})), vec![Admin, Write("b")]),
+            (Connector, json!({"type": "file", "topics": ["b"]}), vec![Admin, Write("b")]),
+        ] {
+            let footprint = Footprint::of(&DeploymentKey { kind, name: "x".into() }, &spec);
+            assert_eq!(footprint.to_run(|topic| topic != "new"), expected, "{spec}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Password credentials from the metadata and from the node's options, with a cache of verified passwords.
+
+use super::random;
+use millstream_metadata::Image;
+use millstream_sasl::{Credential, Scram};
+use millstream_task::Error;
+use parking_lot::Mutex;
+use ring::hmac;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of cached fingerprints.
+const VERIFIED_MAX: usize = 4_096;
+
+pub struct Passwords {
+    /// Credentials of the users in `sasl.users` and `sasl.users.file`.
+    initial: BTreeMap<String, BTreeMap<Scram, Credential>>,
+    /// Random key of this process.
+    secret: [u8; 32],
+    /// Fingerprints of correct passwords. HTTP Basic sends the password with every request, and PBKDF2 takes milliseconds.
+    verified: Mutex<BTreeSet<Vec<u8>>>,
+}
+
+impl Passwords {
+    pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
+        let mut initial: BTreeMap<String, BTreeMap<Scram, Credential>> = BTreeMap::new();
+        for (name, password) in users {
+            for scram in Scram::ALL {
+                let salt = random::<16>()?.to_vec();
+                let credential = Credential::of_password(scram, password, salt, Credential::ITERATIONS_MIN);
+                initial.entry(name.clone()).or_default().insert(scram, credential);
+            }
+        }
+        Ok(Self { initial, secret: random()?, verified: Mutex::default() })
+    }
+
+    pub fn initial_users(&self) -> impl Iterator<Item = &str> {
+        self.initial.keys().map(String::as_str)
+    }
+
+    pub fn is_initial(&self, user: &str) -> bool {
+        self.initial.contains_key(user)
+    }
+
+    pub fn has_user(&self, image: &Image, user: &str) -> bool {
+        self.is_initial(user) || stored_mechanism(image, user).is_some()
+    }
+
+    /// Returns the credential for one mechanism. Any stored credential replaces the password from the options.
+    pub fn credential(&self, image: &Image, scram: Scram, user: &str) -> Credential {
+        let known = match stored_mechanism(image, user) {
+            Some(_) => image.scram_credential(user, scram).map(|stored| &**stored),
+            None => self.initial.get(user).and_then(|credentials| credentials.get(&scram)),
+        };
+        known.cloned().unwrap_or_else(|| Credential::of_nobody(scram, user, &self.secret))
+    }
+
+    /// Returns a credential that can verify the user's password.
+    pub fn any_credential(&self, image: &Image, user: &str) -> (Scram, Credential) {
+        let scram = stored_mechanism(image, user).unwrap_or(Scram::Sha256);
+        (scram, self.credential(image, scram, user))
+    }
+
+    /// Returns the cache key of a password. It covers the credential, so a replaced password is not found.
+    pub fn fingerprint(&self, credential: &Credential, password: &str) -> Vec<u8> {
+        let pair = serde_json::json!([credential, password]).to_string();
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), pair.as_bytes()).as_ref().to_vec()
+    }
+
+    pub fn is_verified(&self, fingerprint: &[u8]) -> bool {
+        self.verified.lock().contains(fingerprint)
+    }
+
+    pub fn remember(&self, fingerprint: Vec<u8>) {
+        let mut verified = self.verified.lock();
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(fingerprint);
+    }
+}
+
+fn stored_mechanism(image: &Image, user: &str) -> Option<Scram> {
+    Scram::ALL.into_iter().find(|scram| image.scram_credential(user, *scram).is_some())
+}

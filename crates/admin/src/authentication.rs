@@ -1,0 +1,128 @@
+//! Finds the [`Caller`] of a request: by the `Authorization` header, the session cookie or the client certificate, in
+//! this order. A forwarded request carries the identity that the first node has verified.
+
+use crate::access::{Access, Caller, Identity};
+use crate::answer::{Refusal, refuse};
+use crate::authorization::{Need, Needs};
+use crate::ports::Node;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use axum::Extension;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+pub const SESSION_COOKIE: &str = "millstream_session";
+/// [`Identity`] as JSON in base64. Only the router for other nodes reads it.
+const IDENTITY: HeaderName = HeaderName::from_static("millstream-identity");
+
+/// The other end of a client's connection. The server adds it to the extensions of each request.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    pub address: IpAddr,
+    pub has_tls: bool,
+    /// Principal of a verified client certificate.
+    pub principal: Option<String>,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Caller {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Refusal> {
+        let missing = || Refusal(Error::new(ErrorKind::Internal, "the request has not passed authentication"));
+        parts.extensions.get().cloned().ok_or_else(missing)
+    }
+}
+
+/// Authenticates the request of a client. Public routes ignore wrong credentials, such as an expired cookie.
+pub async fn of_client(
+    State((node, needs)): State<(Arc<Node>, Arc<Needs>)>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let caller = match identify(&node.access, &peer, &parts).await {
+        Ok(caller) => caller,
+        Err(_) if matches!(needs.of(&parts).need, Need::Nothing) => node.access.anonymous(peer.address),
+        Err(error) => return challenge(parts.uri.path(), error),
+    };
+    parts.extensions.insert(caller);
+    next.run(Request::from_parts(parts, body)).await
+}
+
+/// Adopts the identity in the request of another node. Nodes of earlier versions send none.
+pub async fn of_node(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
+    let json = request.headers().get(IDENTITY).and_then(|value| STANDARD.decode(value).ok());
+    let caller = match json.and_then(|json| serde_json::from_slice::<Identity>(&json).ok()) {
+        Some(identity) => Caller::new(node.access.clone(), identity),
+        None => node.access.anonymous(Ipv4Addr::UNSPECIFIED.into()),
+    };
+    request.extensions_mut().insert(caller);
+    next.run(request).await
+}
+
+/// Replaces the credentials of a request with the caller's identity before the request is forwarded.
+pub fn forward(caller: &Caller, headers: &mut HeaderMap) {
+    for name in [header::AUTHORIZATION, header::COOKIE, IDENTITY] {
+        headers.remove(name);
+    }
+    let json = serde_json::json!(caller.identity).to_string();
+    headers.extend(HeaderValue::from_str(&STANDARD.encode(json)).map(|value| (IDENTITY, value)));
+}
+
+/// Returns the response to a failed authentication. It does not offer Basic, for which browsers open their own dialog.
+pub fn challenge(path: &str, error: Error) -> Response {
+    if error.kind != ErrorKind::Unauthorized {
+        return refuse(path, error);
+    }
+    let is_registry = crate::openapi::is_registry(path);
+    let mut response = if is_registry { crate::registry::challenge(error) } else { refuse(path, error) };
+    *response.status_mut() = StatusCode::UNAUTHORIZED;
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"millstream\""));
+    response
+}
+
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| str::from_utf8(line.as_bytes()).ok());
+    lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<Caller, Error> {
+    // A node without users ignores credentials: they may be meant for a proxy in front of it.
+    let needs_login = access.needs_login();
+    if needs_login && let Some(value) = request.headers.get(header::AUTHORIZATION) {
+        return by_header(access, value.to_str().unwrap_or_default(), peer.address).await;
+    }
+    // Browsers also send the cookie for pages at other ports of this host. These cannot set an accepted content type.
+    let is_own_page = request.method.is_safe() || request.headers.contains_key(header::CONTENT_TYPE);
+    if needs_login && is_own_page && let Some(secret) = cookie(&request.headers, SESSION_COOKIE) {
+        return access.check_token(secret, peer.address);
+    }
+    let caller = match &peer.principal {
+        Some(principal) => access.certified(principal, peer.address),
+        None => access.anonymous(peer.address),
+    };
+    caller.require_login().map(|()| caller)
+}
+
+async fn by_header(access: &Arc<Access>, value: &str, from: IpAddr) -> Result<Caller, Error> {
+    let (scheme, credentials) = value.split_once(' ').unwrap_or_default();
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return access.check_token(credentials.trim(), from);
+    }
+    let decoded = STANDARD.decode(credentials.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
+        Some((user, password)) if scheme.eq_ignore_ascii_case("basic") => access.check_password(user, password, from).await,
+        _ => {
+            let message = "the header Authorization is malformed: expected Basic with USER:PASSWORD in base64, or Bearer with a token";
+            Err(Error::new(ErrorKind::Unauthorized, message))
+        }
+    }
+}

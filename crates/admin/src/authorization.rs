@@ -1,0 +1,106 @@
+//! Enforces the permission that each route declares, and writes changes to the audit log. A route without a
+//! declaration needs an administrator.
+
+use crate::about::Operation;
+use crate::access::{Caller, Right};
+use crate::answer::refuse;
+use crate::authentication::challenge;
+use crate::console;
+use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::Response;
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::openapi::HttpMethod;
+
+/// Permission that a route needs.
+#[derive(Clone, Copy)]
+pub enum Need {
+    /// The route is public.
+    Nothing,
+    /// Every user may call the route. The handler checks, filters and audits with its [`Caller`].
+    Login,
+    /// A right that does not depend on the request.
+    Right(Right<'static>),
+    /// A right on the resource that the first path parameter names.
+    Named(fn(&str) -> Right<'_>),
+}
+
+/// Authorization of a route.
+#[derive(Clone, Copy)]
+pub struct Policy {
+    pub need: Need,
+    /// Set if successful requests, except GET and HEAD, are written to the audit log.
+    pub is_audited: bool,
+}
+
+impl Policy {
+    pub const ADMIN: Self = Self::of(Need::Right(Right::Admin));
+
+    pub const fn of(need: Need) -> Self {
+        Self { need, is_audited: matches!(need, Need::Right(_) | Need::Named(_)) }
+    }
+}
+
+/// Policies of all routes by path.
+pub struct Needs(BTreeMap<String, Vec<(HttpMethod, Policy)>>);
+
+impl Needs {
+    pub fn new<'a>(operations: impl Iterator<Item = &'a Operation>) -> Self {
+        let mut paths: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for Operation { method, path, about } in operations {
+            paths.entry(path.clone()).or_default().push((method.clone(), about.policy));
+        }
+        Self(paths)
+    }
+
+    pub fn of(&self, request: &Parts) -> Policy {
+        let Some(route) = request.extensions.get::<MatchedPath>() else {
+            return Policy::of(if console::has_file(request.uri.path()) { Need::Nothing } else { Need::Login });
+        };
+        let method = match request.method {
+            Method::GET | Method::HEAD => HttpMethod::Get,
+            Method::POST => HttpMethod::Post,
+            Method::PUT => HttpMethod::Put,
+            Method::PATCH => HttpMethod::Patch,
+            Method::DELETE => HttpMethod::Delete,
+            _ => return Policy::ADMIN,
+        };
+        let mut methods = self.0.get(route.as_str()).into_iter().flatten();
+        methods.find(|(known, _)| *known == method).map_or(Policy::ADMIN, |(_, policy)| *policy)
+    }
+}
+
+/// Runs the request if the caller has the permission of its route.
+pub async fn enforce(State(needs): State<Arc<Needs>>, caller: Caller, request: Request, next: Next) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let Policy { need, is_audited } = needs.of(&parts);
+    match check(&caller, need, &mut parts).await {
+        Ok(()) => {}
+        Err(error) if caller.lacks_login() => return challenge(parts.uri.path(), error),
+        Err(error) => return refuse(parts.uri.path(), error),
+    }
+    let (method, uri) = (parts.method.clone(), parts.uri.clone());
+    let response = next.run(Request::from_parts(parts, body)).await;
+    if is_audited && !method.is_safe() && response.status().is_success() {
+        caller.changed(method.as_str(), uri.path());
+    }
+    response
+}
+
+async fn check(caller: &Caller, need: Need, request: &mut Parts) -> Result<(), Error> {
+    match need {
+        Need::Nothing => Ok(()),
+        Need::Login => caller.require_login(),
+        Need::Right(right) => caller.require(right),
+        Need::Named(right) => {
+            let parameters = RawPathParams::from_request_parts(request, &()).await;
+            let parameters = parameters.map_err(|error| Error::new(ErrorKind::Invalid, error.body_text()))?;
+            caller.require(parameters.iter().next().map_or(Right::Admin, |(_, name)| right(name)))
+        }
+    }
+}

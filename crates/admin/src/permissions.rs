@@ -1,0 +1,32 @@
+//! Routes that manage users, API tokens, ACLs and client quotas.
+
+mod acls;
+mod quotas;
+mod tokens;
+mod users;
+
+use crate::access::{Access, Caller};
+use crate::answer::{Answer, Refusal};
+use crate::api::Api;
+use millstream_metadata::access::{Role, SetRole};
+use millstream_task::Error;
+
+pub fn routes() -> Api {
+    users::routes().merge(tokens::routes()).merge(acls::routes()).merge(quotas::routes())
+}
+
+impl From<millstream_metadata::Error> for Refusal {
+    fn from(error: millstream_metadata::Error) -> Self {
+        Self(Error::new(error.kind(), error.to_string()))
+    }
+}
+
+/// Prepares for a new role or ACL. The first one starts the enforcement, which must not lock its author out.
+async fn keep_administrator(access: &Access, caller: &Caller) -> Answer<()> {
+    access.config.authorizer.require_available(&access.image())?;
+    if !access.is_enforced() && !access.passwords.is_initial(caller.name()) {
+        access.ask(SetRole { user: caller.name().to_owned(), role: Some(Role::Admin) }).await?;
+        caller.changed("set role admin", &format!("user:{}", caller.name()));
+    }
+    Ok(())
+}

@@ -1,0 +1,62 @@
+//! `/v1/acls`: the ACLs that `kafka-acls` also manages.
+
+use super::keep_administrator;
+use crate::about::About;
+use crate::access::Caller;
+use crate::answer::{Answer, Body, invalid, not_found};
+use crate::api::Api;
+use crate::ports::Node;
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use millstream_metadata::Command;
+use millstream_metadata::access::{Acl, AclFilter, CreateAcls, DeleteAcls};
+use serde_json::json;
+use std::sync::Arc;
+
+/// Maximum number of ACLs in a request.
+const ACLS_MAX: usize = 1_000;
+
+pub fn routes() -> Api {
+    let acls = json!([{"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic",
+        "pattern_type": "literal", "name": "orders", "host": "*"}]);
+    let about = |summary| About::new(summary).unaudited().takes_any("application/json", acls.clone()).shows(acls.clone());
+    Api::default()
+        .get("/v1/acls", list, About::new("List the ACLs.").shows(acls.clone()))
+        .post("/v1/acls", create, about("Create ACLs.").status(201))
+        .post("/v1/acls/delete", delete, about("Delete exactly these ACLs. Returns those that existed."))
+}
+
+async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Acl>> {
+    Json(node.access.image().access().acls().cloned().collect())
+}
+
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(acls): Body<Vec<Acl>>) -> Answer<(StatusCode, Json<Vec<Acl>>)> {
+    check_count(&acls)?;
+    let command = CreateAcls(acls.clone());
+    // The controller stores the valid ones of a list. A dry run refuses the whole request instead.
+    command.decide(&node.access.image())?.answer.into_iter().collect::<Result<(), _>>()?;
+    keep_administrator(&node.access, &caller).await?;
+    for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {
+        outcome?;
+        caller.changed("create ACL", &acl.to_string());
+    }
+    Ok((StatusCode::CREATED, Json(acls)))
+}
+
+async fn delete(State(node): State<Arc<Node>>, caller: Caller, Body(acls): Body<Vec<Acl>>) -> Answer<Json<Vec<Acl>>> {
+    check_count(&acls)?;
+    let deleted = node.access.ask(DeleteAcls(acls.into_iter().map(AclFilter::from).collect())).await?.concat();
+    if deleted.is_empty() {
+        return Err(not_found("none of these ACLs exists; `millstream acl list` shows all"));
+    }
+    deleted.iter().for_each(|acl| caller.changed("delete ACL", &acl.to_string()));
+    Ok(Json(deleted))
+}
+
+fn check_count(acls: &[Acl]) -> Answer<()> {
+    match acls.len() {
+        1..=ACLS_MAX => Ok(()),
+        count => Err(invalid(format!("the request has {count} ACLs: expected 1 to {ACLS_MAX}"))),
+    }
+}

@@ -1,0 +1,45 @@
+//! `/v1/quotas`: quotas of Kafka clients (KIP-546).
+
+use crate::about::About;
+use crate::access::Caller;
+use crate::answer::{Answer, Body};
+use crate::api::Api;
+use crate::ports::Node;
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use millstream_metadata::quotas::AlterQuotas;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+pub fn routes() -> Api {
+    let quota = json!({"entity": {"user": "ann"}, "limits": {"producer_byte_rate": 1_048_576}});
+    let list_about = About::new("List the quotas of Kafka clients.").gives::<Vec<Quota>>(json!([quota]));
+    let alter_about = About::new("Set or remove quotas of a user, client id or IP address.").unaudited();
+    Api::default().get("/v1/quotas", list, list_about).patch("/v1/quotas", alter, alter_about.takes::<Quota>(quota).status(204))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Quota {
+    /// Names by `user`, `client-id` or `ip`. Null stands for the default of the kind.
+    entity: BTreeMap<String, Option<String>>,
+    /// Limits by Kafka's names. Null removes a limit.
+    limits: BTreeMap<String, Option<f64>>,
+}
+
+async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
+    let image = node.access.image();
+    Json(image.client_quotas().iter().map(|(entity, limits)| json!({"entity": entity, "limits": **limits})).collect())
+}
+
+async fn alter(State(node): State<Arc<Node>>, caller: Caller, Body(quota): Body<Quota>) -> Answer<StatusCode> {
+    let (action, resource) = (format!("set quotas {}", json!(quota.limits)), json!(quota.entity).to_string());
+    let changes = quota.limits.into_iter().collect();
+    node.access.ask(AlterQuotas { parts: quota.entity, changes, validate_only: false }).await?;
+    caller.changed(&action, &resource);
+    Ok(StatusCode::NO_CONTENT)
+}

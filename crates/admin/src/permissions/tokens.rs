@@ -1,0 +1,78 @@
+//! `/v1/tokens`: API tokens for programs. A token has the rights of its user. Users manage their own tokens, and
+//! administrators all.
+
+use crate::about::About;
+use crate::access::{Caller, NewToken, Proof, Right};
+use crate::answer::{Answer, Body, invalid, not_found};
+use crate::api::Api;
+use crate::authorization::Need;
+use crate::ports::Node;
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use millstream_metadata::access::{DeleteToken, Token};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+pub fn routes() -> Api {
+    let about = |summary| About::new(summary).needs(Need::Login);
+    let row = json!({"name": "ci", "user": "ann", "created": "2026-01-31T12:00:00Z", "expires": null});
+    let create_about = about("Create an API token. Only this response contains its secret.")
+        .takes::<Create>(json!({"name": "ci", "user": "ann", "days": 90}))
+        .shows(json!({"name": "ci", "user": "ann", "token": "mst_..."}));
+    Api::default()
+        .get("/v1/tokens", list, about("List the API tokens.").shows(json!([row])))
+        .post("/v1/tokens", create, create_about.status(201))
+        .delete("/v1/tokens/{name}", delete, about("Revoke an API token.").status(204))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Create {
+    /// Name of the token, unique in the cluster.
+    name: String,
+    /// User whose rights the token has; by default the caller.
+    user: Option<String>,
+    /// Lifetime in days; by default unlimited.
+    days: Option<u16>,
+}
+
+fn manages(caller: &Caller, token: &Token) -> bool {
+    !token.is_session && (token.user == caller.name() || caller.may(Right::Admin))
+}
+
+async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>> {
+    let time = |ms| Some(chrono::DateTime::from_timestamp_millis(ms)?.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
+    let row = |token: &Token| json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time)});
+    Json(node.access.image().access().tokens().filter(|token| manages(&caller, token)).map(row).collect())
+}
+
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
+    let (name, user) = (create.name, create.user.as_deref().unwrap_or(caller.name()));
+    // A token that creates tokens would outlive its expiry and its revocation.
+    if user != caller.name() || matches!(caller.identity.proof, Proof::Token { is_session: false, .. } | Proof::Jwt { .. }) {
+        caller.require(Right::Admin)?;
+    }
+    if !node.access.passwords.has_user(&node.access.image(), user) {
+        return Err(invalid(format!("user {user:?} has no password on this node, so it can't have tokens; create a user for the program")));
+    }
+    if create.days == Some(0) {
+        return Err(invalid("days is 0: expected at least 1, or no value for a token that does not expire"));
+    }
+    let lifetime = create.days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
+    let secret = node.access.issue(NewToken { name: name.clone(), user, lifetime, is_session: false }).await?;
+    caller.changed(&format!("create token {name}"), &format!("user:{user}"));
+    Ok((StatusCode::CREATED, Json(json!({"name": name, "user": user, "token": secret}))))
+}
+
+async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
+    let image = node.access.image();
+    let found = image.access().tokens().find(|token| token.name == name && manages(&caller, token));
+    let token = found.ok_or_else(|| not_found(format!("token {name:?} does not exist; `millstream token list` shows yours")))?;
+    node.access.ask(DeleteToken { name: name.clone() }).await?;
+    caller.changed(&format!("delete token {name}"), &format!("user:{}", token.user));
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,152 @@
+//! `/v1/users`: passwords and roles.
+
+use super::keep_administrator;
+use crate::about::About;
+use crate::access::{Access, Caller, random};
+use crate::answer::{Answer, Body, Refusal, invalid, not_found};
+use crate::api::Api;
+use crate::ports::Node;
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use millstream_metadata::access::{ANONYMOUS, DeleteUser, Role, SetRole, WILDCARD};
+use millstream_metadata::scram::{AlterCredentials, Upsertion};
+use millstream_sasl::{Credential, Scram};
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+const NAME_BYTES_MAX: usize = 255;
+const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;
+
+pub fn routes() -> Api {
+    let row = json!({"name": "ann", "role": null, "has_password": true, "in_options": false});
+    let about = |summary| {
+        About::new(summary).unaudited().takes::<Change>(json!({"password": "a long secret", "role": "write"})).shows(row.clone())
+    };
+    let delete_about = About::new("Delete a user's password, role, sessions and tokens. The ACLs remain.").status(204);
+    Api::default()
+        .get("/v1/users", list, About::new("List the users that have a password or a role.").shows(json!([row])))
+        .post("/v1/users/{name}", create, about("Create a user for Kafka, HTTP and PostgreSQL.").status(201))
+        .patch("/v1/users/{name}", alter, about("Change the password or role of a user. A new password ends the user's sessions."))
+        .delete("/v1/users/{name}", delete, delete_about)
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Change {
+    /// Password. Users of client certificates and identity providers need none.
+    password: Option<String>,
+    /// `read-only`, `write`, `admin`, or `none` for a user whose rights come from ACLs.
+    role: Option<String>,
+}
+
+fn row(access: &Access, name: &str) -> Value {
+    let image = access.image();
+    json!({"name": name, "role": access.config.authorizer.role(&image, name),
+        "has_password": access.passwords.has_user(&image, name), "in_options": access.passwords.is_initial(name)})
+}
+
+fn exists(access: &Access, name: &str) -> bool {
+    let image = access.image();
+    access.passwords.has_user(&image, name) || image.access().role(name).is_some()
+}
+
+fn missing(name: &str) -> Refusal {
+    not_found(format!("user {name:?} does not exist; `millstream user list` shows all users"))
+}
+
+async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
+    let image = node.access.image();
+    let mut names: BTreeSet<&str> = node.access.passwords.initial_users().collect();
+    names.extend(image.scram_credentials().keys().map(|(name, _)| name.as_str()));
+    names.extend(image.access().roles().map(|(name, _)| name));
+    Json(names.into_iter().map(|name| row(&node.access, name)).collect())
+}
+
+async fn create(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, Body(change): Body<Change>) -> Answer<(StatusCode, Json<Value>)> {
+    let access = &node.access;
+    access.config.authorizer.require_available(&access.image())?;
+    if exists(access, &name) {
+        let message = format!("user {name:?} already exists; `millstream user alter` changes it");
+        return Err(Error::new(ErrorKind::Conflict, message).into());
+    }
+    if name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        return Err(invalid(format!("the user name is invalid: expected at most {NAME_BYTES_MAX} bytes without control characters")));
+    }
+    let role = change.role.filter(|role| role != "none");
+    if role.is_none() && !access.is_enforced() {
+        return Err(invalid(format!(
+            "user {name:?} would have all rights, because the cluster has no role or ACL yet: give the user a role, or create the user's ACLs first"
+        )));
+    }
+    apply(access, &caller, &name, Change { role, ..change }).await?;
+    Ok((StatusCode::CREATED, Json(row(access, &name))))
+}
+
+async fn alter(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, Body(change): Body<Change>) -> Answer<Json<Value>> {
+    if !exists(&node.access, &name) {
+        return Err(missing(&name));
+    }
+    apply(&node.access, &caller, &name, change).await?;
+    Ok(Json(row(&node.access, &name)))
+}
+
+async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
+    if name == caller.name() {
+        return Err(invalid(format!("user {name:?} can't delete itself; ask another administrator")));
+    }
+    if node.access.passwords.is_initial(&name) {
+        return Err(invalid(format!("user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first")));
+    }
+    let existed = node.access.ask(DeleteUser { user: name.clone() }).await?;
+    if existed { Ok(StatusCode::NO_CONTENT) } else { Err(missing(&name)) }
+}
+
+/// Stores the role before the password, so that a new user never logs in with other rights.
+async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> Answer<()> {
+    if change.password.is_none() && change.role.is_none() {
+        return Err(invalid(format!("the request sets nothing for user {name:?}: expected a password or a role")));
+    }
+    let upsertions = change.password.map(|password| credentials(name, &password)).transpose()?;
+    if let Some(word) = change.role {
+        let role = (word != "none").then(|| word.parse::<Role>()).transpose()?;
+        if name == caller.name() && role != Some(Role::Admin) {
+            return Err(invalid(format!("user {name:?} can't lower its own role; ask another administrator")));
+        }
+        if role.is_none() && access.passwords.is_initial(name) {
+            return Err(invalid(format!("user {name:?} is in sasl.users or sasl.users.file, where no role can mean admin: choose a role")));
+        }
+        keep_administrator(access, caller).await?;
+        access.ask(SetRole { user: name.to_owned(), role }).await?;
+        caller.changed(&format!("set role {word}"), &format!("user:{name}"));
+    }
+    // The controller takes one credential of a user per command.
+    for upsertion in upsertions.into_iter().flatten() {
+        let mechanism = Scram::numbered(upsertion.mechanism).map_or("", Scram::name);
+        let outcomes = access.ask(AlterCredentials { deletions: Vec::new(), upsertions: vec![upsertion] }).await?;
+        outcomes.into_iter().try_for_each(|(_, outcome)| outcome)?;
+        caller.changed(&format!("set password {mechanism}"), &format!("user:{name}"));
+    }
+    Ok(())
+}
+
+fn credentials(user: &str, password: &str) -> Answer<Vec<Upsertion>> {
+    if [ANONYMOUS, WILDCARD].contains(&user) || user.contains(':') {
+        return Err(invalid(format!("user {user:?} can't have a password: the name is reserved or contains a colon")));
+    }
+    if !PASSWORD_BYTES.contains(&password.len()) {
+        return Err(invalid(format!("the password must have {} to {} bytes", PASSWORD_BYTES.start(), PASSWORD_BYTES.end())));
+    }
+    let one = |scram: Scram| {
+        let (salt, iterations) = (random::<16>()?.to_vec(), Credential::ITERATIONS_MIN);
+        let salted_password = scram.salted_password(password, &salt, iterations);
+        Ok(Upsertion { user: user.to_owned(), mechanism: scram.number(), iterations: iterations.get().cast_signed(), salt, salted_password })
+    };
+    Scram::ALL.into_iter().map(one).collect()
+}

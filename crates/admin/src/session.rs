@@ -1,0 +1,128 @@
+//! `/v1/session`: login, logout, and the rights of the caller. Sessions are stored as hashes in the metadata, so they
+//! are valid on every node and survive restarts.
+
+use crate::about::About;
+use crate::access::{Caller, NewToken, Proof, Right, random};
+use crate::answer::{Answer, Body};
+use crate::api::Api;
+use crate::authentication::{Peer, SESSION_COOKIE, challenge};
+use crate::authorization::Need;
+use crate::ports::Node;
+use crate::query::Query;
+use axum::extract::State;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use millstream_metadata::access::{DeleteToken, Operation};
+use millstream_task::Error;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+pub const PATH: &str = "/v1/session";
+/// Size limit of a login, which clients send before they are authenticated.
+pub const BODY_BYTES_MAX: usize = 8 << 10;
+/// Lifetime of a session of the command line.
+const BEARER_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+
+pub fn routes() -> Api {
+    let session = json!({"needs_login": true, "oidc": false, "user": null});
+    let show_about = About::new("Get the ways to log in and, after a login, the caller's name and role.");
+    let login_about = About::new("Log in with a password. The session is returned as a cookie, or as a bearer token.")
+        .takes::<Login>(json!({"user": "ann", "password": "secret", "bearer": false}));
+    let rights_about = About::new("Get the rights of the caller on the topic and the group of a name.")
+        .query("name", "Name of the topic or group.")
+        .shows(json!({"read": true, "write": false, "alter": false, "alter_configs": false, "delete": false, "change_group": false}));
+    let limited = axum::handler::Handler::layer(login, axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX));
+    Api::default()
+        .get(PATH, show, show_about.needs(Need::Nothing).shows(session))
+        .post(PATH, limited, login_about.needs(Need::Nothing).shows(json!({"user": "ann"})))
+        .delete(PATH, logout, About::new("End the session.").needs(Need::Login).status(204))
+        .get("/v1/session/rights", rights, rights_about.needs(Need::Login))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Login {
+    user: String,
+    password: String,
+    /// Returns the session in the field `token` instead of a cookie. It lasts 30 days.
+    #[serde(default)]
+    bearer: bool,
+}
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+async fn show(State(node): State<Arc<Node>>, caller: Caller) -> Json<Value> {
+    let access = &node.access;
+    let mut session = json!({"needs_login": access.needs_login(), "oidc": node.oidc.is_some(), "user": null});
+    if !caller.lacks_login() {
+        session["user"] = json!({
+            "name": caller.name(),
+            "role": access.config.authorizer.role(&access.image(), caller.name()),
+            "has_password": access.passwords.has_user(&access.image(), caller.name()),
+            "is_admin": caller.may(Right::Admin),
+            "sees_cluster": caller.may(Right::DescribeCluster),
+            "creates_topics": caller.may_on_some_topic(Operation::Create),
+            "writes_topics": caller.may_on_some_topic(Operation::Write),
+        });
+        session["is_enforced"] = json!(access.is_enforced());
+    }
+    Json(session)
+}
+
+async fn rights(caller: Caller, Query(Named { name }): Query<Named>) -> Json<Value> {
+    Json(json!({
+        "read": caller.may(Right::Read(&name)), "write": caller.may(Right::Write(&name)),
+        "alter": caller.may(Right::Alter(&name)), "alter_configs": caller.may(Right::AlterConfigs(&name)),
+        "delete": caller.may(Right::Delete(&name)), "change_group": caller.may(Right::ChangeGroup(&name)),
+    }))
+}
+
+async fn login(
+    State(node): State<Arc<Node>>,
+    Extension(peer): Extension<Peer>,
+    headers: HeaderMap,
+    Body(login): Body<Login>,
+) -> Answer<Response> {
+    let caller = match node.access.check_password(&login.user, &login.password, peer.address).await {
+        Ok(caller) => caller,
+        Err(error) => return Ok(challenge(PATH, error)),
+    };
+    let lifetime = if login.bearer { BEARER_LIFETIME } else { node.access.config.session_lifetime };
+    let secret = begin(&node, &caller, "session-", lifetime).await?;
+    if login.bearer {
+        return Ok(Json(json!({"user": login.user, "token": secret})).into_response());
+    }
+    // The origin reveals a proxy that terminates TLS.
+    let is_secure = peer.has_tls || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    Ok(([set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)], Json(json!({"user": login.user}))).into_response())
+}
+
+async fn logout(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Response> {
+    if let Proof::Token { sha256, is_session: true } = &caller.identity.proof
+        && let Some(token) = node.access.token(sha256)
+    {
+        node.access.ask(DeleteToken { name: token.name }).await?;
+    }
+    Ok((StatusCode::NO_CONTENT, [set_cookie(SESSION_COOKIE, "", Duration::ZERO, false)]).into_response())
+}
+
+/// Stores a session whose name starts with `prefix`, and returns its secret.
+pub async fn begin(node: &Node, caller: &Caller, prefix: &str, lifetime: Duration) -> Result<String, Error> {
+    let name = format!("{prefix}{}", hex::encode(random::<12>()?));
+    let secret = node.access.issue(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true }).await?;
+    caller.changed("login", &format!("user:{}", caller.name()));
+    Ok(secret)
+}
+
+/// Returns the header for a cookie that scripts cannot read. Requests from other sites carry it only for a followed link.
+pub fn set_cookie(name: &str, value: &str, lifetime: Duration, is_secure: bool) -> (HeaderName, String) {
+    let secure = if is_secure { "; Secure" } else { "" };
+    (header::SET_COOKIE, format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs()))
+}
