@@ -53,7 +53,8 @@ impl About {
             queries: Vec::new(),
             request: None,
             answer: None,
-            schemas: Vec::new(), policy: Policy::ADMIN,
+            schemas: Vec::new(),
+            policy: Policy::ADMIN,
         }
     }
 

@@ -87,6 +87,16 @@ impl Access {
         self.caller(principal.strip_prefix("User:").unwrap_or(principal), from, Proof::Certificate)
     }
 
+    /// Returns a caller that another node of the cluster has authenticated.
+    #[must_use]
+    pub fn forwarded(self: &Arc<Self>, user: &str, from: IpAddr) -> Caller {
+        let has_password = self.passwords.has_user(&self.image(), user);
+        match user {
+            ANONYMOUS => self.anonymous(from),
+            _ => self.caller(user, from, if has_password { Proof::Password } else { Proof::Certificate }),
+        }
+    }
+
     /// Authenticates a user by password.
     ///
     /// # Errors
@@ -168,7 +178,8 @@ impl Access {
     pub(crate) async fn issue(&self, token: NewToken<'_>) -> Result<String, Error> {
         let NewToken { name, user, lifetime, is_session } = token;
         let (secret, created_ms) = (format!("{TOKEN_PREFIX}{}", random_text()?), self.now_ms());
-        let expires_ms = lifetime.map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
+        let expires_ms =
+            lifetime.map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
         let token = Token { name, user: user.to_owned(), sha256: digest(&secret), created_ms, expires_ms, is_session };
         self.ask(CreateToken(token)).await?;
         Ok(secret)

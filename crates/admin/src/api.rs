@@ -72,7 +72,7 @@ impl Api {
 
     /// Builds the router and adds the route of the OpenAPI document.
     pub fn into_router(mut self) -> Router<Arc<Node>> {
-self.operations.push(document_operation());
+        self.operations.push(document_operation());
         let document = Arc::new(openapi::document(&self.operations));
         let show = move || {
             let document = document.clone();

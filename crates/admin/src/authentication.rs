@@ -5,12 +5,12 @@ use crate::access::{Access, Caller, Identity};
 use crate::answer::{Refusal, refuse};
 use crate::authorization::{Need, Needs};
 use crate::ports::Node;
+use axum::Extension;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use axum::Extension;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_task::Error;
@@ -102,7 +102,10 @@ async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<
     }
     // Browsers also send the cookie for pages at other ports of this host. These cannot set an accepted content type.
     let is_own_page = request.method.is_safe() || request.headers.contains_key(header::CONTENT_TYPE);
-    if needs_login && is_own_page && let Some(secret) = cookie(&request.headers, SESSION_COOKIE) {
+    if needs_login
+        && is_own_page
+        && let Some(secret) = cookie(&request.headers, SESSION_COOKIE)
+    {
         return access.check_token(secret, peer.address);
     }
     let caller = match &peer.principal {
@@ -119,7 +122,9 @@ async fn by_header(access: &Arc<Access>, value: &str, from: IpAddr) -> Result<Ca
     }
     let decoded = STANDARD.decode(credentials.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
-        Some((user, password)) if scheme.eq_ignore_ascii_case("basic") => access.check_password(user, password, from).await,
+        Some((user, password)) if scheme.eq_ignore_ascii_case("basic") => {
+            access.check_password(user, password, from).await
+        }
         _ => {
             let message = "the header Authorization is malformed: expected Basic with USER:PASSWORD in base64, or Bearer with a token";
             Err(Error::new(ErrorKind::Unauthorized, message))

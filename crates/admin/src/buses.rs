@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{NewTopic, Node};
 use axum::Json;
 use axum::body::Bytes;
@@ -23,7 +23,10 @@ pub fn routes() -> Api {
     let put_about = About::new(
         "Send CloudEvents to a bus in structured, binary or batched mode. Events with a known id are dropped as duplicates.",
     ).needs(Need::Login);
-    let made = About::new("Create a bus.").needs(Need::Login).takes::<Create>(json!({"name": "shop", "partitions": 3})).status(201);
+    let made = About::new("Create a bus.")
+        .needs(Need::Login)
+        .takes::<Create>(json!({"name": "shop", "partitions": 3}))
+        .status(201);
     Api::default()
         .get("/v1/buses", list, About::new("List the event buses.").needs(Need::Login).shows(json!([row])))
         .post("/v1/buses", create, made.shows(row.clone()))
@@ -51,38 +54,43 @@ struct Create {
 
 async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>> {
     let is_visible = |row: &Value| row["topic"].as_str().is_some_and(|topic| caller.may(Right::Describe(topic)));
-Json(rows(&node).into_iter().filter(is_visible).collect())
+    Json(rows(&node).into_iter().filter(is_visible).collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(create): Body<Create>,
+) -> Answer<(StatusCode, Json<Value>)> {
     let topic =
         NewTopic { name: node.buses.topic(&create.name), partitions: create.partitions, configs: BTreeMap::new() };
     caller.require(Right::Create(&topic.name))?;
-node.cluster.create_topic(topic).await?;
-caller.changed("create", &format!("bus:{}", create.name));
+    node.cluster.create_topic(topic).await?;
+    caller.changed("create", &format!("bus:{}", create.name));
     Ok((StatusCode::CREATED, Json(one(&node, &create.name)?)))
 }
 
 async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<Value>> {
-caller.require(Right::Describe(&node.buses.topic(&name)))?;
+    caller.require(Right::Describe(&node.buses.topic(&name)))?;
     Ok(Json(one(&node, &name)?))
 }
 
 async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
-caller.require(Right::Delete(&node.buses.topic(&name)))?;
+    caller.require(Right::Delete(&node.buses.topic(&name)))?;
     one(&node, &name)?;
     node.cluster.delete_topic(&node.buses.topic(&name)).await?;
-caller.changed("delete", &format!("bus:{name}"));
+    caller.changed("delete", &format!("bus:{name}"));
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn put(
-    State(node): State<Arc<Node>>, caller: Caller,
+    State(node): State<Arc<Node>>,
+    caller: Caller,
     Path(name): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Answer<(StatusCode, Json<Value>)> {
-caller.require(Right::Write(&node.buses.topic(&name)))?;
+    caller.require(Right::Write(&node.buses.topic(&name)))?;
     let headers = headers.iter().filter_map(text).collect::<Answer<Vec<(String, String)>>>()?;
     let (accepted, duplicates) = node.buses.put(&name, &headers, body).await?;
     Ok((StatusCode::ACCEPTED, Json(json!({"accepted": accepted, "duplicates": duplicates}))))

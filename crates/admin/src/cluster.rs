@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::Answer;
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{BrokerRow, Node};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -20,7 +20,11 @@ pub fn routes() -> Api {
     );
     let remove = About::new("Remove a stopped node, which must not be needed for any partition.").status(204);
     Api::default()
-        .get("/v1/cluster", status, About::new("List the nodes.").needs(Need::Login).gives::<Vec<BrokerRow>>(json!([row])))
+        .get(
+            "/v1/cluster",
+            status,
+            About::new("List the nodes.").needs(Need::Login).gives::<Vec<BrokerRow>>(json!([row])),
+        )
         .get("/v1/cluster/join-token", join_token, token.shows(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }

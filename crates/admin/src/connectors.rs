@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::Caller;
-use crate::authorization::Need;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::deployments::{Deploy, deploy, require_stored};
 use crate::ports::Node;
 use axum::Json;
@@ -24,9 +24,11 @@ pub fn routes() -> Api {
     let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic."});
     let schema = json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
     let settings_about = About::new("Get the JSON Schema of a connector type's settings.").needs(Need::Login);
-    let create_about = About::new("Create a connector, or change its settings.").needs(Need::Login).takes::<Connector>(named.clone());
-    let validate_about =
-        About::new("Check a connector's settings without creating anything.").needs(Need::Login).takes::<Connector>(named);
+    let create_about =
+        About::new("Create a connector, or change its settings.").needs(Need::Login).takes::<Connector>(named.clone());
+    let validate_about = About::new("Check a connector's settings without creating anything.")
+        .needs(Need::Login)
+        .takes::<Connector>(named);
     Api::default()
         .get("/v1/connector-types", types, types_about.shows(json!([kind])))
         .get("/v1/connector-types/{name}", settings, settings_about.gives::<Value>(schema))
@@ -56,16 +58,24 @@ async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> An
     })
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(connector): Body<Connector>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(connector): Body<Connector>,
+) -> Answer<(StatusCode, Json<Value>)> {
     let spec = Value::Object(connector.spec);
     deploy(&node, &caller, DeploymentKind::Connector, Body(Deploy { name: connector.name, spec })).await
 }
 
-async fn validate(State(node): State<Arc<Node>>, caller: Caller, Body(connector): Body<Connector>) -> Answer<Json<Value>> {
+async fn validate(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(connector): Body<Connector>,
+) -> Answer<Json<Value>> {
     let key = DeploymentKey { kind: DeploymentKind::Connector, name: connector.name.clone() };
     let spec = Value::Object(connector.spec);
-require_stored(&node, &caller, &key)?;
-caller.require_deployment(&key, &spec)?;
-node.host.validate(&key, spec).await?;
+    require_stored(&node, &caller, &key)?;
+    caller.require_deployment(&key, &spec)?;
+    node.host.validate(&key, spec).await?;
     Ok(Json(json!({"name": connector.name, "valid": true})))
 }

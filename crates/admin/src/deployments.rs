@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::Caller;
-use crate::authorization::Need;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::Node;
 use crate::position::TopicPosition;
 use axum::Json;
@@ -31,8 +31,9 @@ pub fn routes() -> Api {
 fn of(path: &str, kind: DeploymentKind) -> Api {
     let key = move |name: String| DeploymentKey { kind, name };
     let list = move |State(node): State<Arc<Node>>, caller: Caller| async move { Json(rows(&node, &caller, kind)) };
-    let describe =
-        move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
+    let describe = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
+        describe(&node, &caller, &key(name))
+    };
     let delete = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
@@ -40,10 +41,13 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
         audit(&caller, "delete", &key);
         Answer::Ok(StatusCode::NO_CONTENT)
     };
-    let act = move |State(node): State<Arc<Node>>, caller: Caller,
+    let act = move |State(node): State<Arc<Node>>,
+                    caller: Caller,
                     Path((name, verb)): Path<(String, String)>,
                     body: axum::body::Bytes| async move { act(&node, &caller, key(name), &verb, &body).await };
-    let logs = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move { logs(&node, &caller, &key(name)) };
+    let logs = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
+        logs(&node, &caller, &key(name))
+    };
     let about = RouteDescriptions { kind: kind.word() };
     let one = format!("{path}/{{name}}");
     Api::default()
@@ -76,7 +80,7 @@ impl RouteDescriptions {
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
         described["may_change"] = json!(true);
-described["status"] = json!({});
+        described["status"] = json!({});
         described["history"] = json!([]);
         About::new(format!("Show a {}: its spec, tasks, progress, last error and earlier generations.", self.kind))
             .shows(described)
@@ -108,7 +112,8 @@ described["status"] = json!({});
 /// Describes the route that deploys a `kind`.
 pub fn deploy_about(kind: &str, name: &str, spec: Value) -> About {
     About::new(format!("Deploy a {kind}, or the next generation of an existing one."))
-        .needs(Need::Login).takes::<Deploy>(json!({"name": name, "spec": spec}))
+        .needs(Need::Login)
+        .takes::<Deploy>(json!({"name": name, "spec": spec}))
         .status(201)
         .shows(json!({"name": name, "generation": 1}))
 }
@@ -246,7 +251,8 @@ pub struct Deploy {
 
 /// Stores the next generation of a deployment and returns its number.
 pub async fn deploy(
-    node: &Node, caller: &Caller,
+    node: &Node,
+    caller: &Caller,
     kind: DeploymentKind,
     Body(deploy): Body<Deploy>,
 ) -> Answer<(StatusCode, Json<Value>)> {

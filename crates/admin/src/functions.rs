@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::deployments::{Deploy, deploy, deploy_about};
 use crate::ports::Node;
 use axum::Json;
@@ -19,7 +19,8 @@ use std::sync::Arc;
 pub fn routes() -> Api {
     let hash = "fe7f4635791dfd8fe2ad31b26c5fd1f2d76fc9e54b3204b8ca5fa1c121da4bc3";
     let spec = json!({"component": hash, "inputs": ["orders"], "outputs": ["discounted"], "settings": {"min": 100}});
-    let upload_about = About::new("Upload a Wasm component. The returned hash identifies it in a function's spec.").needs(Need::Login);
+    let upload_about =
+        About::new("Upload a Wasm component. The returned hash identifies it in a function's spec.").needs(Need::Login);
     Api::default()
         .put(
             "/v1/components",
@@ -32,14 +33,18 @@ pub fn routes() -> Api {
         .post("/v1/functions", create, deploy_about("function", "discount", spec))
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, body: Body<Deploy>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    body: Body<Deploy>,
+) -> Answer<(StatusCode, Json<Value>)> {
     deploy(&node, &caller, DeploymentKind::Function, body).await
 }
 
 async fn upload(State(node): State<Arc<Node>>, caller: Caller, request: Request) -> Answer<(StatusCode, Json<Value>)> {
     if !caller.may_on_some_topic(Operation::Write) {
- caller.require(Right::Admin)?;
-}
+        caller.require(Right::Admin)?;
+    }
     let without = || {
         Refusal(Error::new(
             ErrorKind::Invalid,
@@ -57,6 +62,6 @@ async fn upload(State(node): State<Arc<Node>>, caller: Caller, request: Request)
     let component = axum::body::to_bytes(request.into_body(), limit).await.map_err(too_large)?;
     let bytes = component.len();
     let hash = components.put(component).await?;
-caller.changed("upload", &format!("component:{hash}"));
+    caller.changed("upload", &format!("component:{hash}"));
     Ok((StatusCode::CREATED, Json(json!({"hash": hash, "bytes": bytes}))))
 }

@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{GroupDetail, GroupRow, Node};
 use crate::reset::{self, Done, Reset};
 use axum::Json;
@@ -24,11 +24,29 @@ pub fn routes() -> Api {
     let moved = json!({"group": "billing", "applied": false, "partitions": [{"topic": "orders", "partition": 0, "old_offset": 383,
         "new_offset": 0, "read_again": 383, "skipped": 0}]});
     let reset_about =
-        About::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.").needs(Need::Named(|name| Right::ChangeGroup(name))).unaudited();
+        About::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.")
+            .needs(Need::Named(|name| Right::ChangeGroup(name)))
+            .unaudited();
     Api::default()
-        .get("/v1/groups", list, About::new("List the consumer groups.").needs(Need::Login).gives::<Vec<GroupRow>>(json!([row])))
-        .get("/v1/groups/{name}", describe, About::new("Show a group.").needs(Need::Named(|name| Right::DescribeGroup(name))).gives::<GroupDetail>(detail))
-        .delete("/v1/groups/{name}", delete, About::new("Delete a group without members.").needs(Need::Named(|name| Right::ChangeGroup(name))).status(204))
+        .get(
+            "/v1/groups",
+            list,
+            About::new("List the consumer groups.").needs(Need::Login).gives::<Vec<GroupRow>>(json!([row])),
+        )
+        .get(
+            "/v1/groups/{name}",
+            describe,
+            About::new("Show a group.")
+                .needs(Need::Named(|name| Right::DescribeGroup(name)))
+                .gives::<GroupDetail>(detail),
+        )
+        .delete(
+            "/v1/groups/{name}",
+            delete,
+            About::new("Delete a group without members.")
+                .needs(Need::Named(|name| Right::ChangeGroup(name)))
+                .status(204),
+        )
         .post(
             "/v1/groups/{name}/reset",
             reset,
@@ -45,7 +63,11 @@ async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Json<Vec<
     Ok(Json(rows))
 }
 
-async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<GroupDetail>> {
+async fn describe(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Answer<Json<GroupDetail>> {
     let mut group = node.groups.describe(&name).await?;
     hide_topics(&caller, &mut group.row);
     group.offsets.retain(|offset| group.row.topics.contains_key(&offset.topic));
@@ -62,7 +84,8 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answ
 }
 
 async fn reset(
-    State(node): State<Arc<Node>>, caller: Caller,
+    State(node): State<Arc<Node>>,
+    caller: Caller,
     Path(name): Path<String>,
     Body(request): Body<Reset>,
 ) -> Answer<Json<Done>> {

@@ -2,8 +2,8 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::Node;
 use axum::Extension;
 use axum::extract::State;

@@ -3,8 +3,8 @@
 
 use crate::access::Caller;
 use crate::answer::refuse;
-use crate::{authentication, session};
 use crate::ports::Node;
+use crate::{authentication, session};
 use async_trait::async_trait;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -48,7 +48,10 @@ pub async fn pass_on(State(node): State<Arc<Node>>, caller: Caller, mut request:
     let path = path.to_owned();
     let answered = match node.home.connect().await {
         Ok(None) => return next.run(request).await,
-        Ok(Some(connection)) => { authentication::forward(&caller, request.headers_mut()); connection.send(request).await }
+        Ok(Some(connection)) => {
+            authentication::forward(&caller, request.headers_mut());
+            connection.send(request).await
+        }
         Err(error) => Err(error),
     };
     answered.unwrap_or_else(|error| refuse(&path, error))

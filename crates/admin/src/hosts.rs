@@ -41,7 +41,8 @@ impl Hosts {
         let host = normal(host);
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(&host);
         let is_private = || !host.contains('.') || PRIVATE_ENDINGS.iter().any(|ending| host.ends_with(ending));
-        self.has_tls || address.parse::<IpAddr>().is_ok()
+        self.has_tls
+            || address.parse::<IpAddr>().is_ok()
             || host == "localhost"
             || host.ends_with(".localhost")
             || self.names.contains(&host)

@@ -7,12 +7,9 @@
 mod about;
 mod access;
 mod answer;
+mod api;
 mod authentication;
 mod authorization;
-mod oidc;
-mod permissions;
-mod session;
-mod api;
 mod buses;
 mod cluster;
 mod connectors;
@@ -25,7 +22,9 @@ mod health;
 mod home;
 mod hosts;
 mod meter;
+mod oidc;
 mod openapi;
+mod permissions;
 mod ports;
 mod position;
 mod query;
@@ -33,6 +32,7 @@ mod records;
 mod registry;
 mod reset;
 mod rules;
+mod session;
 mod slow_body;
 mod sql;
 mod tier;
@@ -41,9 +41,9 @@ mod traffic;
 
 pub use access::{Access, AccessConfig, Caller, Right};
 pub use authentication::Peer;
-pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use home::{Connection, Home};
 pub use hosts::Hosts;
+pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use ports::{
     AlterTopic, BrokerRow, Buses, Cluster, Components, Condition, ConnectorTypes, Format, GroupDetail, GroupMember,
     GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, PartitionDetail, QueryAnswer, Schemas,
@@ -64,7 +64,10 @@ const JSON_BYTES_MAX: usize = 8 << 20;
 fn api() -> api::Api {
     api::Api::default()
         .merge(health::routes())
-        .merge(session::routes()).merge(oidc::routes()).merge(permissions::routes()).merge(topics::routes())
+        .merge(session::routes())
+        .merge(oidc::routes())
+        .merge(permissions::routes())
+        .merge(topics::routes())
         .merge(records::routes())
         .merge(groups::routes())
         .merge(deployments::routes())
@@ -87,7 +90,9 @@ pub fn router(node: Arc<Node>) -> Router {
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(from_fn_with_state(needs.clone(), authorization::enforce)).layer(from_fn_with_state(node.clone(), home::pass_on)).layer(from_fn_with_state((node.clone(), needs), authentication::of_client))
+        .layer(from_fn_with_state(needs.clone(), authorization::enforce))
+        .layer(from_fn_with_state(node.clone(), home::pass_on))
+        .layer(from_fn_with_state((node.clone(), needs), authentication::of_client))
         .layer(from_fn_with_state(node.clone(), slow_body::limit))
         .layer(from_fn_with_state((node.clone(), types), cross_site::refuse_cross_site))
         .layer(from_fn_with_state(node.clone(), meter::measure))
@@ -96,17 +101,21 @@ pub fn router(node: Arc<Node>) -> Router {
 
 /// Builds the router for requests that another node has checked and passed on.
 pub fn router_for_nodes(node: Arc<Node>) -> Router {
-let api = api(); let needs = Arc::new(api.needs()); api.into_router()
+    let api = api();
+    let needs = Arc::new(api.needs());
+    api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(from_fn_with_state(needs, authorization::enforce)).layer(from_fn_with_state(node.clone(), authentication::of_node)).layer(from_fn_with_state(node.clone(), home::only_at_home))
+        .layer(from_fn_with_state(needs, authorization::enforce))
+        .layer(from_fn_with_state(node.clone(), authentication::of_node))
+        .layer(from_fn_with_state(node.clone(), home::only_at_home))
         .layer(from_fn_with_state(node.clone(), meter::measure))
         .with_state(node)
 }
 
 /// Builds the router of the probe listener: health and metrics without authentication.
 pub fn router_for_probes(node: Arc<Node>) -> Router {
-health::routes().into_router().with_state(node)
+    health::routes().into_router().with_state(node)
 }
 
 #[cfg(test)]

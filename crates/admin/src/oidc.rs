@@ -88,7 +88,12 @@ impl Oidc {
     /// The TLS library cannot start.
     pub fn new(config: OidcConfig) -> Result<Self, Error> {
         let client = Client::builder().timeout(REQUEST_TIME_MAX).redirect(reqwest::redirect::Policy::none()).build();
-        Ok(Self { config, client: client.map_err(unusable)?, discovery: OnceCell::new(), requests: Semaphore::new(REQUESTS_MAX) })
+        Ok(Self {
+            config,
+            client: client.map_err(unusable)?,
+            discovery: OnceCell::new(),
+            requests: Semaphore::new(REQUESTS_MAX),
+        })
     }
 
     async fn discover(&self) -> Result<&Discovery, Error> {
@@ -159,9 +164,11 @@ impl Oidc {
 
 pub fn routes() -> Api {
     let about = |summary| About::new(summary).needs(Need::Nothing).status(303);
-    Api::default()
-        .get("/v1/session/oidc", begin, about("Send the browser to the OpenID provider for a login."))
-        .get(OIDC_CALLBACK, finish, about("Finish a login at the OpenID provider and send the browser to the console."))
+    Api::default().get("/v1/session/oidc", begin, about("Send the browser to the OpenID provider for a login.")).get(
+        OIDC_CALLBACK,
+        finish,
+        about("Finish a login at the OpenID provider and send the browser to the console."),
+    )
 }
 
 #[derive(Deserialize, Default)]
@@ -189,13 +196,20 @@ async fn begin(State(node): State<Arc<Node>>) -> Answer<Response> {
         ("code_challenge_method", "S256"),
     ];
     let url = Url::parse_with_params(&oidc.discover().await?.authorization_endpoint, parameters).map_err(unusable)?;
-    Ok(([set_cookie(LOGIN_COOKIE, &secret, LOGIN_TIME_MAX, oidc.is_secure())], Redirect::to(url.as_str())).into_response())
+    Ok(([set_cookie(LOGIN_COOKIE, &secret, LOGIN_TIME_MAX, oidc.is_secure())], Redirect::to(url.as_str()))
+        .into_response())
 }
 
-async fn finish(State(node): State<Arc<Node>>, before: Caller, headers: HeaderMap, Query(callback): Query<Callback>) -> Answer<Response> {
+async fn finish(
+    State(node): State<Arc<Node>>,
+    before: Caller,
+    headers: HeaderMap,
+    Query(callback): Query<Callback>,
+) -> Answer<Response> {
     let (oidc, access) = (provider(&node)?, &node.access);
     let secret = cookie(&headers, LOGIN_COOKIE).filter(|secret| derive("state", secret) == callback.state);
-    let secret = secret.ok_or_else(|| refused("it took too long, or did not begin in this browser at this host name"))?;
+    let secret =
+        secret.ok_or_else(|| refused("it took too long, or did not begin in this browser at this host name"))?;
     if !callback.error.is_empty() {
         return Err(refused(format!("the provider answered {:?}", callback.error)).into());
     }

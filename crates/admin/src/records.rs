@@ -16,9 +16,9 @@ use self::select::{Selection, Source};
 use self::translate::{Decode, Decoder};
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::{Answer, invalid, not_found};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::Node;
 use crate::position::TopicPosition;
 use crate::query::Query;
@@ -116,7 +116,8 @@ struct Consume {
 }
 
 async fn consume(
-    State(node): State<Arc<Node>>, caller: Caller,
+    State(node): State<Arc<Node>>,
+    caller: Caller,
     Path(name): Path<String>,
     Query(query): Query<Consume>,
 ) -> Answer<Response> {
@@ -149,15 +150,18 @@ async fn consume(
     let cursors = ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect();
     let decoder = Decoder::new(&name, query.decode, node.lookup.clone());
     let left = query.limit.unwrap_or(u64::MAX);
-    Ok(lines(caller, Reader {
-        source,
-        cursors,
-        decoder,
-        left,
-        follow: query.follow,
-        unfit: unfit.unwrap_or_default(),
-        counts_unfit: unfit.is_none(),
-    }))
+    Ok(lines(
+        caller,
+        Reader {
+            source,
+            cursors,
+            decoder,
+            left,
+            follow: query.follow,
+            unfit: unfit.unwrap_or_default(),
+            counts_unfit: unfit.is_none(),
+        },
+    ))
 }
 
 impl Consume {

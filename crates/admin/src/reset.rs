@@ -220,7 +220,7 @@ pub async fn reset(node: &Node, caller: &Caller, group: &str, request: &Reset) -
     }
     let (mut moves, mut offsets) = (Vec::new(), Vec::new());
     for name in &names {
- caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
+        caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
         let (topic, partitions) = named(&*node.topics, name)?;
         let planned = plan(&*node.topics, group, (&topic.name, &partitions), target).await?;
         offsets.extend(partitions.into_iter().zip(&planned).map(|(partition, planned)| CommittedOffset {
@@ -233,7 +233,7 @@ pub async fn reset(node: &Node, caller: &Caller, group: &str, request: &Reset) -
     }
     if !request.dry_run {
         node.topics.commit(group, &offsets).await?;
-caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
+        caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
     }
     Ok(Done { group: group.to_owned(), applied: !request.dry_run, partitions: moves })
 }
@@ -382,6 +382,7 @@ mod tests {
             client_host: "/127.0.0.1".into(),
         };
         let row = GroupRow {
+            topics: Default::default(),
             group: "billing".into(),
             state: "Stable".into(),
             protocol_type: "consumer".into(),

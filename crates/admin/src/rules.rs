@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::Caller;
-use crate::authorization::Need;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::deployments::{Deploy, deploy, deploy_about};
 use crate::ports::Node;
 use axum::Json;
@@ -20,7 +20,8 @@ pub fn routes() -> Api {
     let spec = json!({"input": {"bus": "shop"}, "pattern": {"data": {"amount": [{"numeric": [">", 100]}]}}, "target": {"topic": "big-orders"}});
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
     let verdicts = json!([{"rule": "big", "matches": true, "target": {"topic": "big-orders"}}]);
-    let test_about = About::new("Test which rules match an event. `rule` limits the test to one rule.").needs(Need::Login);
+    let test_about =
+        About::new("Test which rules match an event. `rule` limits the test to one rule.").needs(Need::Login);
     Api::default().post("/v1/rules", create, deploy_about("rule", "big", spec)).post(
         "/v1/rules/test",
         test,
@@ -41,15 +42,25 @@ struct Test {
     spec: Option<Value>,
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, body: Body<Deploy>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    body: Body<Deploy>,
+) -> Answer<(StatusCode, Json<Value>)> {
     deploy(&node, &caller, DeploymentKind::Rule, body).await
 }
 
 async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<Test>) -> Answer<Json<Vec<Value>>> {
     let wanted = |name: &str| test.rule.as_deref().is_none_or(|rule| rule == name);
-    let stored =
-        node.host.deployments().into_iter().filter(|one| one.key.kind == DeploymentKind::Rule && wanted(&one.key.name) && caller.sees(one));
-    let rules: Vec<(String, Value)> = match &test.spec { Some(spec) => vec![("draft".to_owned(), spec.clone())], None => stored.map(|one| (one.key.name, one.spec)).collect() };
+    let stored = node
+        .host
+        .deployments()
+        .into_iter()
+        .filter(|one| one.key.kind == DeploymentKind::Rule && wanted(&one.key.name) && caller.sees(one));
+    let rules: Vec<(String, Value)> = match &test.spec {
+        Some(spec) => vec![("draft".to_owned(), spec.clone())],
+        None => stored.map(|one| (one.key.name, one.spec)).collect(),
+    };
     if let (Some(rule), true) = (&test.rule, rules.is_empty()) {
         return Err(crate::answer::not_found(format!("rule {rule:?} does not exist")));
     }

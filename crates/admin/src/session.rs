@@ -100,7 +100,8 @@ async fn login(
         return Ok(Json(json!({"user": login.user, "token": secret})).into_response());
     }
     // The origin reveals a proxy that terminates TLS.
-    let is_secure = peer.has_tls || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    let is_secure =
+        peer.has_tls || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     Ok(([set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)], Json(json!({"user": login.user}))).into_response())
 }
 
@@ -116,7 +117,8 @@ async fn logout(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Respons
 /// Stores a session whose name starts with `prefix`, and returns its secret.
 pub async fn begin(node: &Node, caller: &Caller, prefix: &str, lifetime: Duration) -> Result<String, Error> {
     let name = format!("{prefix}{}", hex::encode(random::<12>()?));
-    let secret = node.access.issue(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true }).await?;
+    let secret =
+        node.access.issue(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true }).await?;
     caller.changed("login", &format!("user:{}", caller.name()));
     Ok(secret)
 }
@@ -124,5 +126,8 @@ pub async fn begin(node: &Node, caller: &Caller, prefix: &str, lifetime: Duratio
 /// Returns the header for a cookie that scripts cannot read. Requests from other sites carry it only for a followed link.
 pub fn set_cookie(name: &str, value: &str, lifetime: Duration, is_secure: bool) -> (HeaderName, String) {
     let secure = if is_secure { "; Secure" } else { "" };
-    (header::SET_COOKIE, format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs()))
+    (
+        header::SET_COOKIE,
+        format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs()),
+    )
 }

@@ -8,9 +8,9 @@
 
 use crate::about::About;
 use crate::access::Caller;
-use crate::authorization::Need;
 use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{Format, LeftOut, Node, QueryAnswer, Sql};
 use axum::Json;
 use axum::extract::State;
@@ -181,7 +181,11 @@ fn last_words(format: Format, error: Error) -> Result<Bytes, Error> {
     }
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(create): Body<Create>,
+) -> Answer<(StatusCode, Json<Value>)> {
     let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;
     Ok((StatusCode::CREATED, Json(json!({"name": name, "generation": generation}))))
 }

@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{Node, TierRow};
 use axum::Json;
 use axum::extract::State;
@@ -24,7 +24,9 @@ pub fn routes() -> Api {
         .get(
             "/v1/tier",
             status,
-            About::new("Show the local and remote storage of each partition.").needs(Need::Login).gives::<Vec<TierRow>>(json!([row])),
+            About::new("Show the local and remote storage of each partition.")
+                .needs(Need::Login)
+                .gives::<Vec<TierRow>>(json!([row])),
         )
         .post(
             "/v1/tier/offload",

@@ -2,9 +2,9 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::answer::{Answer, Body, invalid};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{AlterTopic, NewTopic, Node, TopicDetail, TopicRow};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -27,22 +27,43 @@ pub fn routes() -> Api {
         "high_watermark": 400, "bytes": 16033}]);
     let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "3600000"}});
     let change = json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});
-    let made = About::new("Create a topic.").needs(Need::Login).takes::<NewTopic>(new).status(201).gives::<TopicDetail>(detail.clone());
-    let altered =
-        About::new("Set topic options (null restores the default) or add partitions.").needs(Need::Login).takes::<AlterTopic>(change);
+    let made = About::new("Create a topic.")
+        .needs(Need::Login)
+        .takes::<NewTopic>(new)
+        .status(201)
+        .gives::<TopicDetail>(detail.clone());
+    let altered = About::new("Set topic options (null restores the default) or add partitions.")
+        .needs(Need::Login)
+        .takes::<AlterTopic>(change);
     Api::default()
         .get("/v1/topics", list, About::new("List the topics.").needs(Need::Login).gives::<Vec<TopicRow>>(json!([row])))
         .post("/v1/topics", create, made)
-        .get("/v1/topics/{name}", describe, About::new("Show a topic.").needs(Need::Named(|name| Right::Describe(name))).gives::<TopicDetail>(detail.clone()))
+        .get(
+            "/v1/topics/{name}",
+            describe,
+            About::new("Show a topic.")
+                .needs(Need::Named(|name| Right::Describe(name)))
+                .gives::<TopicDetail>(detail.clone()),
+        )
         .patch("/v1/topics/{name}", alter, altered.gives::<TopicDetail>(detail))
-        .delete("/v1/topics/{name}", delete, About::new("Delete a topic and all its records.").needs(Need::Named(|name| Right::Delete(name))).status(204))
+        .delete(
+            "/v1/topics/{name}",
+            delete,
+            About::new("Delete a topic and all its records.")
+                .needs(Need::Named(|name| Right::Delete(name)))
+                .status(204),
+        )
 }
 
 async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TopicRow>> {
     Json(node.cluster.topics().into_iter().filter(|topic| caller.may(Right::Describe(&topic.name))).collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(topic): Body<NewTopic>) -> Answer<(StatusCode, Json<TopicDetail>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(topic): Body<NewTopic>,
+) -> Answer<(StatusCode, Json<TopicDetail>)> {
     caller.require(Right::Create(&topic.name))?;
     check_cold_storage(&caller, topic.configs.contains_key(COLD_STORAGE))?;
     let created = node.cluster.create_topic(topic).await?;
@@ -50,12 +71,17 @@ async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(topic): Body
     Ok((StatusCode::CREATED, Json(created)))
 }
 
-async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<TopicDetail>> {
+async fn describe(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Answer<Json<TopicDetail>> {
     Ok(Json(visible(&caller, node.cluster.topic(&name).await?)))
 }
 
 async fn alter(
-    State(node): State<Arc<Node>>, caller: Caller,
+    State(node): State<Arc<Node>>,
+    caller: Caller,
     Path(name): Path<String>,
     Body(change): Body<AlterTopic>,
 ) -> Answer<Json<TopicDetail>> {

@@ -4,8 +4,8 @@
 
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::Node;
 use axum::Json;
 use axum::extract::State;
@@ -140,7 +140,8 @@ pub fn routes() -> Api {
         "disk": [{"folder": "/var/lib/millstream", "free_bytes": 50_000_000_000_u64, "used_bytes": 12_000_000_000_u64}]});
     let about = About::new(
         "Get the records and bytes per second of the last hour, the current rates of each topic, and the disk space.",
-    ).needs(Need::Login);
+    )
+    .needs(Need::Login);
     Api::default().get("/v1/traffic", report, about.gives::<Report>(example))
 }
 
@@ -158,8 +159,14 @@ async fn report(State(node): State<Arc<Node>>, caller: Caller) -> Json<Report> {
     let history = node.traffic.0.lock();
     Json(Report {
         interval_seconds: INTERVAL.as_secs(),
-        history: history.points.iter().filter(|_| sees_cluster).map(|(at, sum)| (*at, sum.records_in, sum.bytes_in, sum.bytes_out)).collect(),
-        topics: visible(&caller, &history.topics), last_writes: visible(&caller, &history.last_writes),
+        history: history
+            .points
+            .iter()
+            .filter(|_| sees_cluster)
+            .map(|(at, sum)| (*at, sum.records_in, sum.bytes_in, sum.bytes_out))
+            .collect(),
+        topics: visible(&caller, &history.topics),
+        last_writes: visible(&caller, &history.last_writes),
         disk,
     })
 }
@@ -187,7 +194,7 @@ mod tests {
         assert_eq!(history.points[1].1, Rates { records_in: 6.0, bytes_in: 110.0, bytes_out: 10.0 });
         history.add(20, 10.0, totals(&[("a", [150, 2000, 0])]));
         assert!(history.topics.is_empty());
-assert_eq!(history.last_writes, BTreeMap::from([("a".to_owned(), 10)]));
+        assert_eq!(history.last_writes, BTreeMap::from([("a".to_owned(), 10)]));
     }
 
     #[test]

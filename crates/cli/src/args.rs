@@ -47,6 +47,16 @@ pub enum Command {
     Cluster(commands::cluster::Cluster),
     /// Cold storage: status, offload, recover.
     Tier(commands::tier::Tier),
+    /// Users: create, list, alter, delete.
+    User(commands::user::User),
+    /// Access control lists: create, list, delete.
+    Acl(commands::acl::Acl),
+    /// Quotas of Kafka clients: set, list, delete.
+    Quota(commands::quota::Quota),
+    /// API tokens for programs: create, list, delete.
+    Token(commands::token::Token),
+    /// Logins to nodes: login, list, use, logout.
+    Profile(commands::profile::Profile),
     /// Logs on this machine's disk: check, repair.
     Log(commands::log::Log),
     /// Check this machine and its data folders, and suggest remedies.
@@ -62,8 +72,8 @@ pub enum Command {
 /// Options of every command that calls a running node.
 #[derive(ClapArgs, Clone)]
 pub struct Node {
-    /// The node's HTTP address.
-    #[arg(long, global = true, env = "MILLSTREAM_HTTP", default_value = "127.0.0.1:9080", value_name = "HOST:PORT")]
+    /// The node's HTTP address, with https:// for TLS. `millstream profile` changes the default.
+    #[arg(long, global = true, env = "MILLSTREAM_HTTP", default_value_t = crate::profiles::default_address(), value_name = "HOST:PORT")]
     pub http: String,
     /// The output format: a table, one JSON object per line, or CSV.
     #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table)]

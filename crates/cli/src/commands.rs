@@ -1,5 +1,6 @@
 //! One file for each command: its options and its calls to the node.
 
+pub mod acl;
 pub mod backlog;
 pub mod bus;
 pub mod cluster;
@@ -12,11 +13,15 @@ pub mod doctor;
 pub mod function;
 pub mod group;
 pub mod log;
+pub mod profile;
+pub mod quota;
 pub mod rule;
 pub mod schema;
 pub mod serve;
 pub mod sql;
 pub mod stream;
 pub mod tier;
+pub mod token;
 pub mod topic;
+pub mod user;
 pub mod version;

@@ -1,32 +1,65 @@
 //! A client of the node's HTTP API, which returns the node's own error messages.
 
 use crate::error::Error;
+use crate::profiles::Profile;
+use millstream_types::with_causes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Method, RequestBuilder, Response};
+use reqwest::{Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response};
 use serde_json::Value;
+use std::path::Path;
 
 /// The characters that a path segment has to escape.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 pub struct Client {
-    address: String,
+    profile: Profile,
     inner: reqwest::Client,
+    /// Error of the profile or its files. Every request fails with it.
+    problem: Option<String>,
 }
 
 impl Client {
-    /// Creates a client for `address` (`host:port` or `http://host:port`) without connecting.
+    /// Creates a client for `address` (`host:port` or a URL) with the credentials for it, without connecting.
     #[must_use]
     pub fn new(address: &str) -> Self {
-        let address = address.strip_prefix("http://").unwrap_or(address).trim_end_matches('/');
-        Self { address: address.to_owned(), inner: reqwest::Client::builder().no_proxy().build().unwrap_or_default() }
+        Profile::of(address).and_then(Self::of).unwrap_or_else(|error| Self {
+            profile: Profile::default(),
+            inner: reqwest::Client::new(),
+            problem: Some(error.to_string()),
+        })
+    }
+
+    /// Creates a client with exactly these credentials.
+    pub fn of(profile: Profile) -> Result<Self, Error> {
+        let uses_system_roots = profile.url.starts_with("https:") && profile.ca_file.is_none();
+        let mut builder = reqwest::Client::builder().no_proxy().tls_built_in_root_certs(uses_system_roots);
+        if let Some(path) = &profile.ca_file {
+            let parse = |pem: &[u8]| Certificate::from_pem_bundle(pem).ok().filter(|found| !found.is_empty());
+            builder = pem(path, "certificates", parse)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
+        }
+        if let Some(path) = &profile.certificate {
+            builder =
+                builder.identity(pem(path, "a certificate and its private key", |pem| Identity::from_pem(pem).ok())?);
+        }
+        let inner =
+            builder.build().map_err(|error| Error::Local(format!("can't set up TLS: {}", with_causes(&error))))?;
+        Ok(Self { profile, inner, problem: None })
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        self.inner.request(method, format!("http://{}{path}", self.address))
+        let request = self.inner.request(method, format!("{}{path}", self.profile.url));
+        match &self.profile {
+            Profile { token: Some(token), .. } => request.bearer_auth(token),
+            Profile { user: Some(user), password: Some(password), .. } => request.basic_auth(user, Some(password)),
+            _ => request,
+        }
     }
 
     /// Sends a request. A response without a success status becomes an error with the node's message.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, Error> {
+        if let Some(problem) = &self.problem {
+            return Err(Error::Local(problem.clone()));
+        }
         let response = request.send().await.map_err(|error| self.unreachable(&error))?;
         if response.status().is_success() {
             return Ok(response);
@@ -56,8 +89,20 @@ impl Client {
             reason = inner.to_string();
             source = inner.source();
         }
-        Error::Unreachable { address: self.address.clone(), reason }
+        let address = self.profile.url.trim_start_matches("http://").to_owned();
+        if reason.contains("invalid peer certificate") {
+            return Error::Local(format!(
+                "can't trust {address} ({reason}); use a host name of its certificate, and name its authority with `millstream profile login --ca-file` or MILLSTREAM_CA_FILE"
+            ));
+        }
+        Error::Unreachable { address, reason }
     }
+}
+
+fn pem<T>(path: &Path, expected: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<T, Error> {
+    let content = std::fs::read(path).map_err(|error| Error::file("read", path, &error))?;
+    parse(&content)
+        .ok_or_else(|| Error::Usage(format!("can't use {}: expected {expected} in PEM format", path.display())))
 }
 
 /// Escapes a name for use as one segment of a path.

@@ -7,6 +7,8 @@ mod commands;
 mod error;
 mod http;
 mod output;
+mod profiles;
+mod prompt;
 
 use args::{Args, Command};
 use clap::Parser;
@@ -65,6 +67,11 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Schema(command) => commands::schema::run(command).await,
         Command::Cluster(command) => commands::cluster::run(command).await,
         Command::Tier(command) => commands::tier::run(command).await,
+        Command::User(command) => commands::user::run(command).await,
+        Command::Acl(command) => commands::acl::run(command).await,
+        Command::Quota(command) => commands::quota::run(command).await,
+        Command::Token(command) => commands::token::run(command).await,
+        Command::Profile(command) => commands::profile::run(command).await,
         Command::Log(command) => commands::log::run(command).await,
         Command::Doctor(command) => commands::doctor::run(command).await,
         Command::Completions(_) | Command::Config(_) | Command::Version => Ok(()),

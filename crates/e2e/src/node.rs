@@ -184,15 +184,33 @@ impl Node {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
         let address = format!("http://{}/metrics", self.http);
-        let text = runtime.block_on(async { reqwest::get(address).await?.text().await }).expect("the node answers");
+        let mut request = reqwest::Client::new().get(address);
+        if let Some((user, password)) = self.first_user() {
+            request = request.basic_auth(user, Some(password));
+        }
+        let text = runtime.block_on(async { request.send().await?.text().await }).expect("the node answers");
         let values = text.lines().filter(|line| line.starts_with(series)).filter_map(|line| line.rsplit(' ').next());
         values.map(|value| value.parse::<u64>().expect("a counter is a whole number")).sum()
     }
 
-    /// Runs a command of the binary against this node.
+    /// Returns the name and password of the first user in the node's settings.
+    fn first_user(&self) -> Option<(String, String)> {
+        let users = self.way.settings.iter().find_map(|setting| match setting.split_once('=')? {
+            ("sasl.users", users) => Some(users.replace(',', "\n")),
+            ("sasl.users.file", path) => std::fs::read_to_string(path).ok(),
+            _ => None,
+        })?;
+        users.lines().next()?.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))
+    }
+
+    /// Runs a command of the binary against this node, as the first user in its settings if it has one.
     #[must_use]
     pub fn run(&self, args: &[&str]) -> Output {
-        Command::new(binary()).args(args).env("MILLSTREAM_HTTP", &self.http).output().expect("the binary can be run")
+        let mut command = Command::new(binary());
+        if let Some((user, password)) = self.first_user() {
+            command.env("MILLSTREAM_USER", user).env("MILLSTREAM_PASSWORD", password);
+        }
+        command.args(args).env("MILLSTREAM_HTTP", &self.http).output().expect("the binary can be run")
     }
 
     /// Runs a command that must succeed, and returns its standard output.

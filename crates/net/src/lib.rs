@@ -35,4 +35,4 @@ pub use error::Error;
 pub use handler::{Answer, Authentication, ConnectionContext, Frame, Handler, Part};
 pub use listener::{Listener, Serving, serve};
 pub use rate::Rate;
-pub use tls::{ClientAuth, Tls, TlsFiles};
+pub use tls::{ClientAuth, Tls, TlsFiles, principal};

@@ -132,7 +132,9 @@ impl Tls {
         *seen = found;
     }
 
-    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+    /// Returns an acceptor with the current certificates.
+    #[must_use]
+    pub fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.config.load_full())
     }
 }
@@ -144,7 +146,8 @@ impl fmt::Debug for Tls {
 }
 
 /// Returns the principal of a peer with this certificate chain.
-pub(crate) fn principal(chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
+#[must_use]
+pub fn principal(chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
     Some(format!("User:{}", subject(chain?.first()?)?))
 }
 

@@ -4,11 +4,13 @@ pub(crate) mod advertised;
 mod core;
 mod following;
 pub(crate) mod http;
+mod http_listeners;
 mod workers;
 
 use self::core::Core;
 use self::following::{DynamicListener, Following};
 use self::http::HttpServing;
+use self::http_listeners::HttpListeners;
 use self::workers::Parts;
 use crate::cluster::{HomeFinder, HomeNode, Links};
 use crate::settings::ListenerLimits;
@@ -21,7 +23,6 @@ use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 
 /// Longest time for a connection to finish its current request when the node stops.
 const CONNECTIONS_LIMIT: Duration = Duration::from_secs(5);
@@ -68,9 +69,8 @@ impl Node {
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let places = ConnectionQuota::new(settings.connection_limits(files)?);
         let (listeners, doors) = bind(&runtime, &settings, &places).await?;
-        let http = TcpListener::bind(settings.http).await;
-        let http = http.map_err(|source| Error::Http { address: settings.http, source })?;
-        let http_address = http.local_addr().map_err(|source| Error::Http { address: settings.http, source })?;
+        let http = HttpListeners::bind(&runtime, &settings).await?;
+        let http_address = http.address;
         let metrics = Metrics::new();
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
@@ -97,6 +97,7 @@ impl Node {
             .collect();
         let finder = HomeFinder { quorum: core.quorum.clone(), client: links.client.clone(), runtime: runtime.clone() };
         let parts = Parts {
+            access: core.access("http", &runtime, &settings)?,
             core: core.clone(),
             settings,
             metrics,

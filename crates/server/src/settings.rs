@@ -4,6 +4,7 @@
 mod cluster;
 mod definitions;
 mod folders;
+mod http;
 mod listeners;
 mod pressure;
 mod sources;
@@ -13,6 +14,7 @@ pub(crate) use folders::absolute;
 
 pub use cluster::ClusterSettings;
 pub use definitions::all_definitions;
+pub use http::HttpSecurity;
 pub use listeners::KafkaListener;
 pub(crate) use listeners::ListenerLimits;
 pub use sources::Sources;
@@ -43,7 +45,7 @@ pub enum SettingsError {
     #[error(
         "{name} listens at {address}, which other machines can reach without authentication; \
          {}listen on 127.0.0.1, or allow it with --set allow.unauthenticated.remote=true",
-        if *name == "listeners" { "make it SASL_SSL, or SSL with ssl.client.auth=required (listener.security.protocol.map), " } else { "" }
+        if *name == "listeners" { "make it SASL_SSL, or SSL with ssl.client.auth=required (listener.security.protocol.map), " } else { "give the node users (sasl.users.file) and TLS (ssl.keystore.location), " }
     )]
     OpenToOthers { name: &'static str, address: SocketAddr },
 }
@@ -81,6 +83,7 @@ pub struct Settings {
     pub http: SocketAddr,
     /// Additional host names under which clients reach the HTTP API.
     pub http_hosts: Vec<String>,
+    pub http_security: HttpSecurity,
     /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of topic options.
     pub broker: BTreeMap<String, String>,
     /// Other options of the node, for DescribeConfigs.
@@ -111,7 +114,12 @@ impl Settings {
     /// # Errors
     /// The first unknown name, invalid value, or listener that is open to other machines without explicit permission.
     pub fn load(sources: &Sources) -> Result<Self, SettingsError> {
-        let (values, given) = sources.resolve()?;
+        let (mut values, mut given) = sources.resolve()?;
+        if let Some(address) = &sources.kafka {
+            let listener = listeners::of_flag(&Values(&values, &given), address)?;
+            values.insert("listeners".to_owned(), listener);
+            given.insert("listeners".to_owned());
+        }
         Self::from_values(&Values(&values, &given))
     }
 
@@ -159,8 +167,9 @@ impl Settings {
         let open = values.text("allow.unauthenticated.remote") == "true";
         let listeners = listeners::read(values)?;
         let http = listeners::address("http.listener", values.text("http.listener"))?;
+        let http_security = http::read(values, http)?;
         let unknown = listeners.iter().filter(|one| !one.authenticates()).map(|one| ("listeners", one.address));
-        for (name, address) in unknown.chain([("http.listener", http)]) {
+        for (name, address) in unknown.chain((!http_security.authenticates()).then_some(("http.listener", http))) {
             if !address.ip().is_loopback() && !open {
                 return Err(SettingsError::OpenToOthers { name, address });
             }
@@ -183,6 +192,7 @@ impl Settings {
             tls_reload_interval: Duration::from_millis(values.number("ssl.reload.interval.ms")?),
             http,
             http_hosts: values.list("http.hosts"),
+            http_security,
             broker,
             told: values.told(),
             tier_url,

@@ -35,7 +35,9 @@ impl<'a> Right<'a> {
             Self::Read(topic) => (Operation::Read, Resource::topic(topic)),
             Self::Write(topic) => (Operation::Write, Resource::topic(topic)),
             // As in Kafka, Create on the cluster covers every topic.
-            Self::Create(name) if name != access::AUDIT_TOPIC && permissions.allows(Operation::Create, Resource::CLUSTER) => {
+            Self::Create(name)
+                if name != access::AUDIT_TOPIC && permissions.allows(Operation::Create, Resource::CLUSTER) =>
+            {
                 (Operation::Create, Resource::CLUSTER)
             }
             Self::Create(topic) => (Operation::Create, Resource::topic(topic)),
@@ -170,7 +172,8 @@ impl Caller {
     }
 
     pub(crate) fn require_login(&self) -> Result<(), Error> {
-        let message = "this node needs a login: run `millstream profile login`, or send HTTP Basic credentials or a bearer token";
+        let message =
+            "this node needs a login: run `millstream profile login`, or send HTTP Basic credentials or a bearer token";
         if self.lacks_login() { Err(Error::new(ErrorKind::Unauthorized, message)) } else { Ok(()) }
     }
 

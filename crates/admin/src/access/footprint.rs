@@ -56,7 +56,9 @@ impl Footprint {
     fn of_connector(spec: &Value) -> Self {
         let topics = names(spec, &["topics"]);
         match spec["type"].as_str() {
-            Some("generator") => Self { writes: topics, is_contained: !secret::is_named_in(&spec.to_string()), ..Self::default() },
+            Some("generator") => {
+                Self { writes: topics, is_contained: !secret::is_named_in(&spec.to_string()), ..Self::default() }
+            }
             Some("http-sink" | "object-store") => Self { reads: topics, ..Self::default() },
             _ => Self { writes: topics, ..Self::default() },
         }
@@ -66,7 +68,9 @@ impl Footprint {
         let Ok(rule) = RuleSpec::deserialize(spec) else { return Self::default() };
         let (reads, dead_letters) = (vec![rule.input.topic()], rule.dead_letter_topic().to_owned());
         match rule.target {
-            Target::Topic(topic) => Self { reads, writes: vec![topic, dead_letters], is_contained: true, ..Self::default() },
+            Target::Topic(topic) => {
+                Self { reads, writes: vec![topic, dead_letters], is_contained: true, ..Self::default() }
+            }
             Target::Http(_) => Self { reads, writes: vec![dead_letters], ..Self::default() },
         }
     }
@@ -80,7 +84,8 @@ fn names(spec: &Value, fields: &[&str]) -> Vec<String> {
 }
 
 fn dead_letters(key: &DeploymentKey, spec: &Value) -> Option<String> {
-    let is_set = |field: &str| ErrorPolicy::deserialize(&spec[field]).is_ok_and(|policy| policy == ErrorPolicy::DeadLetter);
+    let is_set =
+        |field: &str| ErrorPolicy::deserialize(&spec[field]).is_ok_and(|policy| policy == ErrorPolicy::DeadLetter);
     let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
     (is_set("on_error") || is_set("errors")).then(|| named.unwrap_or_else(|| format!("{}-dead-letters", key.name)))
 }

@@ -26,7 +26,8 @@ pub struct Throttle(BTreeMap<Key, Duration>);
 impl Throttle {
     /// Returns the time until the next attempt is allowed.
     pub fn wait(&self, user: &str, from: IpAddr, now: Duration) -> Duration {
-        let wait = |(key, rate): (Key, Rate)| Some(self.0.get(&key)?.saturating_sub(now + rate.interval * (rate.burst - 1)));
+        let wait =
+            |(key, rate): (Key, Rate)| Some(self.0.get(&key)?.saturating_sub(now + rate.interval * (rate.burst - 1)));
         limits(user, from).into_iter().filter_map(wait).max().unwrap_or_default()
     }
 

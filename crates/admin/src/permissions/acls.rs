@@ -20,7 +20,8 @@ const ACLS_MAX: usize = 1_000;
 pub fn routes() -> Api {
     let acls = json!([{"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic",
         "pattern_type": "literal", "name": "orders", "host": "*"}]);
-    let about = |summary| About::new(summary).unaudited().takes_any("application/json", acls.clone()).shows(acls.clone());
+    let about =
+        |summary| About::new(summary).unaudited().takes_any("application/json", acls.clone()).shows(acls.clone());
     Api::default()
         .get("/v1/acls", list, About::new("List the ACLs.").shows(acls.clone()))
         .post("/v1/acls", create, about("Create ACLs.").status(201))
@@ -31,7 +32,11 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Acl>> {
     Json(node.access.image().access().acls().cloned().collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(acls): Body<Vec<Acl>>) -> Answer<(StatusCode, Json<Vec<Acl>>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(acls): Body<Vec<Acl>>,
+) -> Answer<(StatusCode, Json<Vec<Acl>>)> {
     check_count(&acls)?;
     let command = CreateAcls(acls.clone());
     // The controller stores the valid ones of a list. A dry run refuses the whole request instead.

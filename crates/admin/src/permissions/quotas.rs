@@ -19,7 +19,11 @@ pub fn routes() -> Api {
     let quota = json!({"entity": {"user": "ann"}, "limits": {"producer_byte_rate": 1_048_576}});
     let list_about = About::new("List the quotas of Kafka clients.").gives::<Vec<Quota>>(json!([quota]));
     let alter_about = About::new("Set or remove quotas of a user, client id or IP address.").unaudited();
-    Api::default().get("/v1/quotas", list, list_about).patch("/v1/quotas", alter, alter_about.takes::<Quota>(quota).status(204))
+    Api::default().get("/v1/quotas", list, list_about).patch(
+        "/v1/quotas",
+        alter,
+        alter_about.takes::<Quota>(quota).status(204),
+    )
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -45,19 +45,28 @@ fn manages(caller: &Caller, token: &Token) -> bool {
 }
 
 async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>> {
-    let time = |ms| Some(chrono::DateTime::from_timestamp_millis(ms)?.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
+    let time =
+        |ms| Some(chrono::DateTime::from_timestamp_millis(ms)?.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
     let row = |token: &Token| json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time)});
     Json(node.access.image().access().tokens().filter(|token| manages(&caller, token)).map(row).collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(create): Body<Create>,
+) -> Answer<(StatusCode, Json<Value>)> {
     let (name, user) = (create.name, create.user.as_deref().unwrap_or(caller.name()));
     // A token that creates tokens would outlive its expiry and its revocation.
-    if user != caller.name() || matches!(caller.identity.proof, Proof::Token { is_session: false, .. } | Proof::Jwt { .. }) {
+    if user != caller.name()
+        || matches!(caller.identity.proof, Proof::Token { is_session: false, .. } | Proof::Jwt { .. })
+    {
         caller.require(Right::Admin)?;
     }
     if !node.access.passwords.has_user(&node.access.image(), user) {
-        return Err(invalid(format!("user {user:?} has no password on this node, so it can't have tokens; create a user for the program")));
+        return Err(invalid(format!(
+            "user {user:?} has no password on this node, so it can't have tokens; create a user for the program"
+        )));
     }
     if create.days == Some(0) {
         return Err(invalid("days is 0: expected at least 1, or no value for a token that does not expire"));
@@ -71,7 +80,8 @@ async fn create(State(node): State<Arc<Node>>, caller: Caller, Body(create): Bod
 async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
     let image = node.access.image();
     let found = image.access().tokens().find(|token| token.name == name && manages(&caller, token));
-    let token = found.ok_or_else(|| not_found(format!("token {name:?} does not exist; `millstream token list` shows yours")))?;
+    let token = found
+        .ok_or_else(|| not_found(format!("token {name:?} does not exist; `millstream token list` shows yours")))?;
     node.access.ask(DeleteToken { name: name.clone() }).await?;
     caller.changed(&format!("delete token {name}"), &format!("user:{}", token.user));
     Ok(StatusCode::NO_CONTENT)

@@ -27,13 +27,20 @@ const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;
 pub fn routes() -> Api {
     let row = json!({"name": "ann", "role": null, "has_password": true, "in_options": false});
     let about = |summary| {
-        About::new(summary).unaudited().takes::<Change>(json!({"password": "a long secret", "role": "write"})).shows(row.clone())
+        About::new(summary)
+            .unaudited()
+            .takes::<Change>(json!({"password": "a long secret", "role": "write"}))
+            .shows(row.clone())
     };
     let delete_about = About::new("Delete a user's password, role, sessions and tokens. The ACLs remain.").status(204);
     Api::default()
         .get("/v1/users", list, About::new("List the users that have a password or a role.").shows(json!([row])))
         .post("/v1/users/{name}", create, about("Create a user for Kafka, HTTP and PostgreSQL.").status(201))
-        .patch("/v1/users/{name}", alter, about("Change the password or role of a user. A new password ends the user's sessions."))
+        .patch(
+            "/v1/users/{name}",
+            alter,
+            about("Change the password or role of a user. A new password ends the user's sessions."),
+        )
         .delete("/v1/users/{name}", delete, delete_about)
 }
 
@@ -69,7 +76,12 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
     Json(names.into_iter().map(|name| row(&node.access, name)).collect())
 }
 
-async fn create(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, Body(change): Body<Change>) -> Answer<(StatusCode, Json<Value>)> {
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    Body(change): Body<Change>,
+) -> Answer<(StatusCode, Json<Value>)> {
     let access = &node.access;
     access.config.authorizer.require_available(&access.image())?;
     if exists(access, &name) {
@@ -77,7 +89,9 @@ async fn create(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<
         return Err(Error::new(ErrorKind::Conflict, message).into());
     }
     if name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        return Err(invalid(format!("the user name is invalid: expected at most {NAME_BYTES_MAX} bytes without control characters")));
+        return Err(invalid(format!(
+            "the user name is invalid: expected at most {NAME_BYTES_MAX} bytes without control characters"
+        )));
     }
     let role = change.role.filter(|role| role != "none");
     if role.is_none() && !access.is_enforced() {
@@ -89,7 +103,12 @@ async fn create(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<
     Ok((StatusCode::CREATED, Json(row(access, &name))))
 }
 
-async fn alter(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, Body(change): Body<Change>) -> Answer<Json<Value>> {
+async fn alter(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    Body(change): Body<Change>,
+) -> Answer<Json<Value>> {
     if !exists(&node.access, &name) {
         return Err(missing(&name));
     }
@@ -102,7 +121,9 @@ async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<
         return Err(invalid(format!("user {name:?} can't delete itself; ask another administrator")));
     }
     if node.access.passwords.is_initial(&name) {
-        return Err(invalid(format!("user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first")));
+        return Err(invalid(format!(
+            "user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first"
+        )));
     }
     let existed = node.access.ask(DeleteUser { user: name.clone() }).await?;
     if existed { Ok(StatusCode::NO_CONTENT) } else { Err(missing(&name)) }
@@ -120,7 +141,9 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
             return Err(invalid(format!("user {name:?} can't lower its own role; ask another administrator")));
         }
         if role.is_none() && access.passwords.is_initial(name) {
-            return Err(invalid(format!("user {name:?} is in sasl.users or sasl.users.file, where no role can mean admin: choose a role")));
+            return Err(invalid(format!(
+                "user {name:?} is in sasl.users or sasl.users.file, where no role can mean admin: choose a role"
+            )));
         }
         keep_administrator(access, caller).await?;
         access.ask(SetRole { user: name.to_owned(), role }).await?;
@@ -141,12 +164,22 @@ fn credentials(user: &str, password: &str) -> Answer<Vec<Upsertion>> {
         return Err(invalid(format!("user {user:?} can't have a password: the name is reserved or contains a colon")));
     }
     if !PASSWORD_BYTES.contains(&password.len()) {
-        return Err(invalid(format!("the password must have {} to {} bytes", PASSWORD_BYTES.start(), PASSWORD_BYTES.end())));
+        return Err(invalid(format!(
+            "the password must have {} to {} bytes",
+            PASSWORD_BYTES.start(),
+            PASSWORD_BYTES.end()
+        )));
     }
     let one = |scram: Scram| {
         let (salt, iterations) = (random::<16>()?.to_vec(), Credential::ITERATIONS_MIN);
         let salted_password = scram.salted_password(password, &salt, iterations);
-        Ok(Upsertion { user: user.to_owned(), mechanism: scram.number(), iterations: iterations.get().cast_signed(), salt, salted_password })
+        Ok(Upsertion {
+            user: user.to_owned(),
+            mechanism: scram.number(),
+            iterations: iterations.get().cast_signed(),
+            salt,
+            salted_password,
+        })
     };
     Scram::ALL.into_iter().map(one).collect()
 }

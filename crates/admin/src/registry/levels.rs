@@ -3,8 +3,8 @@
 use super::answer::{Answer, Refusal, Registry};
 use super::{CONFIGURE, DESCRIBE};
 use crate::about::About;
-use crate::authorization::Need;
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::Node;
 use crate::query::Query;
 use axum::body::Bytes;
@@ -23,7 +23,8 @@ pub fn routes() -> Api {
         takes.registry(json!({"compatibility": "FULL"}))
     };
     let unset = |summary: &str| About::new(summary).registry(json!("BACKWARD"));
-    let own_about = About::new("Get the compatibility level of a subject.").needs(DESCRIBE)
+    let own_about = About::new("Get the compatibility level of a subject.")
+        .needs(DESCRIBE)
         .query("defaultToGlobal", "`true` returns the global level if the subject has none of its own.");
     let mode_about = |summary: &str| About::new(summary).needs(Need::Login).registry(json!({"mode": "READWRITE"}));
     Api::default()

@@ -4,8 +4,8 @@ use super::answer::{Answer, Refusal, Registry};
 use super::sees;
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::Node;
 use axum::extract::{Path, State};
 use millstream_metadata::{Error as MetadataError, Image, Schema, SchemaType};
@@ -16,8 +16,16 @@ pub fn routes() -> Api {
     let schema = "{\"type\":\"object\"}";
     let versions_about = About::new("List the subjects and versions that use a schema.").needs(Need::Login);
     Api::default()
-        .get("/schemas/types", types, About::new("List the supported schema types.").needs(Need::Login).registry(json!(["JSON", "AVRO"])))
-        .get("/schemas/ids/{id}", by_id, About::new("Get a schema by id.").needs(Need::Login).registry(json!({"schema": schema})))
+        .get(
+            "/schemas/types",
+            types,
+            About::new("List the supported schema types.").needs(Need::Login).registry(json!(["JSON", "AVRO"])),
+        )
+        .get(
+            "/schemas/ids/{id}",
+            by_id,
+            About::new("Get a schema by id.").needs(Need::Login).registry(json!({"schema": schema})),
+        )
         .get(
             "/schemas/ids/{id}/schema",
             text,

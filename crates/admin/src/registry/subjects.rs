@@ -4,8 +4,8 @@ use super::answer::{Answer, Refusal, Registry};
 use super::{DELETE, DESCRIBE, WRITE, sees, topic_of};
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::authorization::Need;
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{Node, SchemasError};
 use crate::query::Query;
 use axum::body::Bytes;
@@ -48,14 +48,17 @@ fn subject_routes() -> Api {
     let shown = || json!({"subject": "orders-value", "version": 1, "id": 1, "schema": SCHEMA});
     let deleted =
         |about: About| about.query("permanent", "`true` permanently removes a soft-deleted subject or version.");
-    let list_about = About::new("List the subjects.").needs(Need::Login).query("subjectPrefix", "List only subjects with this prefix.");
+    let list_about = About::new("List the subjects.")
+        .needs(Need::Login)
+        .query("subjectPrefix", "List only subjects with this prefix.");
     let hidden = |about: About| about.query("deleted", "`true` includes soft-deleted subjects and versions.");
     Api::default()
         .get("/subjects", list, hidden(list_about).registry(json!(["orders-value"])))
         .post(
             "/subjects/{subject}",
             find,
-            takes(About::new("Find the version of a subject that has this schema.").needs(DESCRIBE).unaudited()).registry(shown()),
+            takes(About::new("Find the version of a subject that has this schema.").needs(DESCRIBE).unaudited())
+                .registry(shown()),
         )
         .delete(
             "/subjects/{subject}",
@@ -139,8 +142,8 @@ fn posted(node: &Node, caller: &Caller, body: &Bytes) -> Result<Schema, Refusal>
         .map(|one| Reference { name: one.name, subject: one.subject, version: one.version })
         .collect();
     for reference in &references {
-caller.require(Right::Describe(topic_of(&reference.subject))).map_err(SchemasError::Other)?;
-}
+        caller.require(Right::Describe(topic_of(&reference.subject))).map_err(SchemasError::Other)?;
+    }
     let parsed = Schema::parse(kind, &posted.schema, &references, &*node.lookup);
     parsed.map_err(|error| Refusal::invalid_schema(&error))
 }
@@ -275,7 +278,12 @@ fn earlier(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
         .collect()
 }
 
-async fn register(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, body: Bytes) -> Answer<Value> {
+async fn register(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Answer<Value> {
     let schema = posted(&node, &caller, &body)?;
     let references: Posted = serde_json::from_slice(&body).map_err(|error| Refusal::new(42201, error.to_string()))?;
     for _ in 0..TRIES {
@@ -336,7 +344,8 @@ async fn delete_version(
 }
 
 async fn check(
-    State(node): State<Arc<Node>>, caller: Caller,
+    State(node): State<Arc<Node>>,
+    caller: Caller,
     Path((name, wanted)): Path<(String, String)>,
     Query(flags): Query<Flags>,
     body: Bytes,
@@ -349,7 +358,8 @@ async fn check(
 }
 
 async fn check_all(
-    State(node): State<Arc<Node>>, caller: Caller,
+    State(node): State<Arc<Node>>,
+    caller: Caller,
     Path(name): Path<String>,
     Query(flags): Query<Flags>,
     body: Bytes,

@@ -40,7 +40,8 @@ pub struct NodeOptions {
     /// (log.dirs).
     #[arg(long, value_name = "FOLDER")]
     pub data_dir: Vec<PathBuf>,
-    /// The address of the Kafka listener [default: 127.0.0.1:9092].
+    /// The address of the Kafka listener [default: 127.0.0.1:9092]. Beyond localhost it uses SASL_SSL if the node has users and
+    /// ssl.keystore.location.
     #[arg(long, value_name = "HOST:PORT")]
     pub kafka: Option<String>,
     /// The address of the HTTP listener [default: 127.0.0.1:9080].
@@ -71,13 +72,18 @@ impl NodeOptions {
             let others: Vec<String> = others.iter().map(|folder| folder.display().to_string()).collect();
             set.extend((!others.is_empty()).then(|| format!("log.dirs={}", others.join(","))));
         }
-        set.extend(self.kafka.as_ref().map(|address| format!("listeners=PLAINTEXT://{address}")));
-        set.extend(self.http.as_ref().map(|address| format!("http.listener={address}")));
+        set.extend(self.http.as_ref().map(|address| format!("http.listener={}", with_port(address, 9080))));
         set.extend(self.node_id.map(|id| format!("node.id={id}")));
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_")).collect();
-        let sources = Sources { set, variables, file: self.config.clone() };
+        let kafka = self.kafka.as_ref().map(|address| with_port(address, 9092));
+        let sources = Sources { kafka, set, variables, file: self.config.clone() };
         Settings::load(&sources).map_err(|error| Error::Usage(error.to_string()))
     }
+}
+
+/// Adds the default port to a bare IP address.
+fn with_port(address: &str, port: u16) -> String {
+    address.parse().map_or_else(|_| address.to_owned(), |ip| std::net::SocketAddr::new(ip, port).to_string())
 }
 
 /// Returns the description of an option from its definition.

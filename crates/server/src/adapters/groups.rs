@@ -7,12 +7,19 @@ use millstream_coordinator::Error as CoordinatorError;
 use millstream_coordinator::group::{DescribedConsumer, Error as GroupError, GroupType, ListFilter};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use std::collections::BTreeMap;
 
 /// Groups that this node coordinates.
 pub struct CoordinatorGroups(pub LogTopics);
 
 fn no_group(group: &str) -> Error {
     Error::new(ErrorKind::NotFound, format!("group {group:?} does not exist; `millstream group list` shows all groups"))
+}
+
+fn lag_by_topic(offsets: &[GroupOffset]) -> BTreeMap<String, i64> {
+    let mut topics = BTreeMap::new();
+    offsets.iter().for_each(|one| *topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0));
+    topics
 }
 
 impl CoordinatorGroups {
@@ -60,6 +67,7 @@ impl CoordinatorGroups {
                 group_type: GroupType::Classic.name().to_owned(),
                 members: described.members.len(),
                 lag: offsets.iter().filter_map(|one| one.lag).sum(),
+                topics: lag_by_topic(&offsets),
             },
             member_details: described.members.iter().map(member).collect(),
             offsets,
@@ -83,6 +91,7 @@ impl CoordinatorGroups {
                 group_type: GroupType::Consumer.name().to_owned(),
                 members: described.members.len(),
                 lag: offsets.iter().filter_map(|one| one.lag).sum(),
+                topics: lag_by_topic(&offsets),
             },
             member_details: described.members.iter().map(member).collect(),
             offsets,

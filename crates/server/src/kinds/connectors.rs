@@ -1,5 +1,9 @@
 //! Connector types of this binary.
 
+mod folders;
+
+pub use folders::Confined;
+
 use millstream_admin::ConnectorTypes;
 use millstream_connect::{Connectors, Environment};
 use millstream_runtime::Runtime;

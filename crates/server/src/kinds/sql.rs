@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use millstream_admin::{Condition, Format, LeftOut, Matches, QueryAnswer, Sql};
+use millstream_admin::{Caller, Condition, Format, LeftOut, Matches, QueryAnswer, Right, Sql};
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_sql::{
@@ -137,7 +137,8 @@ fn total(counts: &[Count]) -> Vec<LeftOut> {
 
 #[async_trait]
 impl Sql for Statements {
-    async fn query(&self, sql: &str, wanted: Format) -> Result<QueryAnswer, TaskError> {
+    async fn query(&self, caller: &Caller, sql: &str, wanted: Format) -> Result<QueryAnswer, TaskError> {
+        caller.require(Right::Admin)?;
         let statements = split_statements(sql).map_err(|error| failed(&error))?;
         if statements.is_empty() {
             return Err(TaskError::new(
@@ -177,12 +178,14 @@ impl Sql for Statements {
         Ok(QueryAnswer { content_type, body, left_out: Box::new(move || total(&counts)) })
     }
 
-    async fn create_stream(&self, sql: &str) -> Result<(String, u32), TaskError> {
+    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
+        caller.require(Right::Admin)?;
         let created = self.streams.create(sql).await?;
         Ok((created.name, created.generation))
     }
 
-    async fn condition(&self, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+        caller.require(Right::Read(topic))?;
         let condition = self.engine.condition(topic, text).await.map_err(|error| failed(&error))?;
         Ok(Arc::new(Compiled(condition)))
     }

@@ -9,6 +9,7 @@ use crate::node::advertised;
 use crate::node::following::DynamicListener;
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
+use millstream_admin::{Access, AccessConfig};
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
 use millstream_coordinator::{
     Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts, Service as CoordinatorService,
@@ -139,6 +140,20 @@ impl Core {
             coordinator: self.coordinator.clone(),
         };
         Ok(Arc::new(millstream_broker::Service::new(config, deps)?))
+    }
+
+    /// Creates the authentication for the listener of `protocol`, which is not Kafka's.
+    pub fn access(&self, protocol: &'static str, runtime: &Runtime, settings: &Settings) -> Result<Arc<Access>, Error> {
+        let config = AccessConfig {
+            runtime: runtime.clone(),
+            quorum: self.quorum.clone(),
+            authorizer: self.authorizer.clone(),
+            jwts: self.tokens.clone(),
+            requires_login: settings.http_security.authenticates(),
+            session_lifetime: settings.http_security.session_lifetime,
+        };
+        Access::new(protocol, config, &settings.users.0)
+            .map_err(|error| Error::Part { what: "authentication", reason: error.message })
     }
 
     /// Tells the controller that this broker is ready to lead partitions.

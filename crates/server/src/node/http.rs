@@ -1,5 +1,6 @@
 //! The HTTP server of a node.
 
+use super::http_listeners::HttpListeners;
 use crate::Settings;
 use arc_swap::ArcSwap;
 use axum::Router;
@@ -9,15 +10,17 @@ use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use millstream_admin::{Hosts, Node as Api};
+use millstream_admin::{Hosts, Node as Api, Peer};
+use millstream_net::Tls;
 use millstream_runtime::{Clock, Runtime, Tasks};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio_rustls::server::TlsStream;
 
 /// Time for unfinished responses when the node stops. A response that follows a topic never ends by itself.
 const GRACE: Duration = Duration::from_secs(2);
@@ -25,18 +28,20 @@ const GRACE: Duration = Duration::from_secs(2);
 const HEAD_WAIT: Duration = Duration::from_secs(30);
 /// Maximum number of open connections, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 1_024;
+const PROBE_CONNECTIONS_MAX: usize = 32;
+const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, for example because no file descriptor is free.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 type RouterService = TowerToHyperService<Router>;
 
-/// A router that can be replaced while it serves.
+/// A router that can be replaced while it serves, and the client of the connection if it is not a node.
 #[derive(Clone)]
-struct Current(Arc<ArcSwap<RouterService>>);
+struct Current(Arc<ArcSwap<RouterService>>, Option<Peer>);
 
 impl Current {
     fn new(router: Router) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))))
+        Self(Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))), None)
     }
 }
 
@@ -45,15 +50,19 @@ impl Service<Request<Incoming>> for Current {
     type Error = <RouterService as Service<Request<Incoming>>>::Error;
     type Future = <RouterService as Service<Request<Incoming>>>::Future;
 
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        if let Some(peer) = &self.1 {
+            request.extensions_mut().insert(peer.clone());
+        }
         self.0.load().call(request)
     }
 }
 
-/// The API for clients, and that for other nodes, which have checked the requests that they pass on.
+/// The API for clients, for probes, and for other nodes, which have checked the requests that they pass on.
 #[derive(Clone)]
 pub struct Routers {
     clients: Current,
+    probes: Current,
     nodes: Current,
 }
 
@@ -61,6 +70,7 @@ impl Routers {
     pub fn new(api: &Arc<Api>) -> Self {
         Self {
             clients: Current::new(millstream_admin::router(api.clone())),
+            probes: Current::new(millstream_admin::router_for_probes(api.clone())),
             nodes: Current::new(millstream_admin::router_for_nodes(api.clone())),
         }
     }
@@ -68,6 +78,7 @@ impl Routers {
     /// Uses the routers of `other` for all later requests.
     pub fn replace(&self, other: &Self) {
         self.clients.0.store(other.clients.0.load_full());
+        self.probes.0.store(other.probes.0.load_full());
         self.nodes.0.store(other.nodes.0.load_full());
     }
 }
@@ -92,15 +103,28 @@ impl HttpServing {
 
 /// Serves the API until it is stopped. `files` is the limit of open files of the process; HTTP connections may use an
 /// eighth of it.
-pub fn serve(runtime: &Runtime, listener: TcpListener, routers: &Routers, files: Option<u64>) -> HttpServing {
+pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, routers: &Routers, files: Option<u64>) -> HttpServing {
     let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(CONNECTIONS_MAX);
-    serve_router(runtime, listener, routers.clients.clone(), files.clamp(1, CONNECTIONS_MAX))
+    let serving =
+        serve_router(runtime, (listeners.api, listeners.tls), routers.clients.clone(), files.clamp(1, CONNECTIONS_MAX));
+    if let Some(probes) = listeners.probes {
+        // Its tasks are children of the API's tasks and stop with them.
+        let runtime = Runtime { tasks: serving.tasks.clone(), ..runtime.clone() };
+        serve_router(&runtime, (probes, None), routers.probes.clone(), PROBE_CONNECTIONS_MAX);
+    }
+    serving
 }
 
-fn serve_router(runtime: &Runtime, listener: TcpListener, service: Current, connections_max: usize) -> HttpServing {
+fn serve_router(
+    runtime: &Runtime,
+    (listener, tls): (TcpListener, Option<Arc<Tls>>),
+    service: Current,
+    connections_max: usize,
+) -> HttpServing {
     let tasks = runtime.tasks.child();
     let server = Arc::new(Server {
         service,
+        tls,
         places: Arc::new(Semaphore::new(connections_max)),
         tasks: tasks.clone(),
         clock: runtime.clock.clone(),
@@ -112,21 +136,22 @@ fn serve_router(runtime: &Runtime, listener: TcpListener, service: Current, conn
 
 struct Server {
     service: Current,
+    tls: Option<Arc<Tls>>,
     places: Arc<Semaphore>,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
 }
 
 impl Server {
-    async fn run(&self, listener: &TcpListener) {
+    async fn run(self: Arc<Self>, listener: &TcpListener) {
         loop {
             if self.places.available_permits() == 0 {
                 tracing::warn!("the limit of HTTP connections is reached; new connections wait");
             }
             let Ok(place) = self.places.clone().acquire_owned().await else { return };
             match listener.accept().await {
-                Ok((stream, _)) => {
-                    let connection = self.connection_of_client(stream);
+                Ok((stream, from)) => {
+                    let connection = self.clone().connection_of_client(stream, from.ip());
                     self.tasks.spawn("http connection", async move {
                         connection.await;
                         drop(place);
@@ -140,11 +165,26 @@ impl Server {
         }
     }
 
-    fn connection_of_client(&self, stream: TcpStream) -> impl Future<Output = ()> + Send + use<> {
+    async fn connection_of_client(self: Arc<Self>, stream: TcpStream, address: IpAddr) {
         // Send small responses immediately. If setting the option fails, the connection is already closed, and the
         // first read reports it.
         let _ = stream.set_nodelay(true);
-        self.connection(stream, self.service.clone())
+        let service =
+            |principal| Current(self.service.0.clone(), Some(Peer { address, has_tls: self.tls.is_some(), principal }));
+        let Some(tls) = &self.tls else { return self.connection(stream, service(None)).await };
+        let shutdown = self.tasks.shutdown();
+        let secured = tokio::select! {
+            secured = handshake(tls, stream) => secured,
+            () = self.clock.sleep(HANDSHAKE_WAIT) => return,
+            () = shutdown.requested() => return,
+        };
+        match secured {
+            Ok(stream) => {
+                let principal = millstream_net::principal(stream.get_ref().1.peer_certificates());
+                self.connection(stream, service(principal)).await;
+            }
+            Err(error) => tracing::debug!(%address, %error, "the TLS handshake of an HTTP connection failed"),
+        }
     }
 
     fn connection<S>(&self, stream: S, service: Current) -> impl Future<Output = ()> + Send + use<S>
@@ -169,6 +209,20 @@ impl Server {
     }
 }
 
+/// Accepts TLS. A client that sends plain HTTP gets a hint.
+async fn handshake(tls: &Tls, mut stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+    let mut first = [0];
+    if stream.peek(&mut first).await? == 0 || !first[0].is_ascii_uppercase() {
+        return tls.acceptor().accept(stream).await;
+    }
+    let hint = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\nthis listener uses TLS: start the address with https://\n";
+    stream.write_all(hint.as_bytes()).await?;
+    stream.shutdown().await?;
+    // Closing a socket with unread data resets the connection, and the client would lose the hint.
+    tokio::io::copy(&mut stream.take(64 << 10), &mut tokio::io::sink()).await?;
+    Err(std::io::Error::other("the client does not use TLS"))
+}
+
 /// Logs connection errors at a low level only, because clients disconnect and send invalid HTTP all the time.
 fn told(outcome: hyper::Result<()>) {
     if let Err(error) = outcome {
@@ -182,7 +236,7 @@ pub fn hosts(settings: &Settings) -> Hosts {
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let local = local_names(&std::fs::read_to_string("/etc/hosts").unwrap_or_default());
     let names = settings.http_hosts.iter().cloned().chain(advertised).chain([machine]).chain(local);
-    Hosts::new(names, !settings.http.ip().is_loopback())
+    Hosts::new(names, !settings.http.ip().is_loopback()).with_tls(settings.http_security.tls.is_some())
 }
 
 /// Reads the names of this machine from `/etc/hosts`. The file takes precedence over the DNS, so nobody can rebind
@@ -200,7 +254,6 @@ fn local_names(hosts: &str) -> Vec<String> {
 mod tests {
     use super::*;
     use std::net::SocketAddr;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     const WHOLE: &str = "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
@@ -208,7 +261,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", axum::routing::get(async || "here"));
-        (address, serve_router(&Runtime::real(), listener, Current::new(router), connections_max))
+        (address, serve_router(&Runtime::real(), (listener, None), Current::new(router), connections_max))
     }
 
     /// Reads until the node closes the connection.

@@ -10,8 +10,8 @@ use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::Workers;
 use crate::kinds;
 use crate::{Error, Settings};
-use millstream_admin::{Home, Node as Api};
-use millstream_connect::Environment;
+use millstream_admin::{Access, Home, Node as Api, Oidc};
+use millstream_connect::{Connectors, Environment};
 use millstream_peer::Identity;
 use millstream_runtime::Runtime;
 use millstream_task::{Config as TaskConfig, DeploymentStore, Host, Ports, Topics};
@@ -21,6 +21,8 @@ use std::sync::Arc;
 /// Services of the node that the workers use.
 #[derive(Clone)]
 pub struct Parts {
+    /// Authentication of HTTP clients.
+    pub access: Arc<Access>,
     pub core: Core,
     pub settings: Settings,
     pub metrics: Metrics,
@@ -31,12 +33,29 @@ pub struct Parts {
     pub home: Arc<dyn Home>,
 }
 
+impl Parts {
+    fn register_connectors(&self, host: &Host, connectors: Connectors) -> Arc<Connectors> {
+        let connectors = Arc::new(connectors);
+        host.register(Arc::new(kinds::connectors::Confined {
+            connectors: connectors.clone(),
+            access: self.access.clone(),
+            environment: self.environment.clone(),
+            folders: self.settings.http_security.connector_folders.clone(),
+        }));
+        connectors
+    }
+
+    fn oidc(&self) -> Result<Option<Oidc>, Error> {
+        let oidc = self.settings.http_security.oidc.clone().map(Oidc::new).transpose();
+        oidc.map_err(|error| Error::Part { what: "oidc.issuer", reason: error.message })
+    }
+}
+
 /// Creates the task host and the API. The deployed tasks do not run yet.
 pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
-    let Parts { core, settings, metrics, environment, peers, home } = parts;
+    let Parts { access, core, settings, metrics, environment, peers, home } = parts;
     let tasks = runtime.tasks.child();
     let runtime = &Runtime { tasks: tasks.clone(), ..runtime.clone() };
-    let environment = environment.clone();
     let log = core.topics(runtime);
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
     let store: Arc<dyn DeploymentStore> = Arc::new(QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks));
@@ -46,9 +65,8 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         Ports { runtime: runtime.clone(), topics: topics.clone(), store: store.clone(), metrics: metrics.clone() };
     let host = Host::new(ports, config);
     let registry = kinds::connectors::registry(runtime.clone(), topics.clone(), schemas.clone(), environment.clone());
-    let connectors = Arc::new(registry);
-    host.register(connectors.clone());
-    let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, environment));
+    let connectors = parts.register_connectors(&host, registry);
+    let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, environment.clone()));
     let queries = runtime.tasks.child();
     let cluster = Arc::new(QuorumCluster::new(log.clone(), host.clone(), settings, peers.clone())?);
     let groups = Arc::new(CoordinatorGroups(log.clone()));
@@ -72,6 +90,8 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let sql = None;
     let api = Api {
         runtime: runtime.clone(),
+        access: access.clone(),
+        oidc: parts.oidc()?,
         metrics: metrics.clone(),
         measures: Arc::new(NodeMeasures::new(log.clone(), metrics.clone())),
         traffic: millstream_admin::Traffic::start(runtime, metrics, topics.clone()),

@@ -70,7 +70,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "http.listener",
         Text,
         "127.0.0.1:9080",
-        "HOST:PORT of the HTTP listener: API, schema registry, metrics and health.",
+        "HOST:PORT of the HTTP listener: console, API, schema registry, metrics and health. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix listener.name.http.ssl. apply to it alone, also on localhost.",
     ),
     ConfigDef::new(
         "listener.security.protocol.map",
@@ -176,7 +176,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
 
 /// All options of a node that are not broker options.
 pub fn of_node() -> impl Iterator<Item = &'static ConfigDef> {
-    NODE_CONFIGS.iter().chain(TLS_CONFIGS)
+    NODE_CONFIGS.iter().chain(TLS_CONFIGS).chain(super::http::CONFIGS)
 }
 
 /// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options under their broker

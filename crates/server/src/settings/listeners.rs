@@ -106,12 +106,35 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
     Ok(found)
 }
 
+/// Returns the listener for `--kafka`: `SASL_SSL` if other machines can reach a node that has users and a certificate.
+pub(super) fn of_flag(values: &Values<'_>, text: &str) -> Result<String, SettingsError> {
+    let is_set = |name| !values.text(name).is_empty();
+    let needs_login =
+        !address("listeners", text)?.ip().is_loopback() && values.text("allow.unauthenticated.remote") != "true";
+    let is_secured =
+        needs_login && is_set("ssl.keystore.location") && (is_set("sasl.users") || is_set("sasl.users.file"));
+    Ok(format!("{}://{text}", if is_secured { "SASL_SSL" } else { "PLAINTEXT" }))
+}
+
+/// Returns the TLS files of a listener for another protocol than Kafka's. The general keystore applies only beyond
+/// localhost, and an empty keystore of the listener turns TLS off.
+pub(super) fn optional_tls(
+    values: &Values<'_>,
+    listener: &str,
+    address: SocketAddr,
+) -> Result<Option<TlsFiles>, SettingsError> {
+    let option = "ssl.keystore.location";
+    let applies = !address.ip().is_loopback() || values.0.contains_key(&(prefix(listener) + option));
+    (applies && !own(values, listener, option).is_empty()).then(|| tls(values, listener)).transpose()
+}
+
 /// Rejects options of listeners that do not exist.
 fn belong(values: &Values<'_>, listeners: &[KafkaListener]) -> Result<(), SettingsError> {
     let of_one = values.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
     let belongs = |name: &&String| {
         let of = |one: &KafkaListener| name.starts_with(&prefix(&one.name));
         !listeners.iter().any(of)
+            && !["http", "postgres"].iter().any(|other| name.starts_with(&(prefix(other) + "ssl.")))
     };
     match of_one.into_iter().find(belongs) {
         None => Ok(()),

@@ -13,6 +13,8 @@ pub struct Sources {
     pub set: Vec<String>,
     /// Environment variables that start with `MILLSTREAM_`.
     pub variables: Vec<(String, String)>,
+    /// `--kafka HOST:PORT`, which replaces `listeners`.
+    pub kafka: Option<String>,
     /// `--config FILE`.
     pub file: Option<PathBuf>,
 }
@@ -113,6 +115,7 @@ mod tests {
                 ("MILLSTREAM_NODE_ID".into(), "7".into()),
             ],
             file: Some(path),
+            kafka: None,
         };
         let (values, _) = sources.resolve().unwrap();
         assert_eq!(

@@ -1,0 +1,105 @@
+//! `millstream acl`: Kafka's access control lists.
+
+use crate::args::Node;
+use crate::error::Error;
+use crate::http::{Client, rows};
+use crate::output::print;
+use clap::{ArgGroup, Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+const COLUMNS: [&str; 7] = ["principal", "permission", "operation", "resource_type", "pattern_type", "name", "host"];
+const OPERATIONS: [&str; 11] = [
+    "all",
+    "read",
+    "write",
+    "create",
+    "delete",
+    "alter",
+    "describe",
+    "describe-configs",
+    "alter-configs",
+    "cluster-action",
+    "idempotent-write",
+];
+
+/// Access control lists: create, list, delete.
+#[derive(Args)]
+pub struct Acl {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create an ACL for each operation and resource. After the cluster's first role or ACL, clients that have neither are refused.
+    #[command(after_help = "Example:\n  millstream acl create billing --operation read --topic orders --group billing")]
+    Create(Entries),
+    /// List the ACLs.
+    List,
+    /// Delete the ACLs that `create` creates with the same options.
+    Delete(Entries),
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("resource").required(true).multiple(true)))]
+struct Entries {
+    /// The name of the user, or * for all clients.
+    user: String,
+    /// The operations, separated by commas.
+    #[arg(long, required = true, value_delimiter = ',', value_parser = OPERATIONS)]
+    operation: Vec<String>,
+    /// A topic, or * for all. Can be repeated.
+    #[arg(long, group = "resource")]
+    topic: Vec<String>,
+    /// A consumer group, or * for all. Can be repeated.
+    #[arg(long, group = "resource")]
+    group: Vec<String>,
+    /// A transactional id, or * for all. Can be repeated.
+    #[arg(long, group = "resource", value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster.
+    #[arg(long, group = "resource")]
+    cluster: bool,
+    /// Match every name that starts with a given one.
+    #[arg(long)]
+    prefixed: bool,
+    /// Deny instead of allow. A denial overrides roles and other ACLs.
+    #[arg(long)]
+    deny: bool,
+    /// The IP address of the client.
+    #[arg(long, default_value = "*")]
+    host: String,
+}
+
+impl Entries {
+    fn to_json(&self) -> Value {
+        let pattern = if self.prefixed { "prefixed" } else { "literal" };
+        let named = [("topic", &self.topic), ("group", &self.group), ("transactional-id", &self.transactional_id)];
+        let named =
+            named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, pattern, name.as_str())));
+        let principal = format!("User:{}", self.user.strip_prefix("User:").unwrap_or(&self.user));
+        let permission = if self.deny { "deny" } else { "allow" };
+        let mut acls = Vec::new();
+        for (kind, pattern, name) in named.chain(self.cluster.then_some(("cluster", "literal", "kafka-cluster"))) {
+            acls.extend(self.operation.iter().map(|operation| {
+                json!({"principal": principal, "permission": permission, "operation": operation, "resource_type": kind,
+                    "pattern_type": pattern, "name": name, "host": self.host})
+            }));
+        }
+        Value::Array(acls)
+    }
+}
+
+/// Runs the command.
+pub async fn run(command: Acl) -> Result<(), Error> {
+    let client = Client::new(&command.node.http);
+    let acls = match command.verb {
+        Verb::Create(entries) => client.call(Method::POST, "/v1/acls", &entries.to_json()).await?,
+        Verb::List => client.get("/v1/acls").await?,
+        Verb::Delete(entries) => client.call(Method::POST, "/v1/acls/delete", &entries.to_json()).await?,
+    };
+    print(command.node.output, &COLUMNS, &rows(acls))
+}

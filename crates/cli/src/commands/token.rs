@@ -1,0 +1,57 @@
+//! `millstream token`: API tokens for programs.
+
+use crate::args::Node;
+use crate::error::Error;
+use crate::http::{Client, rows, segment};
+use crate::output::{print, say};
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::json;
+
+/// API tokens for programs: create, list, delete.
+#[derive(Args)]
+pub struct Token {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a token and print it once. Use it in MILLSTREAM_TOKEN, or in the header `Authorization: Bearer TOKEN`.
+    Create {
+        /// The name of the token.
+        name: String,
+        /// The user whose rights the token has [default: you].
+        #[arg(long)]
+        user: Option<String>,
+        /// The lifetime in days [default: unlimited].
+        #[arg(long)]
+        days: Option<u16>,
+    },
+    /// List your tokens. Administrators see all.
+    List,
+    /// Revoke a token.
+    Delete {
+        /// The name of the token.
+        name: String,
+    },
+}
+
+/// Runs the command.
+pub async fn run(command: Token) -> Result<(), Error> {
+    let (output, client) = (command.node.output, Client::new(&command.node.http));
+    match command.verb {
+        Verb::Create { name, user, days } => {
+            let token =
+                client.call(Method::POST, "/v1/tokens", &json!({"name": name, "user": user, "days": days})).await?;
+            say(output, token["token"].as_str().unwrap_or_default(), &token)
+        }
+        Verb::List => print(output, &["name", "user", "created", "expires"], &rows(client.get("/v1/tokens").await?)),
+        Verb::Delete { name } => {
+            client.delete(&format!("/v1/tokens/{}", segment(&name))).await?;
+            say(output, &format!("{name}: deleted"), &json!({"name": name}))
+        }
+    }
+}

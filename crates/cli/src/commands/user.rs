@@ -1,0 +1,79 @@
+//! `millstream user`: users with their passwords and roles.
+
+use crate::args::Node;
+use crate::error::Error;
+use crate::http::{Client, rows, segment};
+use crate::output::{print, say};
+use crate::prompt;
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::json;
+
+/// Users: create, list, alter, delete.
+#[derive(Args)]
+pub struct User {
+    #[command(flatten)]
+    node: Node,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Create a user. The password is read from the terminal or from standard input.
+    Create {
+        #[command(flatten)]
+        user: Named,
+        /// Only store the role, for the user of a client certificate or an identity provider.
+        #[arg(long, requires = "role")]
+        no_password: bool,
+    },
+    /// List the users with their roles.
+    List,
+    /// Change the role or the password of a user.
+    Alter {
+        #[command(flatten)]
+        user: Named,
+        /// Read a new password from the terminal or from standard input. It ends the user's sessions.
+        #[arg(long, required_unless_present = "role")]
+        password: bool,
+    },
+    /// Delete a user's password, role, sessions and tokens. The ACLs remain.
+    Delete {
+        /// The name of the user.
+        name: String,
+    },
+}
+
+#[derive(Args)]
+struct Named {
+    /// The name of the user.
+    name: String,
+    /// The role. With none, the rights come from ACLs. After the cluster's first role or ACL, clients that have neither are refused.
+    #[arg(long, value_parser = ["read-only", "write", "admin", "none"])]
+    role: Option<String>,
+}
+
+/// Runs the command.
+pub async fn run(command: User) -> Result<(), Error> {
+    let (output, client) = (command.node.output, Client::new(&command.node.http));
+    let path = |name: &str| format!("/v1/users/{}", segment(name));
+    let (method, done, Named { name, role }, has_password) = match command.verb {
+        Verb::Create { user, no_password } => (Method::POST, "created", user, !no_password),
+        Verb::Alter { user, password } => (Method::PATCH, "altered", user, password),
+        Verb::List => {
+            return print(
+                output,
+                &["name", "role", "has_password", "in_options"],
+                &rows(client.get("/v1/users").await?),
+            );
+        }
+        Verb::Delete { name } => {
+            client.delete(&path(&name)).await?;
+            return say(output, &format!("{name}: deleted"), &json!({"name": name}));
+        }
+    };
+    let password = has_password.then(|| prompt::secret(&format!("new password of {name}"))).transpose()?;
+    let user = client.call(method, &path(&name), &json!({"password": password, "role": role})).await?;
+    say(output, &format!("{name}: {done}, role {}", user["role"].as_str().unwrap_or("none")), &user)
+}

@@ -1,0 +1,26 @@
+//! Reads secrets from standard input, because other users of the machine can see the arguments of a process.
+
+use crate::error::Error;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use std::io;
+
+/// Reads one line. A terminal shows the prompt and hides the input.
+pub fn secret(what: &str) -> Result<String, Error> {
+    let (input, mut line) = (io::stdin(), String::new());
+    let terminal = tcgetattr(&input).ok();
+    if let Some(mut silent) = terminal.clone() {
+        silent.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(&input, OptionalActions::Now, &silent).map_err(io::Error::from)?;
+        eprint!("Enter the {what}: ");
+    }
+    let read = input.read_line(&mut line);
+    if let Some(before) = terminal {
+        tcsetattr(&input, OptionalActions::Now, &before).map_err(io::Error::from)?;
+        eprintln!();
+    }
+    read?;
+    match line.trim_end_matches(['\r', '\n']) {
+        "" => Err(Error::Usage(format!("the {what} is empty: type it, or pipe it to standard input"))),
+        secret => Ok(secret.to_owned()),
+    }
+}
