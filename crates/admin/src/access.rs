@@ -159,6 +159,10 @@ impl Access {
     /// Authenticates a session, an API token or a JWT.
     pub(crate) fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
         if let Some(jwts) = self.config.jwts.as_ref().filter(|_| !secret.starts_with(TOKEN_PREFIX)) {
+            if !self.is_enforced() {
+                let message = "JWTs are accepted once the cluster has a role, an ACL or super.users; until then each would have all rights";
+                return Err(Error::new(ErrorKind::Unauthorized, message));
+            }
             let claims = jwts.verify(secret).map_err(|error| Error::new(ErrorKind::Unauthorized, error.to_string()))?;
             return Ok(self.caller(&claims.user, from, Proof::Jwt { expires_ms: claims.expires_ms }));
         }

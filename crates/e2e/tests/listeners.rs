@@ -4,6 +4,9 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests")]
 
+#[path = "listeners/http.rs"]
+mod http;
+
 use millstream_e2e::{
     Node, binary, clients_folder, eventually, kafka_tool, kafka_tool_with_input, kafka_tools, run_program, run_script,
 };

@@ -103,6 +103,8 @@ impl Tour {
         {
             command.env_remove(name);
         }
+        // A profile of the developer would send the commands to another cluster.
+        command.env("MILLSTREAM_PROFILES", self.folder().join("profiles.toml"));
         command
     }
 
@@ -218,6 +220,9 @@ fn same(typed: &str, expected: &str, printed: &str) -> bool {
     expected.len() == printed.len() && expected.iter().zip(&printed).all(fits)
 }
 
+/// Held by the tests that use the default ports, which they share on a machine without network namespaces.
+static PORTS: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
 fn readme() -> Vec<Block> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md");
     blocks(&std::fs::read_to_string(path).unwrap())
@@ -225,13 +230,38 @@ fn readme() -> Vec<Block> {
 
 #[test]
 fn every_command_of_the_readme_does_what_it_says() {
+    let _ports = PORTS.lock();
     let mut tour = Tour::start();
     let blocks = readme();
-    for (at, block) in blocks.iter().enumerate().filter(|(_, block)| block.language == "sh") {
+    for (at, block) in blocks.iter().enumerate().filter(|(_, block)| block.language == "sh" && !opens_node(block)) {
         let printed = blocks.get(at + 1).filter(|next| next.language == "text").map(|next| next.text.as_str());
         tour.types(block, printed);
     }
     tour.stop_node_for("millstream serve");
+}
+
+fn opens_node(block: &Block) -> bool {
+    block.text.contains("--http 0.0.0.0")
+}
+
+/// The block runs in one shell, followed by clients with and without credentials.
+#[test]
+fn the_readme_opens_a_node_with_tls_and_a_user() {
+    const KAFKA: &str = "import sys, confluent_kafka.admin as a; print(list(a.AdminClient({'bootstrap.servers': 'localhost:9092', \
+        'security.protocol': 'SASL_SSL', 'ssl.ca.location': 'node.crt', 'sasl.mechanism': 'SCRAM-SHA-256', 'sasl.username': 'admin', \
+        'sasl.password': sys.argv[1]}).list_topics('private', timeout=60).topics))";
+    let _ports = PORTS.lock();
+    let (tour, block) = (Tour::start(), readme().into_iter().find(opens_node).unwrap());
+    let script = format!(
+        "set -e; trap 'kill %1; wait' EXIT\n{}millstream topic create private\n{} -c \"{KAFKA}\" $PASSWORD\n\
+         for path in healthz '' metrics v1/topics subjects openapi.json unknown; do \
+         curl -s --cacert node.crt -o /dev/null -w '%{{http_code}} ' https://localhost:9080/$path; done",
+        block.text,
+        clients_folder().join("python/bin/python").display()
+    );
+    let output = tour.run(&script);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.ends_with("['private']\n200 200 401 401 401 401 401 "), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "a test")]
 
+mod access;
 mod command_line;
 mod deployments;
 mod machine;
@@ -51,6 +52,7 @@ fn every_verb_and_every_option_of_it_is_run() {
             });
             machine::logs(&line, &second);
         });
+        access::users(&line, &of("access"));
         records::cold(&line, &third);
         machine::serve_takes_its_options(&line, &third, |shell| {
             records::topics(shell);

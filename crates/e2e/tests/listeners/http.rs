@@ -1,0 +1,265 @@
+//! Authentication and authorization on the HTTP listener, with curl as the client.
+
+use crate::Keys;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use millstream_e2e::{Cluster, Node, eventually, run_program};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+const USERS: &str = "sasl.users=root:root-password";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// curl with a node's URL and fixed options.
+struct Curl(String, Vec<String>);
+
+impl Curl {
+    fn new(node: &Node, options: &[&str]) -> Self {
+        Self(format!("http://{}", node.http), options.iter().map(|word| (*word).to_owned()).collect())
+    }
+
+    fn user(node: &Node, name: &str) -> Self {
+        Self::new(node, &["-u", &format!("{name}:{name}-password")])
+    }
+
+    /// `request` is the method, the path and optionally a JSON body, separated by spaces.
+    fn command(&self, request: &str) -> Command {
+        let words: Vec<&str> = request.splitn(3, ' ').collect();
+        let mut command = Command::new("curl");
+        command.args(["-sSN", "-m", "120", "--noproxy", "*", "-w", "\n%{http_code}\n", "-X", words[0]]);
+        command.args(&self.1).arg(format!("{}{}", self.0, words[1]));
+        command.args(words.get(2).into_iter().flat_map(|body| ["-H", "content-type: application/json", "-d", body]));
+        command
+    }
+
+    fn send(&self, request: &str) -> (u16, String) {
+        let output = run_program(&mut self.command(request), "");
+        let (body, status) = output.trim_end().rsplit_once('\n').unwrap();
+        (status.parse().unwrap(), body.to_owned())
+    }
+
+    #[track_caller]
+    fn expect(&self, expected: u16, request: &str) -> String {
+        let (status, body) = self.send(request);
+        assert_eq!(status, expected, "{request}: {body}");
+        body
+    }
+
+    #[track_caller]
+    fn json(&self, expected: u16, request: &str) -> Value {
+        serde_json::from_str(&self.expect(expected, request)).unwrap()
+    }
+
+    fn create_user(&self, name: &str, role: &str) {
+        self.expect(201, &format!("POST /v1/users/{name} {}", json!({"password": format!("{name}-password"), "role": role})));
+    }
+}
+
+/// Creates a resource of every kind with the name `secret`, and the topic `open`, which the user `one` may read.
+fn populate(node: &Node, root: &Curl) {
+    root.expect(400, r#"POST /v1/users/early {"password": "has all rights"}"#);
+    for (name, role) in [("reader", "read-only"), ("writer", "write"), ("one", "none")] {
+        root.create_user(name, role);
+    }
+    for topic in ["secret", "open"] {
+        root.expect(201, &format!(r#"POST /v1/topics {{"name": "{topic}", "configs": {{"remote.storage.enable": "true"}}}}"#));
+        root.expect(200, &format!(r#"POST /v1/topics/{topic}/records {{"records": [{{"value": {{"a": 1}}}}]}}"#));
+        root.expect(200, &format!(r#"POST /v1/groups/{topic}/reset {{"topics": ["secret"], "to": "earliest", "create": true}}"#));
+    }
+    root.expect(201, r#"POST /v1/streams {"sql": "CREATE STREAM secret WITH (topic = 'secret2') AS SELECT _value FROM secret"}"#);
+    root.expect(200, r#"POST /subjects/secret/versions {"schema": "\"string\""}"#);
+    root.expect(201, r#"POST /v1/buses {"name": "secret"}"#);
+    root.expect(201, r#"POST /v1/tokens {"name": "secret"}"#);
+    root.expect(201, &rule("secret", "secret", r#"{"topic": "secret3"}"#));
+    node.ok(&["acl", "create", "one", "--operation", "read", "--topic", "open", "--group", "open"]);
+}
+
+fn rule(name: &str, input: &str, target: &str) -> String {
+    let spec = format!(r#"{{"input": {{"topic": "{input}"}}, "pattern": {{"a": [1]}}, "target": {target}}}"#);
+    format!(r#"POST /v1/rules {{"name": "{name}", "spec": {spec}}}"#)
+}
+
+/// Returns a request for every route of the OpenAPI document, with the route's example as its body.
+fn all_requests(root: &Curl) -> Vec<String> {
+    let mut requests = Vec::new();
+    for (path, methods) in root.json(200, "GET /openapi.json")["paths"].as_object().unwrap() {
+        let parts = path.split('/').map(|part| match part {
+            "{verb}" => "pause",
+            "{id}" | "{version}" | "{node}" => "1",
+            _ if part.starts_with('{') => "secret",
+            _ => part,
+        });
+        let path = parts.collect::<Vec<_>>().join("/");
+        for (method, operation) in methods.as_object().unwrap() {
+            let media = operation["requestBody"]["content"].as_object().and_then(|content| content.values().next());
+            let body = media.map(|media| format!(" {}", media["example"]).replace("orders", "secret"));
+            requests.push(format!("{} {path}{}", method.to_uppercase(), body.unwrap_or_default()));
+        }
+    }
+    assert!(requests.len() > 90, "{requests:?}");
+    requests
+}
+
+#[test]
+fn every_route_needs_a_login_and_a_right() {
+    let node = Node::start(&[USERS]);
+    let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(&node, name));
+    populate(&node, &root);
+    let public = ["/healthz", "/readyz", "/v1/session", "/v1/session/oidc", "/v1/session/oidc/callback"];
+    let harmless = ["POST /v1/session", "DELETE /v1/session", "POST /v1/rules/test", "GET /mode", "GET /openapi.json"];
+    let reading = ["GET ", "POST /v1/sql", "POST /compatibility", "POST /subjects/secret "];
+    for request in all_requests(&root) {
+        let is_in = |list: &[&str]| list.iter().any(|start| request.starts_with(start));
+        if !public.iter().any(|path| request == format!("GET {path}")) {
+            Curl::new(&node, &[]).expect(401, &request);
+        }
+        if is_in(&harmless) {
+            continue;
+        }
+        let (status, body) = one.send(&request);
+        let is_list = request.starts_with("GET ") && !request.contains("secret") && !request.contains("/ids/");
+        let is_filtered = is_list && status == 200 && !body.contains("secret");
+        assert!(is_filtered || [403, 404].contains(&status), "{request}: {status} {body}");
+        if !is_in(&reading) {
+            let (status, body) = reader.send(&request);
+            // SQL may find a fault in the example before it knows the stream's topics.
+            assert!([403, 404].contains(&status) || request.starts_with("POST /v1/streams {") && status == 400, "{request}: {status} {body}");
+        }
+    }
+    reader.expect(403, r#"POST /v1/streams {"sql": "CREATE STREAM copy AS SELECT _value FROM secret"}"#);
+    reader.expect(403, r#"POST /v1/sql {"query": "DROP STREAM secret"}"#);
+    assert_eq!(one.json(200, "GET /v1/topics")[0]["name"], "open");
+    assert_eq!(one.json(200, "GET /v1/groups/open")["offsets"], json!([]));
+    one.expect(200, "GET /v1/topics/%6Fpen/records");
+    assert_eq!(reader.json(200, "GET /v1/streams/secret")["may_change"], false);
+    reader.expect(200, "GET /schemas/ids/1");
+    reader.expect(200, "GET /metrics");
+    deployments_need_their_topics(&node, &root);
+    changes_and_refusals_are_audited(&root);
+}
+
+fn deployments_need_their_topics(node: &Node, root: &Curl) {
+    let [writer, one] = ["writer", "one"].map(|name| Curl::user(node, name));
+    writer.expect(201, &rule("inside", "open", r#"{"topic": "new"}"#));
+    let hook = rule("outside", "open", r#"{"http": {"url": "http://127.0.0.1:9/"}}"#);
+    assert!(writer.expect(403, &hook).contains("needs an administrator"));
+    writer.expect(403, &rule("leak", "__audit_log", r#"{"topic": "new"}"#));
+    writer.expect(403, r#"PATCH /v1/topics/open {"configs": {"remote.storage.enable": "false"}}"#);
+    node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "own", "--topic", "rules.dead-letters"]);
+    let own = |name, input| rule(name, input, r#"{"topic": "own"}"#);
+    one.expect(403, &own("own", "secret"));
+    one.expect(403, &own("secret", "open"));
+    root.expect(201, &own("own", "secret"));
+    root.expect(201, &own("own", "open"));
+    one.expect(403, "POST /v1/rules/own/rollback {}");
+    one.expect(201, &own("own", "open"));
+}
+
+fn changes_and_refusals_are_audited(root: &Curl) {
+    root.expect(204, "DELETE /v1/topics/open");
+    let log = eventually("the deletion is audited", PATIENCE, || {
+        Some(root.send("GET /v1/topics/__audit_log/records").1).filter(|log| log.contains("/v1/topics/open"))
+    });
+    for words in [["writer", "changed", "rule:inside"], ["reader", "denied", "secret"], ["root", "set password", "user:one"]] {
+        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {log}");
+    }
+    assert!(!log.contains("-password") && !log.contains("mst_"), "{log}");
+}
+
+#[test]
+fn sessions_survive_a_restart_and_end_with_their_credentials() {
+    let mut node = Node::start(&[USERS]);
+    let (root, jar) = (Curl::user(&node, "root"), node.folder().join("cookies").display().to_string());
+    root.create_user("ann", "write");
+    let browser = Curl::new(&node, &["-b", &jar, "-c", &jar]);
+    browser.expect(200, r#"POST /v1/session {"user": "ann", "password": "ann-password"}"#);
+    let token = browser.json(201, r#"POST /v1/tokens {"name": "ci"}"#);
+    let program = Curl::new(&node, &["--oauth2-bearer", token["token"].as_str().unwrap()]);
+    node.kill_and_restart();
+    browser.expect(201, r#"POST /v1/topics {"name": "t"}"#);
+    Curl::new(&node, &["-b", &jar, "-H", "origin: http://evil.example"]).expect(403, "DELETE /v1/topics/t {}");
+    browser.expect(401, "POST /v1/streams/any/pause");
+    program.expect(403, r#"POST /v1/tokens {"name": "longer"}"#);
+
+    Curl::user(&node, "ann").expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "before"}]}"#);
+    root.expect(200, r#"PATCH /v1/users/ann {"password": "another one"}"#);
+    browser.expect(401, "GET /v1/topics");
+    Curl::user(&node, "ann").expect(401, "GET /v1/topics");
+
+    let mut tail = program.command("GET /v1/topics/t/records?follow=true").stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("before"));
+    root.expect(204, "DELETE /v1/tokens/ci");
+    root.expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "after"}]}"#);
+    assert!(lines.next().unwrap().contains("log in again"));
+    tail.wait().unwrap();
+    program.expect(401, "GET /v1/topics");
+}
+
+#[test]
+fn a_thousand_wrong_passwords_are_throttled_and_lock_nobody_out() {
+    let node = Node::start(&[USERS]);
+    let (_, answers) = Curl::new(&node, &["-u", "root:guess"]).send("GET /v1/topics?attempt=[0-1000]");
+    let count = |status| answers.lines().filter(|line| *line == status).count();
+    assert!((10..30).contains(&count("401")) && count("401") + count("429") == 1_000, "{answers}");
+    Curl::new(&node, &["-u", "root:root-password", "--interface", "127.0.0.2"]).expect(200, "GET /v1/topics");
+    assert!(!node.log().contains("guess"));
+}
+
+#[test]
+fn a_forwarded_request_keeps_its_identity() {
+    let cluster = Cluster::start(2, &[USERS]);
+    let other = &cluster.nodes[1 - cluster.home(0)];
+    Curl::user(other, "root").create_user("ann", "read-only");
+    let forged = STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "password"}"#);
+    let forged = format!("millstream-identity: {forged}");
+    Curl::new(other, &["-H", &forged]).expect(401, "GET /v1/topics");
+    let ann = Curl::new(other, &["-H", &forged, "-u", "ann:ann-password"]);
+    eventually("the other node knows ann", PATIENCE, || (ann.send("GET /v1/topics").0 == 200).then_some(()));
+    assert!(ann.expect(403, r#"POST /v1/topics {"name": "t"}"#).contains(r#"user \"ann\""#));
+}
+
+#[test]
+fn client_certificates_log_in_and_probes_need_none() {
+    let keys = Keys::make();
+    let node = Node::start(&[
+        USERS,
+        &format!("listener.name.http.ssl.keystore.location={}", keys.path("server.pem")),
+        &format!("ssl.truststore.location={}", keys.path("ca.pem")),
+        "listener.name.http.ssl.client.auth=requested",
+        "http.probe.listener=127.0.0.1:0",
+    ]);
+    let secured = |option: &str, value: &str| {
+        Curl(format!("https://{}", node.http), ["--cacert", &keys.path("ca.pem"), option, value].map(str::to_owned).into())
+    };
+    secured("-u", "root:root-password").expect(201, r#"POST /v1/users/CN=client {"role": "read-only"}"#);
+    let client = secured("--cert", &keys.path("client.pem"));
+    client.expect(200, "GET /metrics");
+    client.expect(403, "GET /v1/users");
+    assert!(Curl::new(&node, &[]).expect(400, "GET /").contains("https://"));
+    let address = eventually("the probe listener is logged", PATIENCE, || {
+        Some(node.log().split_once("the probe listener is at ")?.1.lines().next()?.to_owned())
+    });
+    let probe = Curl(format!("http://{address}"), Vec::new());
+    assert!(probe.expect(200, "GET /metrics").contains("# TYPE"));
+    probe.expect(200, "GET /healthz");
+    probe.expect(404, "GET /v1/topics");
+}
+
+#[test]
+fn connectors_stay_below_their_folders() {
+    let folder = tempfile::tempdir().unwrap();
+    let allowed = folder.path().display();
+    std::os::unix::fs::symlink("/etc", folder.path().join("link")).unwrap();
+    std::os::unix::fs::symlink("/not/yet", folder.path().join("dangling")).unwrap();
+    let node = Node::start(&[USERS, &format!("connector.folders={allowed}")]);
+    let root = Curl::user(&node, "root");
+    let create = |kind, settings| format!("POST /v1/connectors {}", json!({"name": "c", "type": kind, "topics": ["t"], "settings": settings}));
+    for end in ["/../a", "/link/passwd", "/dangling", "/new/../../a", "2/a"] {
+        assert!(root.expect(403, &create("file", json!({"path": format!("{allowed}{end}")}))).contains("connector.folders"));
+    }
+    root.expect(403, &create("object-store", json!({"url": format!("file://{allowed}2")})));
+    root.expect(201, &create("file", json!({"path": format!("{allowed}/new/a.csv")})));
+}
