@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use millstream_admin::{Condition, Format, LeftOut, Matches, QueryAnswer, Sql};
+use millstream_admin::{Caller, Condition, Format, LeftOut, Matches, QueryAnswer, Right, Sql};
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_sql::{Engine, EngineConfig, Limits, StatementKind, StreamKind, split_statements, statement_kind};
@@ -131,7 +131,8 @@ fn total(counts: &[Count]) -> Vec<LeftOut> {
 
 #[async_trait]
 impl Sql for Statements {
-    async fn query(&self, sql: &str, wanted: Format) -> Result<QueryAnswer, TaskError> {
+    async fn query(&self, caller: &Caller, sql: &str, wanted: Format) -> Result<QueryAnswer, TaskError> {
+        caller.require(Right::Admin)?;
         let statements = split_statements(sql).map_err(|error| failed(&error))?;
         if statements.is_empty() {
             return Err(TaskError::new(
@@ -171,17 +172,19 @@ impl Sql for Statements {
         Ok(QueryAnswer { content_type, body, left_out: Box::new(move || total(&counts)) })
     }
 
-    async fn create_stream(&self, sql: &str) -> Result<(String, u32), TaskError> {
+    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
+        caller.require(Right::Admin)?;
         let created = self.streams.create(sql).await?;
         Ok((created.name, created.generation))
     }
 
-    async fn follow(&self, query: &str) -> Result<(String, BoxStream<'static, Result<Bytes, TaskError>>), TaskError> {
-        let follower = self.engine.follow(query).await?;
-        Ok((follower.topic().to_owned(), follower.lines().err_into().boxed()))
+    async fn follow(&self, caller: &Caller, query: &str) -> Result<Rows, TaskError> {
+        caller.require(Right::Admin)?;
+        Ok(self.engine.follow(query).await?.lines().err_into().boxed())
     }
 
-    async fn condition(&self, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+        caller.require(Right::Read(topic))?;
         let condition = self.engine.condition(topic, text).await.map_err(|error| failed(&error))?;
         Ok(Arc::new(Compiled(condition)))
     }
