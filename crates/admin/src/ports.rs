@@ -387,8 +387,14 @@ pub struct LeftOut {
 /// SQL engine. It checks the rights of the caller on every topic that a statement uses.
 #[async_trait]
 pub trait Sql: Send + Sync + 'static {
-    /// Runs statements and encodes their rows. `CREATE STREAM` and `DROP STREAM` are allowed.
-    async fn query(&self, caller: &Caller, sql: &str, format: Format) -> Result<QueryAnswer, Error>;
+    /// Runs statements and encodes their rows. `parameters` are the values of `$1`, `$2` and so on.
+    async fn query(
+        &self,
+        caller: &Caller,
+        sql: &str,
+        parameters: Vec<serde_json::Value>,
+        format: Format,
+    ) -> Result<QueryAnswer, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
     async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
     /// Returns the rows of a query and then their changes, as JSON lines.

@@ -66,6 +66,9 @@ pub fn routes() -> Api {
 struct Query {
     /// SQL statements, separated by semicolons.
     query: String,
+    /// Values of `$1`, `$2` and so on in the statements.
+    #[serde(default)]
+    parameters: Vec<Value>,
     /// Output format of the rows.
     #[serde(default = "json_lines")]
     format: Format,
@@ -97,7 +100,7 @@ pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
 }
 
 async fn query(State(node): State<Arc<Node>>, caller: Caller, Body(query): Body<Query>) -> Answer<Response> {
-    let answer = engine(&node)?.query(&caller, &query.query, query.format).await?;
+    let answer = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
     respond(node.runtime.clock.as_ref(), answer, query.format).await
 }
 

@@ -68,6 +68,8 @@ pub struct Node {
     pub http: String,
     /// Address for other nodes.
     pub cluster: String,
+    /// Address for PostgreSQL's clients. It can change at a restart.
+    pub postgres: String,
 }
 
 impl Node {
@@ -96,13 +98,14 @@ impl Node {
         let mut command = serve(&folder, &way, kafka, http);
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the binary can be started");
         let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
-        let (mut listeners, mut cluster) = (Vec::new(), String::new());
+        let (mut listeners, mut cluster, mut postgres) = (Vec::new(), String::new(), String::new());
         let http = loop {
             let line = lines.next().and_then(Result::ok);
             let said = line.as_deref().and_then(|line| line.split_once(' '));
             match said {
                 Some(("kafka", address)) => listeners.push(address.to_owned()),
                 Some(("cluster", address)) => address.clone_into(&mut cluster),
+                Some(("postgres", address)) => address.clone_into(&mut postgres),
                 Some(("http", address)) if !listeners.is_empty() => break address.to_owned(),
                 _ => {
                     let log = std::fs::read_to_string(folder.path().join("node.log")).unwrap_or_default();
@@ -110,7 +113,7 @@ impl Node {
                 }
             }
         };
-        Self { process, folder, way, kafka: listeners[0].clone(), listeners, http, cluster }
+        Self { process, folder, way, kafka: listeners[0].clone(), listeners, http, cluster, postgres }
     }
 
     /// Kills the process with SIGKILL and starts it again with the same folder and ports.

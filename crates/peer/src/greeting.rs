@@ -28,6 +28,8 @@ pub enum Channel {
     Kafka,
     /// HTTP/1.1.
     Http,
+    /// PostgreSQL's protocol, relayed for a client.
+    Postgres,
 }
 
 const MAGIC: &[u8; 4] = b"MSTP";
@@ -50,6 +52,7 @@ impl Channel {
             Self::Rpc => 1,
             Self::Kafka => 2,
             Self::Http => 3,
+            Self::Postgres => 4,
         }
     }
 
@@ -58,6 +61,7 @@ impl Channel {
             1 => Some(Self::Rpc),
             2 => Some(Self::Kafka),
             3 => Some(Self::Http),
+            4 => Some(Self::Postgres),
             _ => None,
         }
     }

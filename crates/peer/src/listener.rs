@@ -30,6 +30,9 @@ pub trait Services: Send + Sync + 'static {
 
     /// Serves HTTP on `stream`. Must not block.
     fn http(&self, stream: Stream);
+
+    /// Serves PostgreSQL's protocol on `stream`. Must not block. A node without SQL closes the stream.
+    fn postgres(&self, _stream: Stream) {}
 }
 
 /// A bound listener that does not accept connections yet.
@@ -117,6 +120,7 @@ impl Host {
             Channel::Rpc => serving::serve(stream, &self.services, &self.tasks).await,
             Channel::Kafka => self.services.kafka(stream, from),
             Channel::Http => self.services.http(stream),
+            Channel::Postgres => self.services.postgres(stream),
         }
     }
 }

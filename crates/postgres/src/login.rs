@@ -18,7 +18,6 @@ const MECHANISM: &str = "SCRAM-SHA-256";
 /// An accepted client.
 pub(crate) struct Client {
     pub(crate) statements: Arc<dyn Statements>,
-    pub(crate) is_anonymous: bool,
     /// Parameters of the startup message.
     pub(crate) parameters: BTreeMap<String, String>,
 }
@@ -33,14 +32,14 @@ impl Login<'_> {
     pub(crate) async fn run(mut self, hello: Hello) -> Result<Client, Error> {
         let parameters = self.startup(Fields(hello.packet.into()))?;
         let user = parameters.get("user").ok_or_else(|| Error::protocol("the startup message has no user"))?;
-        let is_anonymous = hello.principal.is_none() && !hello.needs_login && !self.logins.needs_login();
+        let is_anonymous = !hello.needs_login && !self.logins.needs_login();
         let statements = match &hello.principal {
             Some(principal) => self.logins.certified(principal, hello.from),
             None if is_anonymous => self.logins.anonymous(hello.from),
             None => self.scram(user, hello.from).await?,
         };
         self.writer.send(&Authentication::Ok)?;
-        Ok(Client { statements, is_anonymous, parameters })
+        Ok(Client { statements, parameters })
     }
 
     fn startup(&mut self, mut packet: Fields) -> Result<BTreeMap<String, String>, Error> {
@@ -70,13 +69,16 @@ impl Login<'_> {
         let mut token = first.value()?.unwrap_or_default();
         let signature = loop {
             match exchange.step(&token, &credential) {
-                Ok(Step::Challenge(challenge)) => token = self.ask(Authentication::SASLContinue(challenge.into())).await?,
+                Ok(Step::Challenge(challenge)) => {
+                    token = self.ask(Authentication::SASLContinue(challenge.into())).await?
+                }
                 Ok(Step::Done { token, .. }) => break Some(token),
                 Err(_) => break None,
             }
         };
         // Tools recognize these words of PostgreSQL.
-        let failed = |_| Error::new(code::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"));
+        let failed =
+            |_| Error::new(code::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"));
         let statements = self.logins.end(user, from, signature.is_some()).map_err(failed)?;
         self.writer.send(&Authentication::SASLFinal(signature.unwrap_or_default().into()))?;
         Ok(statements)

@@ -6,11 +6,18 @@ use bytes::{Buf, Bytes};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     Query(String),
-    Parse { name: String, sql: String, types: Vec<u32> },
+    Parse {
+        name: String,
+        sql: String,
+        types: Vec<u32>,
+    },
     Bind(Bind),
     Describe(Target),
     /// A limit of zero stands for all rows.
-    Execute { portal: String, rows_max: u64 },
+    Execute {
+        portal: String,
+        rows_max: u64,
+    },
     Close(Target),
     Flush,
     Sync,

@@ -34,6 +34,12 @@ pub trait Logins: Send + Sync + 'static {
 pub trait Statements: Send + Sync + 'static {
     fn user(&self) -> &str;
 
+    /// Checks that the login is still valid.
+    ///
+    /// # Errors
+    /// The user was deleted, or the caller is anonymous and the node has got users.
+    fn check_login(&self) -> Result<(), Error>;
+
     /// Returns the engine with the caller's permissions, to describe statements.
     fn session(&self) -> &Session;
 

@@ -57,15 +57,14 @@ impl Server {
         let ((process, secret), cancelled) = self.register()?;
         writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
         let settings = Settings::new(&client, process);
-        let mut session = Session::start(writer, client.statements, settings).await?;
+        let mut session = Session::start(writer, client.statements.clone(), settings).await?;
         loop {
             let (tag, body) = reader.next(MESSAGE_BYTES_MAX).await?;
             if tag == Message::TERMINATE {
                 return Ok(());
             }
-            if client.is_anonymous && self.logins.needs_login() {
-                return Err(Error::new(code::INVALID_AUTHORIZATION, "the node has users now; connect again and log in"));
-            }
+            let ended = |_| Error::new(code::INVALID_AUTHORIZATION, "the users of the node have changed; log in again");
+            client.statements.check_login().map_err(ended)?;
             let timeout = session.statement_timeout();
             let handled = tokio::select! {
                 biased;
@@ -84,7 +83,10 @@ impl Server {
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, signal| signal.strong_count() > 0);
         if sessions.len() >= self.sessions_max {
-            let message = format!("{} sessions are open, which is the limit; close one, or raise postgres.max.connections", self.sessions_max);
+            let message = format!(
+                "{} sessions are open, which is the limit; close one, or raise postgres.max.connections",
+                self.sessions_max
+            );
             return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
         }
         let signal = Arc::new(Notify::new());
@@ -101,6 +103,9 @@ impl Server {
     async fn expired(&self, timeout: Option<Duration>) -> Error {
         let Some(timeout) = timeout else { return std::future::pending().await };
         self.runtime.clock.sleep(timeout).await;
-        Error::new(code::CANCELLED, format!("the statement was cancelled by the statement_timeout of {} ms", timeout.as_millis()))
+        Error::new(
+            code::CANCELLED,
+            format!("the statement was cancelled by the statement_timeout of {} ms", timeout.as_millis()),
+        )
     }
 }

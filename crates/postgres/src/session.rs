@@ -52,7 +52,11 @@ enum Response {
 }
 
 impl<'a> Session<'a> {
-    pub(crate) async fn start(writer: &'a mut Writer, statements: Arc<dyn Statements>, settings: Settings) -> Result<Self, Error> {
+    pub(crate) async fn start(
+        writer: &'a mut Writer,
+        statements: Arc<dyn Statements>,
+        settings: Settings,
+    ) -> Result<Self, Error> {
         let mut session = Self {
             writer,
             statements,
@@ -61,7 +65,11 @@ impl<'a> Session<'a> {
             transaction: TransactionStatus::Idle,
             has_changed: false,
             is_skipping: false,
-            prepared: Registry::new("prepared statement", PREPARED_MAX, [code::UNKNOWN_STATEMENT, code::DUPLICATE_STATEMENT]),
+            prepared: Registry::new(
+                "prepared statement",
+                PREPARED_MAX,
+                [code::UNKNOWN_STATEMENT, code::DUPLICATE_STATEMENT],
+            ),
             portals: Registry::new("portal", PORTALS_MAX, [code::UNKNOWN_PORTAL, code::DUPLICATE_PORTAL]),
         };
         session.ready().await?;
@@ -149,7 +157,10 @@ impl<'a> Session<'a> {
 
     async fn run(&mut self, statement: &Statement, parameters: Vec<Parameter>) -> Result<Response, Error> {
         if self.transaction == TransactionStatus::Error && !statement.ends_failure() {
-            return Err(Error::new(code::FAILED_TRANSACTION, "a statement since BEGIN has failed; send ROLLBACK to go on"));
+            return Err(Error::new(
+                code::FAILED_TRANSACTION,
+                "a statement since BEGIN has failed; send ROLLBACK to go on",
+            ));
         }
         let sql = match statement {
             Statement::Empty => return Ok(Response::Empty),
@@ -164,7 +175,8 @@ impl<'a> Session<'a> {
         let (request, frontend) = self.request(sql, parameters);
         match self.statements.execute(request).await? {
             Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(frontend.columns(&rows.schema), rows)))),
-            Outcome::Done { tag, .. } => {
+            Outcome::Done { tag, left_out, .. } => {
+                cursor::warn_of(&left_out, self.writer)?;
                 self.has_changed = true;
                 Ok(Response::Done(tag))
             }

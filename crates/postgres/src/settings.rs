@@ -54,8 +54,17 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
 
 /// Settings that a client receives at the start and after every change.
 const REPORTED: [&str; 11] = [
-    "application_name", "client_encoding", "DateStyle", "default_transaction_read_only", "in_hot_standby", "integer_datetimes",
-    "IntervalStyle", "server_encoding", "server_version", "standard_conforming_strings", "TimeZone",
+    "application_name",
+    "client_encoding",
+    "DateStyle",
+    "default_transaction_read_only",
+    "in_hot_standby",
+    "integer_datetimes",
+    "IntervalStyle",
+    "server_encoding",
+    "server_version",
+    "standard_conforming_strings",
+    "TimeZone",
 ];
 
 #[derive(Debug, Clone)]
@@ -72,10 +81,14 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(client: &Client, process: i32) -> Self {
         let user = client.statements.user().to_owned();
-        let mut settings = Self { user, process, initial: BTreeMap::new(), session: BTreeMap::new(), local: BTreeMap::new() };
+        let mut settings =
+            Self { user, process, initial: BTreeMap::new(), session: BTreeMap::new(), local: BTreeMap::new() };
         let options = client.parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
-        let options = options.filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
-        for (name, value) in client.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(options) {
+        let options =
+            options.filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
+        for (name, value) in
+            client.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(options)
+        {
             // Drivers send the time zone and encoding of their machine, and then follow the reported values.
             let _ = settings.set(name, Some(value), false);
         }
@@ -105,13 +118,19 @@ impl Settings {
         let (name, default, rule) = definition(name)?;
         let value = value.unwrap_or(self.initial.get(name).map_or(default, String::as_str));
         if let Fixed(spellings) = rule {
-            let is_same = value.eq_ignore_ascii_case(default) || value.to_lowercase().split(',').any(|item| spellings.contains(&item.trim()));
+            let is_same = value.eq_ignore_ascii_case(default)
+                || value.to_lowercase().split(',').any(|item| spellings.contains(&item.trim()));
             let message = format!("{name} is always {default:?} and can't be set to {value:?}");
             return if is_same { Ok(()) } else { Err(Error::new(code::NOT_SUPPORTED, message)) };
         }
-        let value = checked(name, value).map_err(|expected| {
-            Error::new(code::INVALID_PARAMETER_VALUE, format!("{name} can't be set to {value:?}: expected {expected}"))
-        })?.to_owned();
+        let value = checked(name, value)
+            .map_err(|expected| {
+                Error::new(
+                    code::INVALID_PARAMETER_VALUE,
+                    format!("{name} can't be set to {value:?}: expected {expected}"),
+                )
+            })?
+            .to_owned();
         self.local.remove(name);
         let values = if is_local || name == "transaction_read_only" { &mut self.local } else { &mut self.session };
         values.insert(name, value);

@@ -11,8 +11,8 @@ use arrow::array::{Array, ArrayRef, AsArray, ListArray};
 use arrow::buffer::NullBuffer;
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{
-    DataType, Date32Type, FieldRef, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit, Schema,
-    Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    DataType, Date32Type, FieldRef, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit,
+    Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
 use bytes::{BufMut, BytesMut};
 use millstream_schema::Encoder;
@@ -37,7 +37,11 @@ pub(crate) struct Column {
 
 impl Column {
     pub(crate) fn all(schema: &Schema) -> Vec<Self> {
-        let column = |field: &FieldRef| Self { name: field.name().clone(), data_type: types::of_field(field), modifier: types::modifier(field.data_type()) };
+        let column = |field: &FieldRef| Self {
+            name: field.name().clone(),
+            data_type: types::of_field(field),
+            modifier: types::modifier(field.data_type()),
+        };
         schema.fields().iter().map(column).collect()
     }
 }
@@ -53,7 +57,12 @@ pub(crate) struct Values {
 
 impl Values {
     pub(crate) fn new(field: &FieldRef, array: &ArrayRef) -> Result<Self, Error> {
-        let failed = |error: &dyn Display| Error::new(code::DATA_EXCEPTION, format!("the column {:?} can't be sent: {error}; cast it to text", field.name()));
+        let failed = |error: &dyn Display| {
+            Error::new(
+                code::DATA_EXCEPTION,
+                format!("the column {:?} can't be sent: {error}; cast it to text", field.name()),
+            )
+        };
         let options = CastOptions { safe: false, ..CastOptions::default() };
         let cast = |to: &DataType| cast_with_options(array, to, &options).map_err(|error| failed(&error));
         let (data_type, nulls) = (types::of_field(field), array.logical_nulls());
@@ -72,7 +81,10 @@ impl Values {
     /// Appends the value of a row after its length.
     pub(crate) fn write(&self, row: usize, is_binary: bool, out: &mut BytesMut) -> Result<(), Error> {
         self.put(row, is_binary, out).ok_or_else(|| {
-            Error::new(code::DATA_EXCEPTION, format!("a value is out of the range of the type {}", self.data_type.name()))
+            Error::new(
+                code::DATA_EXCEPTION,
+                format!("a value is out of the range of the type {}", self.data_type.name()),
+            )
         })
     }
 
@@ -99,7 +111,13 @@ impl Values {
     fn text(&self, row: usize) -> Option<Cow<'_, str>> {
         let array = &self.array;
         if let Some(elements) = &self.elements {
-            let element = |index| if elements.is_null(index) { Some("NULL".to_owned()) } else { elements.text(index).map(|one| text::element(&one)) };
+            let element = |index| {
+                if elements.is_null(index) {
+                    Some("NULL".to_owned())
+                } else {
+                    elements.text(index).map(|one| text::element(&one))
+                }
+            };
             let texts: Vec<String> = range(array.as_list(), row)?.map(element).collect::<Option<_>>()?;
             return Some(format!("{{{}}}", texts.join(",")).into());
         }

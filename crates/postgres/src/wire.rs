@@ -91,7 +91,11 @@ impl Writer {
     }
 
     pub(crate) fn error(&mut self, error: &Error) -> Result<(), Error> {
-        self.send(&ErrorResponse::new(fields(if error.is_fatal { "FATAL" } else { "ERROR" }, error.code, &error.message)))
+        self.send(&ErrorResponse::new(fields(
+            if error.is_fatal { "FATAL" } else { "ERROR" },
+            error.code,
+            &error.message,
+        )))
     }
 
     pub(crate) fn warn(&mut self, message: &str) -> Result<(), Error> {
@@ -131,5 +135,7 @@ pub(crate) fn without_zeros(text: &str) -> String {
 
 fn fields(severity: &str, code: &str, message: &str) -> Vec<(u8, String)> {
     let message: String = message.chars().take(TEXT_CHARS_MAX).collect();
-    [(b'S', severity), (b'V', severity), (b'C', code), (b'M', &message)].map(|(tag, text)| (tag, without_zeros(text))).into()
+    [(b'S', severity), (b'V', severity), (b'C', code), (b'M', &message)]
+        .map(|(tag, text)| (tag, without_zeros(text)))
+        .into()
 }

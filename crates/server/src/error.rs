@@ -18,6 +18,10 @@ pub enum Error {
         "can't listen for the other nodes at {address}: {source}; stop what listens there, or choose another address with --set cluster.listener=HOST:PORT"
     )]
     Cluster { address: SocketAddr, source: std::io::Error },
+    #[error(
+        "can't listen for PostgreSQL's clients at {address}: {source}; stop the process that uses the address, or choose another one with --postgres HOST:PORT"
+    )]
+    Postgres { address: SocketAddr, source: std::io::Error },
     /// The metadata quorum cannot start, or the data folder belongs to another node.
     #[error(transparent)]
     Quorum(#[from] millstream_quorum::Error),
@@ -36,7 +40,7 @@ impl Error {
         match self {
             Self::Settings(error) => error.kind(),
             Self::Net(error) => error.kind(),
-            Self::Http { .. } | Self::Cluster { .. } => ErrorKind::Conflict,
+            Self::Http { .. } | Self::Cluster { .. } | Self::Postgres { .. } => ErrorKind::Conflict,
             Self::Quorum(error) => error.kind(),
             Self::Partition(error) => error.kind(),
             Self::Broker(error) => error.kind(),

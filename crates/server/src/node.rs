@@ -5,6 +5,8 @@ mod core;
 mod following;
 pub(crate) mod http;
 mod http_listeners;
+#[cfg(feature = "sql")]
+mod postgres;
 mod workers;
 
 use self::core::Core;
@@ -38,6 +40,8 @@ pub struct Bound {
     pub http: SocketAddr,
     /// Address for the other nodes of the cluster.
     pub cluster: SocketAddr,
+    /// Address for PostgreSQL's clients, unless that listener is off.
+    pub postgres: Option<SocketAddr>,
 }
 
 pub struct Node {
@@ -71,6 +75,8 @@ impl Node {
         let (listeners, doors) = bind(&runtime, &settings, &places).await?;
         let http = HttpListeners::bind(&runtime, &settings).await?;
         let http_address = http.address;
+        #[cfg(feature = "sql")]
+        let postgres = postgres::Listener::bind(&runtime, &settings, files).await?;
         let metrics = Metrics::new();
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
@@ -96,7 +102,11 @@ impl Node {
             .map(|listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone()))
             .collect();
         let finder = HomeFinder { quorum: core.quorum.clone(), client: links.client.clone(), runtime: runtime.clone() };
+        #[cfg(feature = "sql")]
+        let sessions = postgres::Sessions::new(&core, &settings, finder.clone())?;
         let parts = Parts {
+            #[cfg(feature = "sql")]
+            postgres: sessions.clone(),
             access: core.access("http", &runtime, &settings)?,
             core: core.clone(),
             settings,
@@ -109,9 +119,13 @@ impl Node {
         let (home, routers) = HomeNode::start(&core.quorum, &runtime, create)?;
         let http = http::serve(&runtime, http, &routers, files);
         links.services.serve_http(Box::new(http.for_nodes(&routers)));
+        #[cfg(feature = "sql")]
+        let postgres = sessions.serve(postgres, &links);
+        #[cfg(not(feature = "sql"))]
+        let postgres = None;
         core.announce().await?;
         millstream_telemetry::loggers::node_started();
-        let bound = Bound { kafka: addresses, http: http_address, cluster: links.bound };
+        let bound = Bound { kafka: addresses, http: http_address, cluster: links.bound, postgres };
         Ok(Self { runtime, core, home, serving, http, bound })
     }
 

@@ -7,6 +7,7 @@ mod definitions;
 mod folders;
 mod http;
 mod listeners;
+mod postgres;
 mod pressure;
 mod sources;
 mod users;
@@ -19,6 +20,7 @@ pub use definitions::all_definitions;
 pub use http::HttpSecurity;
 pub use listeners::KafkaListener;
 pub(crate) use listeners::ListenerLimits;
+pub use postgres::PostgresSettings;
 pub use sources::Sources;
 pub use users::Secrets;
 
@@ -88,6 +90,7 @@ pub struct Settings {
     /// Additional host names under which clients reach the HTTP API.
     pub http_hosts: Vec<String>,
     pub http_security: HttpSecurity,
+    pub postgres: PostgresSettings,
     /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of topic options.
     pub broker: BTreeMap<String, String>,
     /// Other options of the node, for DescribeConfigs.
@@ -199,6 +202,7 @@ impl Settings {
             tls_reload_interval: Duration::from_millis(values.number("ssl.reload.interval.ms")?),
             http,
             http_hosts: values.list("http.hosts"),
+            postgres: postgres::read(values, http_security.has_users)?,
             http_security,
             broker,
             told: values.told(),

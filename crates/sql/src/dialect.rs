@@ -43,6 +43,11 @@ impl Dialect for Postgres {
         Some(parser.parse_subexpr(precedence).map(|right| comparison(Box::new(left.clone()), Box::new(right))))
     }
 
+    /// Allows `SELECT * EXCLUDE (a, b)`, as in DuckDB.
+    fn supports_select_wildcard_exclude(&self) -> bool {
+        true
+    }
+
     fn identifier_quote_style(&self, identifier: &str) -> Option<char> {
         INNER.identifier_quote_style(identifier)
     }

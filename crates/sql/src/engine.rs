@@ -81,12 +81,21 @@ impl Engine {
     /// The statement cannot be parsed or planned, refers to something that does not exist, or too many queries are
     /// running.
     pub async fn query(&self, sql: &str) -> Result<QueryStream, Error> {
-        let permit = self.admission.admit()?;
-        let mut end = self.end().boxed();
         let context = self.context();
         let (state, sql, inner) = (self.session(&context)?, sql.to_owned(), context.clone());
+        self.run(context, async move { start(state, &sql, &inner).await }).await
+    }
+
+    /// Plans and runs a query within the limits, on threads of its own.
+    pub(crate) async fn run(
+        &self,
+        context: Arc<Context>,
+        plan: impl Future<Output = Result<SendableRecordBatchStream, Error>> + Send + 'static,
+    ) -> Result<QueryStream, Error> {
+        let permit = self.admission.admit()?;
+        let mut end = self.end().boxed();
         let threads = Threads::new(&self.config.runtime.compute, threads_max(), self.config.limits.memory_bytes_max);
-        let planned = threads.run(async move { start(state, &sql, &inner).await });
+        let planned = threads.run(plan);
         let plan = match select(planned.boxed(), &mut end).await {
             futures::future::Either::Left((planned, _)) => planned??,
             futures::future::Either::Right((error, _)) => return Err(error),
@@ -113,7 +122,10 @@ impl Engine {
     /// # Errors
     /// The statement cannot be parsed or planned, or streams do not support its query.
     pub async fn create_stream_spec(&self, sql: &str) -> Result<StreamSpec, Error> {
-        let context = self.context();
+        self.stream_spec_in(self.context(), sql).await
+    }
+
+    pub(crate) async fn stream_spec_in(&self, context: Arc<Context>, sql: &str) -> Result<StreamSpec, Error> {
         let (state, sql) = (self.session(&context)?, sql.to_owned());
         let planned = self.config.runtime.compute.run(async move { compile::spec(&state, &sql, &context).await });
         planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
@@ -127,7 +139,10 @@ impl Engine {
 
     /// Compiles the query of a stream for its tasks.
     pub(crate) async fn compile(&self, query: &str) -> Result<compile::Program, Error> {
-        let context = self.context();
+        self.compile_in(self.context(), query).await
+    }
+
+    pub(crate) async fn compile_in(&self, context: Arc<Context>, query: &str) -> Result<compile::Program, Error> {
         let (state, query) = (self.session(&context)?, query.to_owned());
         let planned = self.config.runtime.compute.run(async move { compile::program(&state, &query, &context).await });
         planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
@@ -151,16 +166,20 @@ impl Engine {
     }
 
     pub(crate) fn context(&self) -> Arc<Context> {
+        Arc::new(self.unshared_context())
+    }
+
+    pub(crate) fn unshared_context(&self) -> Context {
         self.materialized.evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
         let compute = &self.config.runtime.compute;
-        Arc::new(Context {
+        Context {
             log: Log::new(self.config.topics.clone(), compute.clone()),
             schemas: self.config.schemas.clone(),
             system: Arc::new(SharedSystem { inner: self.config.system.clone(), compute: compute.clone() }),
             materialized: self.materialized.clone(),
             counters: Arc::new(Counters::default()),
             limits: self.config.limits.clone(),
-        })
+        }
     }
 
     /// Creates the session of one query, with its own memory pool and catalog.
@@ -230,15 +249,11 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
 }
 
 async fn start(state: SessionState, sql: &str, context: &Arc<Context>) -> Result<SendableRecordBatchStream, Error> {
-    let statement = parse_query(sql)?;
-    let plan = physical(state, statement).await.map_err(|error| context.explain(error))?;
-    Ok(plan)
+    let plan = logical(&state, parse_query(sql)?).await.map_err(|error| context.explain(error))?;
+    physical(state, plan).await.map_err(|error| context.explain(error))
 }
 
-async fn physical(
-    mut state: SessionState,
-    mut statement: Statement,
-) -> Result<SendableRecordBatchStream, DataFusionError> {
+pub(crate) async fn logical(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan, DataFusionError> {
     let logical = match state.statement_to_plan(statement.clone()).await {
         Err(error) if is_repeated_name(&error) => {
             number_columns(&mut statement);
@@ -246,6 +261,13 @@ async fn physical(
         }
         planned => planned?,
     };
+    crate::lateral::rewrite(logical)
+}
+
+pub(crate) async fn physical(
+    mut state: SessionState,
+    logical: LogicalPlan,
+) -> Result<SendableRecordBatchStream, DataFusionError> {
     let optimized = watch_joins(functions::parse_json_once(state.optimize(&logical)?)?)?;
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
     let most = if reads_topics(&optimized)? { ROWS_TOGETHER_MAX } else { SMALL_ROWS_TOGETHER_MAX };

@@ -76,6 +76,9 @@ pub enum Error {
         "the query ran longer than {limit_ms} ms and was stopped; narrow it by _timestamp or _offset, or raise sql.time.ms"
     )]
     Time { limit_ms: u128 },
+    /// `CANCEL QUERY` ended the query.
+    #[error("query {id} was cancelled by CANCEL QUERY")]
+    Cancelled { id: u64 },
     /// The node stops.
     #[error("the query was cancelled because the node stops; run it again when the node is back")]
     Stopping,
@@ -108,7 +111,7 @@ impl Error {
             | Self::UnknownColumn { .. }
             | Self::Invalid { .. }
             | Self::Schema { .. } => ErrorKind::Invalid,
-            Self::Taken { .. } => ErrorKind::Conflict,
+            Self::Taken { .. } | Self::Cancelled { .. } => ErrorKind::Conflict,
             Self::UnknownTable { .. } => ErrorKind::NotFound,
             Self::Memory { .. } | Self::TotalMemory { .. } => ErrorKind::Exhausted,
             Self::Time { .. } => ErrorKind::Timeout,

@@ -67,7 +67,7 @@ pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
     for (what, value, limit) in [
         ("a nesting depth of", depth.deepest, NESTING_MAX),
         ("a depth of queries in queries of", depth.queries_deepest, SUBQUERIES_DEEP_MAX),
-        ("an operator count of", depth.operators, OPERATORS_MAX),
+        ("an operator count of", depth.operators + depth.row_operators_max, OPERATORS_MAX),
     ] {
         if value > limit {
             return Err(Error::TooComplex { what, value, limit });
@@ -86,10 +86,16 @@ struct Depth {
     queries_deepest: usize,
     operators: usize,
     after_open: bool,
+    /// Number of operators before the outermost `VALUES`, while its rows follow.
+    before_rows: Option<usize>,
+    row_operators_max: usize,
 }
 
 impl Depth {
     fn see(&mut self, token: &Token) {
+        if self.open.is_empty() {
+            self.between_rows(token);
+        }
         let after_open = std::mem::take(&mut self.after_open);
         match token {
             Token::LParen | Token::LBracket | Token::LBrace => {
@@ -100,9 +106,23 @@ impl Depth {
             Token::RParen | Token::RBracket | Token::RBrace => self.close(),
             Token::Word(word) => self.word(word.keyword, after_open),
             Token::Comma | Token::Period | Token::Number(..) | Token::SingleQuotedString(_) | Token::SemiColon => {}
+            Token::Placeholder(_) => {}
             // Any other token can be an operator between expressions or before one, and can therefore make the syntax
             // tree deeper.
             _ => self.operators += 1,
+        }
+    }
+
+    /// The rows of `VALUES` are siblings in the syntax tree, so only the largest one counts.
+    fn between_rows(&mut self, token: &Token) {
+        match (token, self.before_rows) {
+            (Token::Word(word), _) if word.keyword == Keyword::VALUES => self.before_rows = Some(self.operators),
+            (Token::Comma, Some(before)) => {
+                self.row_operators_max = self.row_operators_max.max(self.operators - before);
+                self.operators = before;
+            }
+            (Token::LParen, _) => {}
+            _ => self.before_rows = None,
         }
     }
 

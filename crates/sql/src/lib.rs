@@ -19,12 +19,14 @@ mod error_messages;
 mod functions;
 mod guard;
 mod guarded;
+mod lateral;
 mod limits;
 mod log;
 mod memory_pool;
 mod output;
 mod query;
 mod rows_of_arrays;
+mod session;
 mod statement;
 mod stream;
 mod system;
@@ -40,6 +42,10 @@ pub use guard::split_statements;
 pub use limits::Limits;
 pub use output::{Format, encode};
 pub use query::QueryStream;
+pub use session::{
+    Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter, RecordWriter, Relation,
+    RelationKind, Relations, Request, Right, Rows, SavedViews, Session, Words, parameter_count, table_schema,
+};
 pub use statement::{StatementKind, drop_stream_name, drops_view, is_statement_ddl, statement_kind};
 pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};

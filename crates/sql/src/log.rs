@@ -1,12 +1,12 @@
 //! Access of queries to the log and the system tables.
 
-use crate::{Error, SystemTable, SystemTables};
+use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
 use millstream_runtime::Compute;
 use millstream_task::{Bounds, Error as TaskError, Fetched, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Map, Value};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -19,19 +19,36 @@ pub(crate) struct Log {
     compute: Compute,
     /// Bounds by partition, read once: every scan of a topic in a query returns the same records.
     bounds: Arc<Mutex<HashMap<TopicPartition, Bounds>>>,
+    /// Permissions of the caller; `None` for the node itself.
+    access: Option<Arc<dyn Access>>,
+    /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
+    named: Arc<parking_lot::Mutex<BTreeSet<String>>>,
 }
 
 impl Log {
     pub(crate) fn new(topics: Arc<dyn Topics>, compute: Compute) -> Self {
-        Self { topics, compute, bounds: Arc::default() }
+        Self { topics, compute, bounds: Arc::default(), access: None, named: Arc::default() }
+    }
+
+    /// Hides the topics that a caller may not describe.
+    pub(crate) fn restrict(&mut self, access: Arc<dyn Access>) {
+        self.access = Some(access);
+    }
+
+    /// Checks a right on all topics that the plan has named so far.
+    pub(crate) fn require_named(&self, right: Right) -> Result<(), Error> {
+        let Some(access) = &self.access else { return Ok(()) };
+        self.named.lock().iter().try_for_each(|topic| access.require(right, topic))
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<TopicView> {
-        self.topics.topic(name)
+        let topic = self.topics.topic(name).filter(|topic| self.is_visible(topic))?;
+        self.named.lock().insert(topic.name.clone());
+        Some(topic)
     }
 
     pub(crate) fn topics(&self) -> Vec<TopicView> {
-        self.topics.topics()
+        self.topics.topics().into_iter().filter(|topic| self.is_visible(topic)).collect()
     }
 
     pub(crate) async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
@@ -64,6 +81,10 @@ impl Log {
     ) -> Result<Option<Offset>, Error> {
         let topics = self.topics.clone();
         Ok(self.run(async move { topics.offset_for_time(partition, time).await }).await??)
+    }
+
+    fn is_visible(&self, topic: &TopicView) -> bool {
+        self.access.as_ref().is_none_or(|access| access.may(Right::Describe, &topic.name))
     }
 
     async fn run<T: Send + 'static>(&self, read: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {

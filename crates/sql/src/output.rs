@@ -1,6 +1,6 @@
 //! Encodes rows as a stream of bytes: tables for people, JSON lines, CSV or an Arrow IPC stream for programs.
 
-use crate::{Error, QueryStream};
+use crate::{Error, Rows};
 use arrow::array::RecordBatch;
 use arrow::csv::WriterBuilder;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
@@ -60,11 +60,11 @@ const TABLE_ROWS_MAX: usize = 1000;
 
 /// Encodes the rows of a query. The concatenated chunks are the complete output; a failed query leaves an incomplete
 /// one. Columns with the same name, as in a join, are numbered: `carrier`, `carrier_2`.
-pub fn encode(query: QueryStream, format: Format) -> impl Stream<Item = Result<Bytes, Error>> + Send {
-    let schema = query.schema();
+pub fn encode(rows: impl Into<Rows>, format: Format) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+    let Rows { schema, batches, .. } = rows.into();
     let numbered = numbered(&schema);
     let writer = Writer::new(format, numbered.clone().unwrap_or(schema));
-    let state = State { query: Box::pin(query), numbered, writer, done: false };
+    let state = State { query: batches, numbered, writer, done: false };
     stream::unfold(state, |mut state| async move {
         loop {
             if state.done {
@@ -88,7 +88,7 @@ pub fn encode(query: QueryStream, format: Format) -> impl Stream<Item = Result<B
 }
 
 struct State {
-    query: std::pin::Pin<Box<QueryStream>>,
+    query: stream::BoxStream<'static, Result<RecordBatch, Error>>,
     /// Schema with numbered columns, if some have the same name.
     numbered: Option<SchemaRef>,
     writer: Writer,

@@ -6,7 +6,7 @@ use crate::statement::refused;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, Select,
-    SelectItem, TableFactor, VisitMut, VisitorMut,
+    SelectItem, TableAlias, TableAliasColumnDef, TableFactor, TableFunctionArgs, VisitMut, VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -16,17 +16,13 @@ const FUNCTIONS: [&str; 4] =
 /// Rewrites a statement.
 ///
 /// # Errors
-/// Such a function is used as a table.
+/// Such a function has an argument with a name or a wildcard.
 pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
     match statement {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
         Statement::Statement(sql) => match sql.visit(&mut Rewriter) {
             ControlFlow::Continue(()) => Ok(()),
-            ControlFlow::Break(name) => {
-                let instead =
-                    format!("write it as a column: SELECT {name}(...) AS element FROM ..., in a subquery if needed");
-                Err(refused(&format!("{name} in FROM"), &instead))
-            }
+            ControlFlow::Break(name) => Err(refused(&format!("this argument of {name}"), "pass a plain value")),
         },
         _ => Ok(()),
     }
@@ -57,14 +53,55 @@ impl VisitorMut for Rewriter {
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<String> {
-        match table {
-            TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. } => {
-                known(name).map_or(ControlFlow::Continue(()), ControlFlow::Break)
-            }
-            _ => ControlFlow::Continue(()),
+    /// In FROM, all forms become `UNNEST`. Its column has the name of its alias, as in PostgreSQL.
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<String> {
+        if let TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias, with_ordinality, .. }
+        | TableFactor::Function { name, args, alias, with_ordinality, .. } = table
+            && let Some(array_exprs) = lists(name, args)?
+        {
+            let column = Ident::new(if known(name).is_some() { "value" } else { "unnest" });
+            let alias = alias.take().or_else(|| Some(alias_of(column)));
+            let with_ordinality = *with_ordinality;
+            *table = TableFactor::UNNEST {
+                alias,
+                array_exprs,
+                with_offset: false,
+                with_offset_alias: None,
+                with_ordinality,
+            };
         }
+        if let TableFactor::UNNEST { alias, array_exprs, .. } = table
+            && array_exprs.len() == 1
+        {
+            let alias = alias.get_or_insert_with(|| alias_of(Ident::new("unnest")));
+            if alias.columns.is_empty() {
+                alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+            }
+        }
+        ControlFlow::Continue(())
     }
+}
+
+/// Returns the lists whose elements a table function returns, or `None` for other functions.
+fn lists(name: &ObjectName, args: &[FunctionArg]) -> ControlFlow<String, Option<Vec<Expr>>> {
+    if let Some(name) = known(name) {
+        return ControlFlow::Continue(Some(vec![call(&name, args.to_vec())]));
+    }
+    if !["unnest", "pg_catalog.unnest"].contains(&name.to_string().to_ascii_lowercase().as_str()) {
+        return ControlFlow::Continue(None);
+    }
+    let list = |arg: &FunctionArg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(list)) => Some(list.clone()),
+        _ => None,
+    };
+    match args.iter().map(list).collect() {
+        None => ControlFlow::Break(name.to_string()),
+        lists => ControlFlow::Continue(lists),
+    }
+}
+
+const fn alias_of(name: Ident) -> TableAlias {
+    TableAlias { explicit: true, name, columns: Vec::new(), at: None }
 }
 
 fn returns_rows(expr: &Expr) -> Option<String> {
@@ -78,9 +115,12 @@ fn known(name: &ObjectName) -> Option<String> {
 }
 
 fn unnest(list: Expr) -> Expr {
-    let args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(list))];
+    call("unnest", vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(list))])
+}
+
+fn call(name: &str, args: Vec<FunctionArg>) -> Expr {
     Expr::Function(Function {
-        name: ObjectName::from(vec![Ident::new("unnest")]),
+        name: ObjectName::from(vec![Ident::new(name)]),
         uses_odbc_syntax: false,
         parameters: FunctionArguments::None,
         args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() }),

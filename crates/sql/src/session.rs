@@ -1,9 +1,9 @@
 //! Statements of one caller: queries with parameters over the topics and views that the caller may use.
 
-pub(crate) mod access;
+mod access;
 mod command;
 mod frontend;
-mod lateral;
+mod outcome;
 mod parameters;
 mod planner;
 mod records;
@@ -14,6 +14,7 @@ mod words;
 pub use access::{Access, Right};
 pub use command::{Command, CreateTable, CreateView, Insert, OnExisting};
 pub use frontend::{Frontend, Relation, RelationKind, Relations};
+pub use outcome::{Outcome, Rows};
 pub use parameters::{Parameter, parameter_count};
 pub use records::{RecordWriter, table_schema};
 pub use saved_views::SavedViews;
@@ -22,7 +23,8 @@ pub use words::Words;
 use self::access::VisibleRows;
 use self::planner::{Goal, Planner};
 use crate::query::Context;
-use crate::{Engine, Error, QueryStream};
+use crate::statement::refused;
+use crate::{Engine, Error, Follower, QueryStream, StreamSpec};
 use arrow::datatypes::{DataType, SchemaRef};
 use std::sync::Arc;
 
@@ -99,6 +101,37 @@ impl Session {
         self.start(Request::new(&view.query), Goal::View(view.name.clone())).await.map(drop)
     }
 
+    /// Plans a stream or materialized view over topics that the caller may read.
+    ///
+    /// # Errors
+    /// Those of [`Engine::create_stream_spec`], or a missing right.
+    pub async fn create_stream_spec(&self, sql: &str) -> Result<StreamSpec, Error> {
+        let context = self.context();
+        let spec = self.engine.stream_spec_in(context.clone(), sql).await.map_err(|error| self.without_views(error))?;
+        context.log.require_named(Right::Read).map(|()| spec)
+    }
+
+    /// Follows a topic or materialized view that the caller may read.
+    ///
+    /// # Errors
+    /// Those of [`Engine::follow`], or a missing right.
+    pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
+        let follower = self.engine.follow_in(self.context(), query).await.map_err(|error| self.without_views(error))?;
+        self.access.require(Right::Read, follower.topic()).map(|()| follower)
+    }
+
+    /// Explains why a continuous query does not find a view.
+    fn without_views(&self, error: Error) -> Error {
+        match error {
+            Error::UnknownTable { table, .. }
+                if self.views.query(&table).is_some() && self.access.may(Right::Describe, &table) =>
+            {
+                refused(&format!("reading the view {table:?} continuously"), "write its query in its place")
+            }
+            other => other,
+        }
+    }
+
     async fn start(&self, request: Request, goal: Goal) -> Result<QueryStream, Error> {
         let context = self.context();
         let planner = Planner::new(self.clone(), context.clone());
@@ -106,7 +139,7 @@ impl Session {
     }
 
     /// Creates the context of one query, without the topics and system rows that the caller may not see.
-    pub(crate) fn context(&self) -> Arc<Context> {
+    fn context(&self) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
         context.log.restrict(self.access.clone());
         context.system = Arc::new(VisibleRows { all: context.system, access: self.access.clone() });

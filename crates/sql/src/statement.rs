@@ -172,26 +172,31 @@ fn check(statement: &Statement) -> Result<(), Error> {
         | Sql::ShowVariable { .. } => Ok(()),
         Sql::Explain { statement, .. } => check(&Statement::Statement(statement.clone())),
         Sql::Insert(_) | Sql::Copy { .. } => Err(refused(
-            "writing into a topic by SQL",
-            "produce with a Kafka client or millstream topic produce, or use CREATE STREAM",
+            "writing into a topic in this form",
+            "use INSERT INTO topic (columns) VALUES ..., or produce with a Kafka client",
         )),
         Sql::Update(_) | Sql::Delete(_) | Sql::Merge(_) | Sql::Truncate(_) => {
             Err(refused("changing records", "a log is only appended to; produce a new record, or delete by retention"))
         }
         Sql::CreateTable(_) => {
-            Err(refused("CREATE TABLE", "a topic is a table: millstream topic create, then register a schema"))
+            Err(refused("CREATE TABLE in this form", "a topic is a table: CREATE TABLE name AS SELECT ... creates one"))
         }
         Sql::CreateView(_) => {
-            Err(refused("CREATE VIEW", "use CREATE STREAM name AS SELECT ... for a continuous query"))
+            Err(refused("CREATE VIEW in this form", "use CREATE VIEW name AS SELECT ..., or CREATE STREAM"))
         }
-        Sql::Drop { .. } => Err(refused("DROP", "use DROP STREAM name, or millstream topic delete")),
+        Sql::Drop { .. } => {
+            Err(refused("DROP", "use DROP STREAM, DROP [MATERIALIZED] VIEW, or millstream topic delete"))
+        }
         Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => {
             Err(refused("a session setting", "settings are the node's: see millstream config"))
         }
         other => {
             let text = other.to_string();
             let first: Vec<&str> = text.split_whitespace().take(2).collect();
-            Err(refused(&first.join(" "), "use SELECT, EXPLAIN, SHOW TABLES, DESCRIBE, CREATE STREAM or DROP STREAM"))
+            Err(refused(
+                &first.join(" "),
+                "use SELECT, EXPLAIN, SHOW, DESCRIBE, INSERT, CREATE or DROP; see docs/sql.md",
+            ))
         }
     }
 }

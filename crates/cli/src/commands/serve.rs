@@ -47,6 +47,9 @@ pub struct NodeOptions {
     /// The address of the HTTP listener [default: 127.0.0.1:9080].
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<String>,
+    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
+    #[arg(long, value_name = "HOST:PORT")]
+    pub postgres: Option<String>,
     /// The node's id in its cluster [default: 1].
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
@@ -73,6 +76,7 @@ impl NodeOptions {
             set.extend((!others.is_empty()).then(|| format!("log.dirs={}", others.join(","))));
         }
         set.extend(self.http.as_ref().map(|address| format!("http.listener={}", with_port(address, 9080))));
+        set.extend(self.postgres.as_ref().map(|address| format!("postgres.listener={address}")));
         set.extend(self.node_id.map(|id| format!("node.id={id}")));
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_")).collect();
         let kafka = self.kafka.as_ref().map(|address| with_port(address, 9092));
@@ -115,6 +119,9 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         writeln!(out, "kafka {address}")?;
     }
     writeln!(out, "cluster {}", node.bound().cluster)?;
+    if let Some(address) = node.bound().postgres {
+        writeln!(out, "postgres {address}")?;
+    }
     // Scripts wait for this line, so it comes last.
     writeln!(out, "http {}", node.bound().http)?;
     out.flush()?;

@@ -53,7 +53,10 @@ impl Curl {
     }
 
     fn create_user(&self, name: &str, role: &str) {
-        self.expect(201, &format!("POST /v1/users/{name} {}", json!({"password": format!("{name}-password"), "role": role})));
+        self.expect(
+            201,
+            &format!("POST /v1/users/{name} {}", json!({"password": format!("{name}-password"), "role": role})),
+        );
     }
 }
 
@@ -64,11 +67,20 @@ fn populate(node: &Node, root: &Curl) {
         root.create_user(name, role);
     }
     for topic in ["secret", "open"] {
-        root.expect(201, &format!(r#"POST /v1/topics {{"name": "{topic}", "configs": {{"remote.storage.enable": "true"}}}}"#));
+        root.expect(
+            201,
+            &format!(r#"POST /v1/topics {{"name": "{topic}", "configs": {{"remote.storage.enable": "true"}}}}"#),
+        );
         root.expect(200, &format!(r#"POST /v1/topics/{topic}/records {{"records": [{{"value": {{"a": 1}}}}]}}"#));
-        root.expect(200, &format!(r#"POST /v1/groups/{topic}/reset {{"topics": ["secret"], "to": "earliest", "create": true}}"#));
+        root.expect(
+            200,
+            &format!(r#"POST /v1/groups/{topic}/reset {{"topics": ["secret"], "to": "earliest", "create": true}}"#),
+        );
     }
-    root.expect(201, r#"POST /v1/streams {"sql": "CREATE STREAM secret WITH (topic = 'secret2') AS SELECT _value FROM secret"}"#);
+    root.expect(
+        201,
+        r#"POST /v1/streams {"sql": "CREATE STREAM secret WITH (topic = 'secret2') AS SELECT _value FROM secret"}"#,
+    );
     root.expect(200, r#"POST /subjects/secret/versions {"schema": "\"string\""}"#);
     root.expect(201, r#"POST /v1/buses {"name": "secret"}"#);
     root.expect(201, r#"POST /v1/tokens {"name": "secret"}"#);
@@ -125,7 +137,10 @@ fn every_route_needs_a_login_and_a_right() {
         if !is_in(&reading) {
             let (status, body) = reader.send(&request);
             // SQL may find a fault in the example before it knows the stream's topics.
-            assert!([403, 404].contains(&status) || request.starts_with("POST /v1/streams {") && status == 400, "{request}: {status} {body}");
+            assert!(
+                [403, 404].contains(&status) || request.starts_with("POST /v1/streams {") && status == 400,
+                "{request}: {status} {body}"
+            );
         }
     }
     reader.expect(403, r#"POST /v1/streams {"sql": "CREATE STREAM copy AS SELECT _value FROM secret"}"#);
@@ -162,7 +177,9 @@ fn changes_and_refusals_are_audited(root: &Curl) {
     let log = eventually("the deletion is audited", PATIENCE, || {
         Some(root.send("GET /v1/topics/__audit_log/records").1).filter(|log| log.contains("/v1/topics/open"))
     });
-    for words in [["writer", "changed", "rule:inside"], ["reader", "denied", "secret"], ["root", "set password", "user:one"]] {
+    for words in
+        [["writer", "changed", "rule:inside"], ["reader", "denied", "secret"], ["root", "set password", "user:one"]]
+    {
         assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {log}");
     }
     assert!(!log.contains("-password") && !log.contains("mst_"), "{log}");
@@ -232,7 +249,10 @@ fn client_certificates_log_in_and_probes_need_none() {
         "http.probe.listener=127.0.0.1:0",
     ]);
     let secured = |option: &str, value: &str| {
-        Curl(format!("https://{}", node.http), ["--cacert", &keys.path("ca.pem"), option, value].map(str::to_owned).into())
+        Curl(
+            format!("https://{}", node.http),
+            ["--cacert", &keys.path("ca.pem"), option, value].map(str::to_owned).into(),
+        )
     };
     secured("-u", "root:root-password").expect(201, r#"POST /v1/users/CN=client {"role": "read-only"}"#);
     let client = secured("--cert", &keys.path("client.pem"));
@@ -256,9 +276,13 @@ fn connectors_stay_below_their_folders() {
     std::os::unix::fs::symlink("/not/yet", folder.path().join("dangling")).unwrap();
     let node = Node::start(&[USERS, &format!("connector.folders={allowed}")]);
     let root = Curl::user(&node, "root");
-    let create = |kind, settings| format!("POST /v1/connectors {}", json!({"name": "c", "type": kind, "topics": ["t"], "settings": settings}));
+    let create = |kind, settings| {
+        format!("POST /v1/connectors {}", json!({"name": "c", "type": kind, "topics": ["t"], "settings": settings}))
+    };
     for end in ["/../a", "/link/passwd", "/dangling", "/new/../../a", "2/a"] {
-        assert!(root.expect(403, &create("file", json!({"path": format!("{allowed}{end}")}))).contains("connector.folders"));
+        assert!(
+            root.expect(403, &create("file", json!({"path": format!("{allowed}{end}")}))).contains("connector.folders")
+        );
     }
     root.expect(403, &create("object-store", json!({"url": format!("file://{allowed}2")})));
     root.expect(201, &create("file", json!({"path": format!("{allowed}/new/a.csv")})));

@@ -1,7 +1,7 @@
 //! Runs every command in the README's `sh` blocks in order, in an empty folder, and compares the output with the `text`
 //! block that follows.
 //!
-//! The commands use the default ports (9092, 9080, 9000). To avoid conflicts with other programs, they run in their own
+//! The commands use the default ports (9092, 9080, 5432, 9000). To avoid conflicts with other programs, they run in their own
 //! network namespace, since other ports would change the printed output. Commands that install or build (`function
 //! build`) run outside the namespace, because they may need to download. `kafka-console-consumer` is replaced by the
 //! Java class that Apache's script starts, and `moto_server` by the installation for the other tests.
@@ -85,7 +85,7 @@ impl Tour {
         std::fs::write(&script, consumer).unwrap();
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
-        Self { network: Network::with_free(&[9092, 9080, 9000]), folder, path, node: None, others: Vec::new() }
+        Self { network: Network::with_free(&[9092, 9080, 5432, 9000]), folder, path, node: None, others: Vec::new() }
     }
 
     /// Returns the working directory.
@@ -261,7 +261,11 @@ fn the_readme_opens_a_node_with_tls_and_a_user() {
     );
     let output = tour.run(&script);
     let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(printed.ends_with("['private']\n200 200 401 401 401 401 401 "), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        printed.ends_with("['private']\n200 200 401 401 401 401 401 "),
+        "{printed}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]

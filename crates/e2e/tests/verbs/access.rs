@@ -16,7 +16,11 @@ const STEPS: &[(&str, &str, &str)] = &[
     ("user list -o csv", "", "CN=app,write,false,false\nann,,true,false\nroot,admin,true,true"),
     ("acl create ann --operation create,write --topic a- --prefixed", "", "prefixed"),
     ("acl create ann --operation all --deny --host 10.0.0.1 --cluster --group g --transactional-id t", "", "deny"),
-    ("acl delete ann --operation all --deny --host 10.0.0.1 --cluster --group g --transactional-id t", "", "kafka-cluster"),
+    (
+        "acl delete ann --operation all --deny --host 10.0.0.1 --cluster --group g --transactional-id t",
+        "",
+        "kafka-cluster",
+    ),
     ("acl delete ann --operation write --topic a- --prefixed", "", "write"),
     ("acl list -o csv", "", "host\nUser:ann,allow,create,topic,prefixed,a-,*\n"),
     ("quota set producer_byte_rate 1000 --user ann --client-id *", "", "set"),
@@ -43,15 +47,20 @@ pub fn users(line: &CommandLine, folder: &Path) {
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     params.distinguished_name.push(rcgen::DnType::CommonName, "app");
     std::fs::write(&pem, key.serialize_pem() + &params.self_signed(&key).unwrap().pem()).unwrap();
-    let [keys, trust] = ["key", "trust"].map(|store| format!("listener.name.http.ssl.{store}store.location={}", pem.display()));
+    let [keys, trust] =
+        ["key", "trust"].map(|store| format!("listener.name.http.ssl.{store}store.location={}", pem.display()));
     let profiles = folder.join("profiles.toml");
     crate::with_node(line, folder, &["sasl.users=root:secret", "ssl.client.auth=requested", &keys, &trust], |shell| {
         for (step, input, expected) in STEPS {
-            let typed = step.replace("URL", &format!("https://{}", shell.http())).replace('@', folder.to_str().unwrap());
+            let typed =
+                step.replace("URL", &format!("https://{}", shell.http())).replace('@', folder.to_str().unwrap());
             let args: Vec<&str> = typed.trim_start_matches('!').split(' ').collect();
             let output = line.run(&args, input, &[("MILLSTREAM_PROFILES", profiles.to_str().unwrap())]);
             let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            assert!(output.status.success() != step.starts_with('!') && printed.contains(expected), "{step}: {printed}");
+            assert!(
+                output.status.success() != step.starts_with('!') && printed.contains(expected),
+                "{step}: {printed}"
+            );
         }
     });
     assert_eq!(profiles.metadata().unwrap().permissions().mode() & 0o077, 0);

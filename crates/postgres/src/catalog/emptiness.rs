@@ -5,8 +5,8 @@ use super::syntax::{array, call, cast, is_null, item_name, null, sql_type, take,
 use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, VisitMut,
-    VisitorMut, visit_expressions,
+    Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
+    TableWithJoins, VisitMut, VisitorMut, visit_expressions,
 };
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -23,7 +23,10 @@ impl VisitorMut for Simplifier<'_> {
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let names: Option<Vec<String>> = select.projection.iter().map(item_name).collect();
-        if let Some(names) = names && select.from.iter().any(is_empty_join) && (has_groups(select) || !self.aggregates(select)) {
+        if let Some(names) = names
+            && select.from.iter().any(is_empty_join)
+            && (has_groups(select) || !self.aggregates(select))
+        {
             let mut taken = HashSet::new();
             let column = |(index, name): (usize, String)| {
                 let name = if taken.insert(name.clone()) { name } else { format!("{name}_{index}") };
@@ -83,7 +86,9 @@ impl Simplifier<'_> {
 fn constant(expr: &Expr) -> Option<Expr> {
     match expr {
         Expr::Subquery(query) => is_empty(&query.body).then(null),
-        Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. } => is_empty(&subquery.body).then(|| truth(*negated)),
+        Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. } => {
+            is_empty(&subquery.body).then(|| truth(*negated))
+        }
         Expr::Function(function) if matches!(&function.args, FunctionArguments::Subquery(query) if is_empty(&query.body)) => {
             Some(cast(array([]), sql_type("text[]")?))
         }
@@ -113,7 +118,9 @@ fn is_empty(body: &SetExpr) -> bool {
 
 fn is_empty_join(from: &TableWithJoins) -> bool {
     from.joins.iter().fold(is_empty_table(&from.relation), |left, join| match join.join_operator {
-        JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => left || is_empty_table(&join.relation),
+        JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
+            left || is_empty_table(&join.relation)
+        }
         JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => left,
         _ => left && is_empty_table(&join.relation),
     })
@@ -121,11 +128,15 @@ fn is_empty_join(from: &TableWithJoins) -> bool {
 
 fn is_empty_table(table: &TableFactor) -> bool {
     match table {
-        TableFactor::Table { name, args: None, .. } => tables::find(name).is_some_and(|(_, name)| tables::is_empty(&name)),
+        TableFactor::Table { name, args: None, .. } => {
+            tables::find(name).is_some_and(|(_, name)| tables::is_empty(&name))
+        }
         TableFactor::Derived { subquery, .. } => is_empty(&subquery.body),
         TableFactor::NestedJoin { table_with_joins, .. } => is_empty_join(table_with_joins),
         // No table has storage options.
-        TableFactor::UNNEST { array_exprs, .. } => array_exprs.iter().all(|list| syntax::expr_name(list).as_deref() == Some("reloptions")),
+        TableFactor::UNNEST { array_exprs, .. } => {
+            array_exprs.iter().all(|list| syntax::expr_name(list).as_deref() == Some("reloptions"))
+        }
         _ => false,
     }
 }

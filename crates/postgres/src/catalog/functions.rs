@@ -7,11 +7,13 @@ use crate::values::types;
 use arrow::array::{Array, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
+use datafusion::catalog::{TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{Result, exec_err};
 use datafusion::execution::{FunctionRegistry, SessionState};
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility, lit,
+};
 use datafusion::sql::sqlparser::keywords::{ALL_KEYWORDS, ALL_KEYWORDS_INDEX, RESERVED_FOR_COLUMN_ALIAS};
-use datafusion_pg_catalog::pg_catalog::generate_series_arg_coercion::CoerceIntArgsToBigInt;
 use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
 use pgwire::api::Type;
 use std::collections::BTreeSet;
@@ -34,9 +36,8 @@ pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snaps
     if names.contains("pg_get_keywords") {
         state.register_udtf("pg_get_keywords", tables::library()?.keywords.clone());
     }
-    // Clients send integer parameters in their smallest type.
     if let Some(series) = state.table_functions().get("generate_series").map(|series| series.function().clone()) {
-        state.register_udtf("generate_series", Arc::new(CoerceIntArgsToBigInt::new(series)));
+        state.register_udtf("generate_series", Arc::new(Series(series)));
     }
     for name in names {
         let function = match (name.as_str(), of_relations(name).or_else(|| of_session(name))) {
@@ -44,8 +45,15 @@ pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snaps
             ("array_lower", _) => array_bounds_udf::create_array_lower_udf(),
             ("array_upper", _) => array_bounds_udf::create_array_upper_udf(),
             (_, Some((result, body))) => {
-                let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Immutable);
-                ScalarUDF::new_from_impl(TextFunction { name: name.clone(), signature, result, body, snapshot: snapshot.clone() })
+                let signature =
+                    Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Immutable);
+                ScalarUDF::new_from_impl(TextFunction {
+                    name: name.clone(),
+                    signature,
+                    result,
+                    body,
+                    snapshot: snapshot.clone(),
+                })
             }
             (_, None) => continue,
         };
@@ -62,12 +70,18 @@ fn of_relations(name: &str) -> Option<(DataType, Body)> {
             let name = quote_ident(&relation.name);
             Some(if relation.schema == PUBLIC { name } else { format!("{}.{name}", relation.schema) })
         }),
-        "pg_table_is_visible" => boolean(|all, given| Some((all.table(given.get(0)?)?.relation.schema == PUBLIC).to_string())),
+        "pg_table_is_visible" => {
+            boolean(|all, given| Some((all.table(given.get(0)?)?.relation.schema == PUBLIC).to_string()))
+        }
         "pg_get_viewdef" => text(|all, given| all.table(given.get(0)?)?.relation.definition.clone()),
         "has_table_privilege" | "has_any_column_privilege" => boolean(|all, given| {
             let [.., table, privileges] = given.0[..] else { return None };
             let (relation, wanted) = (&all.table(table?)?.relation, privileges?.to_ascii_lowercase());
-            Some(((relation.is_readable && wanted.contains("select")) || (relation.is_writable && wanted.contains("insert"))).to_string())
+            Some(
+                ((relation.is_readable && wanted.contains("select"))
+                    || (relation.is_writable && wanted.contains("insert")))
+                .to_string(),
+            )
         }),
         _ => None,
     }
@@ -83,7 +97,9 @@ fn of_session(name: &str) -> Option<(DataType, Body)> {
         "pg_backend_pid" => integer(|all, _| Some(all.settings.process.to_string())),
         "pg_encoding_to_char" => text(|_, _| Some("UTF8".to_owned())),
         "pg_is_in_recovery" => boolean(|_, _| Some(false.to_string())),
-        "pg_type_is_visible" | "has_schema_privilege" | "has_database_privilege" => boolean(|_, _| Some(true.to_string())),
+        "pg_type_is_visible" | "has_schema_privilege" | "has_database_privilege" => {
+            boolean(|_, _| Some(true.to_string()))
+        }
         "format_type" | "regtypeout" => text(|_, given| {
             let modifier = given.get(1).and_then(|modifier| modifier.parse().ok()).unwrap_or(-1);
             Some(types::sql_name(&Type::from_oid(given.get(0)?.parse().ok()?)?, modifier))
@@ -119,7 +135,8 @@ fn boolean(body: Body) -> Option<(DataType, Body)> {
 }
 
 fn quote_ident(name: &str) -> String {
-    let keyword = ALL_KEYWORDS.binary_search(&name.to_ascii_uppercase().as_str()).map(|index| ALL_KEYWORDS_INDEX[index]);
+    let keyword =
+        ALL_KEYWORDS.binary_search(&name.to_ascii_uppercase().as_str()).map(|index| ALL_KEYWORDS_INDEX[index]);
     let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
         && name.chars().all(|character| matches!(character, 'a'..='z' | '0'..='9' | '_'))
         && !keyword.is_ok_and(|keyword| RESERVED_FOR_COLUMN_ALIAS.contains(&keyword));
@@ -128,13 +145,17 @@ fn quote_ident(name: &str) -> String {
 
 /// Supports `%s`, `%I`, `%L` and `%%`.
 fn format(given: &Arguments<'_>) -> Option<String> {
-    let (mut template, mut values, mut result) = (given.get(0)?.chars(), given.0.iter().copied().skip(1), String::new());
+    let (mut template, mut values, mut result) =
+        (given.get(0)?.chars(), given.0.iter().copied().skip(1), String::new());
     while let Some(character) = template.next() {
         match (character == '%').then(|| template.next()) {
             None | Some(Some('%')) => result.push(character),
             Some(Some('s')) => result += values.next()?.unwrap_or_default(),
             Some(Some('I')) => result += &quote_ident(values.next()??),
-            Some(Some('L')) => result += &values.next()?.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''"))),
+            Some(Some('L')) => {
+                result +=
+                    &values.next()?.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")))
+            }
             Some(_) => return None,
         }
     }
@@ -159,6 +180,20 @@ fn size_pretty(bytes: i64) -> Option<String> {
     let units = ["bytes", "kB", "MB", "GB", "TB", "PB"].into_iter().zip((0..).step_by(10));
     let mut sizes = units.map(|(unit, shift): (&str, u32)| ((i128::from(bytes) + (1 << shift >> 1)) >> shift, unit));
     sizes.find(|(size, _)| size.abs() < 10_240).map(|(size, unit)| format!("{size} {unit}"))
+}
+
+/// `generate_series` for integers of any size. Drivers send parameters in the smallest type that holds them.
+#[derive(Debug)]
+struct Series(Arc<dyn TableFunctionImpl>);
+
+impl TableFunctionImpl for Series {
+    fn call_with_args(&self, call: TableFunctionArgs<'_, '_>) -> Result<Arc<dyn TableProvider>> {
+        let widened = call.exprs().iter().map(|argument| match argument {
+            Expr::Literal(value, _) if value.data_type().is_integer() => value.cast_to(&DataType::Int64).map(lit),
+            other => Ok(other.clone()),
+        });
+        self.0.call_with_args(TableFunctionArgs::new(&widened.collect::<Result<Vec<_>>>()?, call.session()))
+    }
 }
 
 /// Arguments of one call as text.
@@ -205,7 +240,10 @@ impl ScalarUDFImpl for TextFunction {
             let arguments = Arguments(values.collect());
             bytes += arguments.0.iter().flatten().map(|text| text.len()).sum::<usize>();
             if bytes > BATCH_BYTES_MAX {
-                return exec_err!("{} works on at most {BATCH_BYTES_MAX} bytes at a time; use shorter values", self.name);
+                return exec_err!(
+                    "{} works on at most {BATCH_BYTES_MAX} bytes at a time; use shorter values",
+                    self.name
+                );
             }
             let result = (self.body)(&self.snapshot, &arguments);
             if result.is_none() && self.name == "format" && arguments.get(0).is_some() {

@@ -70,7 +70,9 @@ fn adjust(expr: &mut Expr) {
                 *op = plain;
             }
         }
-        Expr::AnyOp { right: list, .. } | Expr::AllOp { right: list, .. } | Expr::Cast { expr: list, data_type: DataType::Array(_), .. } => {
+        Expr::AnyOp { right: list, .. }
+        | Expr::AllOp { right: list, .. }
+        | Expr::Cast { expr: list, data_type: DataType::Array(_), .. } => {
             if let Some(elements) = as_string(list).and_then(parameter::text_array) {
                 **list = array(elements.into_iter().map(|element| element.map_or_else(null, string)));
             }
@@ -87,8 +89,12 @@ fn adjust(expr: &mut Expr) {
 
 fn equivalent(expr: &mut Expr) -> Option<Expr> {
     match expr {
-        Expr::Collate { expr, collation } if ["default", "C"].contains(&path(collation).pop()?.as_str()) => Some(take(expr)),
-        Expr::Identifier(name) if name.quote_style.is_none() && normalized(name) == "current_schema" => Some(string(PUBLIC)),
+        Expr::Collate { expr, collation } if ["default", "C"].contains(&path(collation).pop()?.as_str()) => {
+            Some(take(expr))
+        }
+        Expr::Identifier(name) if name.quote_style.is_none() && normalized(name) == "current_schema" => {
+            Some(string(PUBLIC))
+        }
         Expr::Cast { expr, data_type, .. } => plain_cast(expr, data_type),
         Expr::Function(function) if path(&function.name).pop()? == "current_schemas" => {
             let has_implicit = function.args.to_string().to_ascii_lowercase().contains("true");
@@ -97,7 +103,9 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
         // The engine's own `any` does not coerce the elements.
         Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => in_list(left, right, false),
         Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true),
-        Expr::InSubquery { expr, subquery, negated } if lists_search_path(subquery) => in_list(expr, &array([string(PUBLIC)]), *negated),
+        Expr::InSubquery { expr, subquery, negated } if lists_search_path(subquery) => {
+            in_list(expr, &array([string(PUBLIC)]), *negated)
+        }
         _ => None,
     }
 }
@@ -121,9 +129,13 @@ fn elements(list: &Expr) -> Option<Vec<Expr>> {
 /// Recognizes Grafana's subquery for the schemas of the search path, which uses a scalar function as a table.
 fn lists_search_path(query: &Query) -> bool {
     let is_path = |table: &TableFactor| {
-        matches!(table, TableFactor::Table { .. }) && table.to_string().starts_with("string_to_array(current_setting('search_path')")
+        matches!(table, TableFactor::Table { .. })
+            && table.to_string().starts_with("string_to_array(current_setting('search_path')")
     };
-    query.body.as_select().is_some_and(|select| select.selection.is_none() && select.from.iter().any(|from| is_path(&from.relation)))
+    query
+        .body
+        .as_select()
+        .is_some_and(|select| select.selection.is_none() && select.from.iter().any(|from| is_path(&from.relation)))
 }
 
 fn plain_operator(operator: &BinaryOperator) -> Option<BinaryOperator> {
@@ -151,7 +163,9 @@ fn plain_cast(value: &mut Expr, data_type: &DataType) -> Option<Expr> {
         "oid" => "bigint".to_owned(),
         "oid[]" => "bigint[]".to_owned(),
         "name" | "\"char\"" | "bpchar" | "uuid" | "character varying" => "text".to_owned(),
-        "bytea" => return Some(Expr::value(Value::HexStringLiteral(as_string(value)?.strip_prefix("\\x")?.to_owned()))),
+        "bytea" => {
+            return Some(Expr::value(Value::HexStringLiteral(as_string(value)?.strip_prefix("\\x")?.to_owned())));
+        }
         _ if plain.len() < name.len() => types::named(plain).map_or_else(|| plain.to_owned(), parameter::engine_type),
         _ => return None,
     };

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, HashMap};
 pub(super) const PUBLIC: &str = "public";
 /// Oid of the caller's role, the only one in the catalog.
 pub(super) const ROLE: i32 = 10;
-pub(super) const NAMESPACES: [(i32, &str); 4] = [(11, PG_CATALOG), (2_200, PUBLIC), (13_000, INFORMATION_SCHEMA), (16_000, "system")];
+pub(super) const NAMESPACES: [(i32, &str); 4] =
+    [(11, PG_CATALOG), (2_200, PUBLIC), (13_000, INFORMATION_SCHEMA), (16_000, "system")];
 /// Clients take lower oids for built-in objects.
 const OID_MIN: i32 = 16_384;
 
@@ -37,7 +38,9 @@ impl Snapshot {
         for relation in relations.list().await? {
             let mut columns = Vec::new();
             if has_columns && let Some(schema) = relations.columns(&relation).await {
-                columns.extend(Column::all(&schema).into_iter().zip(schema.fields().iter().map(|field| field.is_nullable())));
+                columns.extend(
+                    Column::all(&schema).into_iter().zip(schema.fields().iter().map(|field| field.is_nullable())),
+                );
             }
             let mut oid = preferred_oid(&relation);
             while self.tables.contains_key(&oid) {

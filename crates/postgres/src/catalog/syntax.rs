@@ -1,8 +1,8 @@
 //! Reads and builds parts of syntax trees.
 
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Array, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
-    ObjectName, SelectItem, SetExpr, Value,
+    AccessExpr, Array, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, SelectItem, SetExpr, Value,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -30,7 +30,10 @@ pub(super) fn expr_name(expr: &Expr) -> Option<String> {
         Expr::Identifier(name) => Some(normalized(name)),
         Expr::CompoundIdentifier(names) => names.last().map(normalized),
         Expr::CompoundFieldAccess { root, access_chain } => {
-            let field = access_chain.iter().rev().find_map(|access| if let AccessExpr::Dot(field) = access { Some(field) } else { None });
+            let field = access_chain
+                .iter()
+                .rev()
+                .find_map(|access| if let AccessExpr::Dot(field) = access { Some(field) } else { None });
             expr_name(field.unwrap_or(root))
         }
         Expr::Function(function) => path(&function.name).pop(),

@@ -14,7 +14,9 @@ use datafusion::catalog::{CatalogProviderList, MemTable, MemoryCatalogProviderLi
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::sql::sqlparser::ast::ObjectName;
 use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
-use datafusion_pg_catalog::pg_catalog::{ArrowTable, PG_CATALOG_TABLES, PgCatalogSchemaProvider, PgCatalogStaticTables};
+use datafusion_pg_catalog::pg_catalog::{
+    ArrowTable, PG_CATALOG_TABLES, PgCatalogSchemaProvider, PgCatalogStaticTables,
+};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -42,7 +44,8 @@ pub(super) fn build(name: &str, snapshot: &Snapshot) -> Result<Arc<dyn TableProv
     let batch = match definition(name) {
         Some(definition) => batch(definition, snapshot)?,
         None => {
-            let schema = library()?.schemas.get(name).ok_or_else(|| internal_datafusion_err!("{name} has no columns"))?;
+            let schema =
+                library()?.schemas.get(name).ok_or_else(|| internal_datafusion_err!("{name} has no columns"))?;
             RecordBatch::new_empty(schema.clone())
         }
     };

@@ -28,7 +28,9 @@ impl Session<'_> {
             Control::Commit | Control::Rollback => self.roll_back().inspect(|_| self.end_transaction()),
             Control::RollbackToSavepoint => self.roll_back(),
             Control::SetModes { modes, is_default } => self.set_modes(modes, *is_default).map(|()| "SET"),
-            Control::Set { name, value, is_local } => self.settings.set(name, value.as_deref(), *is_local).map(|()| "SET"),
+            Control::Set { name, value, is_local } => {
+                self.settings.set(name, value.as_deref(), *is_local).map(|()| "SET")
+            }
             Control::Reset(name) if name == ALL => {
                 self.settings.reset();
                 Ok("RESET")
@@ -65,8 +67,13 @@ impl Session<'_> {
             vec![(name, vec![value])]
         };
         let columns = columns.into_iter().map(|(name, texts)| (name, Arc::new(StringArray::from(texts)) as ArrayRef));
-        let batch = RecordBatch::try_from_iter(columns).map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
-        let rows = Rows { schema: batch.schema(), batches: futures::stream::iter([Ok(batch)]).boxed(), left_out: Box::new(Vec::new) };
+        let batch =
+            RecordBatch::try_from_iter(columns).map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
+        let rows = Rows {
+            schema: batch.schema(),
+            batches: futures::stream::iter([Ok(batch)]).boxed(),
+            left_out: Box::new(Vec::new),
+        };
         Ok(Cursor::new(Column::all(&rows.schema), rows))
     }
 

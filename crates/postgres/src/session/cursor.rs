@@ -46,7 +46,9 @@ impl Cursor {
     }
 
     async fn next_row(&mut self, writer: &mut Writer) -> Result<Option<usize>, Error> {
-        while self.unsent.is_empty() && let Some(rows) = &mut self.rows {
+        while self.unsent.is_empty()
+            && let Some(rows) = &mut self.rows
+        {
             // Encoding runs on an I/O thread, whose other connections must not wait for a long result.
             tokio::task::yield_now().await;
             if let Some(batch) = rows.batches.next().await.transpose()? {
@@ -55,15 +57,20 @@ impl Cursor {
                 self.unsent = 0..batch.num_rows();
                 continue;
             }
-            for LeftOut { topic, records } in (rows.left_out)() {
-                writer.warn(&format!(
-                    "records of {topic:?} that do not match its schema were left out: {records}; they are in \"{topic}$quarantine\""
-                ))?;
-            }
+            warn_of(&(rows.left_out)(), writer)?;
             (self.rows, self.batch) = (None, Vec::new());
         }
         Ok(self.unsent.next())
     }
+}
+
+pub(super) fn warn_of(left_out: &[LeftOut], writer: &mut Writer) -> Result<(), Error> {
+    for LeftOut { topic, records } in left_out {
+        writer.warn(&format!(
+            "records of {topic:?} that do not match its schema were left out: {records}; they are in \"{topic}$quarantine\""
+        ))?;
+    }
+    Ok(())
 }
 
 pub(super) fn description(columns: &[Column], formats: &Formats) -> Result<RowDescription, Error> {
@@ -79,6 +86,9 @@ pub(super) fn description(columns: &[Column], formats: &Formats) -> Result<RowDe
 fn width(columns: &[Column], formats: &Formats) -> Result<i16, Error> {
     formats.check(columns.len())?;
     i16::try_from(columns.len()).map_err(|_| {
-        Error::new(code::LIMIT_EXCEEDED, format!("the result has {} columns, and the limit is {}", columns.len(), i16::MAX))
+        Error::new(
+            code::LIMIT_EXCEEDED,
+            format!("the result has {} columns, and the limit is {}", columns.len(), i16::MAX),
+        )
     })
 }

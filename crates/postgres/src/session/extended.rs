@@ -51,14 +51,19 @@ impl Session<'_> {
         let Bind { portal, statement, value_formats, values, result_formats } = bind;
         let prepared = self.prepared.get(&statement)?.clone();
         if values.len() != prepared.types.len() {
-            let message = format!("Bind has {} values, and the statement has {} parameters", values.len(), prepared.types.len());
+            let message =
+                format!("Bind has {} values, and the statement has {} parameters", values.len(), prepared.types.len());
             return Err(Error::new(code::PROTOCOL_VIOLATION, message));
         }
         value_formats.check(values.len())?;
         // Slices would keep the whole read buffer alive.
         let values: Vec<_> = values.iter().map(|value| value.as_deref().map(Bytes::copy_from_slice)).collect();
         let bytes = prepared.bytes + values.iter().flatten().map(Bytes::len).sum::<usize>();
-        self.portals.insert(portal, Portal { prepared, value_formats, values, result_formats, response: None }, bytes)?;
+        self.portals.insert(
+            portal,
+            Portal { prepared, value_formats, values, result_formats, response: None },
+            bytes,
+        )?;
         self.writer.send(&BindComplete::new())
     }
 
@@ -86,7 +91,9 @@ impl Session<'_> {
         let formats = portal.result_formats.clone();
         let described = portal.prepared.described.lock().filter(|_| portal.response.is_none());
         let mut response = self.take_response(&name).await?;
-        if let Response::Rows(cursor) = &response && described.is_some_and(|described| described != fingerprint(&cursor.columns)) {
+        if let Response::Rows(cursor) = &response
+            && described.is_some_and(|described| described != fingerprint(&cursor.columns))
+        {
             // Drivers recognize these words of PostgreSQL and prepare the statement again.
             return Err(Error::new(code::NOT_SUPPORTED, "cached plan must not change result type"));
         }
@@ -160,9 +167,13 @@ impl Portal {
             let Some(value) = value else { return Ok(parameter::null(data_type)) };
             let is_binary = self.value_formats.is_binary(index);
             parameter::decode(data_type, value, is_binary).ok_or_else(|| {
-                let (code, format) = if is_binary { (code::INVALID_BINARY, "binary") } else { (code::INVALID_TEXT, "text") };
+                let (code, format) =
+                    if is_binary { (code::INVALID_BINARY, "binary") } else { (code::INVALID_TEXT, "text") };
                 let name = types::sql_name(data_type, -1);
-                Error::new(code, format!("the parameter ${} is not a supported {format} value of the type {name}", index + 1))
+                Error::new(
+                    code,
+                    format!("the parameter ${} is not a supported {format} value of the type {name}", index + 1),
+                )
             })
         };
         self.values.iter().zip(&self.prepared.types).enumerate().map(decode).collect()

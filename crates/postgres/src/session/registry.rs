@@ -28,8 +28,11 @@ impl<T> Registry<T> {
         } else if self.entries.contains_key(&name) {
             return Err(Error::new(self.duplicate_code, format!("{kind} {name:?} already exists")));
         }
-        if self.entries.len() >= self.count_max || self.entries.values().map(|(_, bytes)| bytes).sum::<usize>() + bytes > BYTES_MAX {
-            let message = format!("a session may have {} {kind}s of {BYTES_MAX} bytes together; close some", self.count_max);
+        if self.entries.len() >= self.count_max
+            || self.entries.values().map(|(_, bytes)| bytes).sum::<usize>() + bytes > BYTES_MAX
+        {
+            let message =
+                format!("a session may have {} {kind}s of {BYTES_MAX} bytes together; close some", self.count_max);
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
         self.entries.insert(name, (entry, bytes));

@@ -4,8 +4,19 @@ use crate::error::Error;
 use millstream_sql::{Command, Words};
 
 /// Objects of the `SHOW` statements that the engine answers.
-const SHOWN_BY_ENGINE: [&str; 11] =
-    ["TABLES", "COLUMNS", "FULL", "EXTENDED", "FUNCTIONS", "TOPICS", "STREAMS", "VIEWS", "MATERIALIZED", "QUERIES", "CREATE"];
+const SHOWN_BY_ENGINE: [&str; 11] = [
+    "TABLES",
+    "COLUMNS",
+    "FULL",
+    "EXTENDED",
+    "FUNCTIONS",
+    "TOPICS",
+    "STREAMS",
+    "VIEWS",
+    "MATERIALIZED",
+    "QUERIES",
+    "CREATE",
+];
 
 /// Settings that have a phrase besides their name.
 const PHRASES: [(&str, &str); 4] = [
@@ -33,8 +44,15 @@ pub(super) enum Control {
     Rollback,
     RollbackToSavepoint,
     /// `SET TRANSACTION`, or `SET SESSION CHARACTERISTICS` for the default.
-    SetModes { modes: Modes, is_default: bool },
-    Set { name: String, value: Option<String>, is_local: bool },
+    SetModes {
+        modes: Modes,
+        is_default: bool,
+    },
+    Set {
+        name: String,
+        value: Option<String>,
+        is_local: bool,
+    },
     Reset(String),
     Deallocate(String),
     CloseAll,
@@ -126,7 +144,8 @@ fn name(words: &mut Words<'_>) -> Result<String, Error> {
 }
 
 fn modes(words: &mut Words<'_>) -> Modes {
-    const WITHOUT_EFFECT: [&str; 6] = [",", "ISOLATION LEVEL", "READ COMMITTED", "READ UNCOMMITTED", "NOT DEFERRABLE", "DEFERRABLE"];
+    const WITHOUT_EFFECT: [&str; 6] =
+        [",", "ISOLATION LEVEL", "READ COMMITTED", "READ UNCOMMITTED", "NOT DEFERRABLE", "DEFERRABLE"];
     let mut modes = Modes::default();
     loop {
         if words.skip_over("READ ONLY") {

@@ -43,7 +43,9 @@ pub(crate) fn engine_type(data_type: &Type) -> String {
         // Nanoseconds, the engine's default, end in the year 2262.
         Type::TIMESTAMP | Type::TIMESTAMPTZ => format!("{}(6)", data_type.name()),
         Type::BOOL | Type::BYTEA | Type::DATE | Type::TIME | Type::INTERVAL => types::sql_name(data_type, -1),
-        Type::INT2 | Type::INT4 | Type::INT8 | Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => types::sql_name(data_type, -1),
+        Type::INT2 | Type::INT4 | Type::INT8 | Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => {
+            types::sql_name(data_type, -1)
+        }
         _ => "text".to_owned(),
     }
 }
@@ -114,7 +116,8 @@ fn without_exponent(text: &str) -> Option<String> {
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
     let zeros = "0".repeat(exponent.unsigned_abs().into());
     let digits = format!("{zeros}{whole}{fraction}{zeros}");
-    let (whole, fraction) = digits.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
+    let (whole, fraction) =
+        digits.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
     Some(format!("{sign}0{whole}.{}", fraction.trim_end_matches('0')).trim_end_matches('.').to_owned())
 }
 
@@ -132,7 +135,8 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
         Type::TIME => text::time(bytes.try_get_i64().ok()?),
         Type::TIMESTAMP | Type::TIMESTAMPTZ => text::timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?)?,
         Type::INTERVAL => {
-            let (micros, days, months) = (bytes.try_get_i64().ok()?, bytes.try_get_i32().ok()?, bytes.try_get_i32().ok()?);
+            let (micros, days, months) =
+                (bytes.try_get_i64().ok()?, bytes.try_get_i32().ok()?, bytes.try_get_i32().ok()?);
             format!("{months} months {days} days {micros} microseconds")
         }
         Type::UUID => {
@@ -141,7 +145,9 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
         }
         Type::BYTEA => return Some(hex::encode(bytes)),
         Type::JSONB => return String::from_utf8(bytes.strip_prefix(&[1])?.to_vec()).ok(),
-        Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::JSON => return String::from_utf8(bytes.to_vec()).ok(),
+        Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR | Type::JSON => {
+            return String::from_utf8(bytes.to_vec()).ok();
+        }
         _ => return None,
     };
     bytes.is_empty().then_some(text)

@@ -38,7 +38,11 @@ pub(super) fn interval(IntervalMonthDayNano { months, days, nanoseconds }: Inter
     let (mut parts, mut plus) = (Vec::new(), "");
     for (count, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")] {
         if count != 0 {
-            parts.push(format!("{}{count} {unit}{}", if count > 0 { plus } else { "" }, if count == 1 { "" } else { "s" }));
+            parts.push(format!(
+                "{}{count} {unit}{}",
+                if count > 0 { plus } else { "" },
+                if count == 1 { "" } else { "s" }
+            ));
             plus = if count < 0 { "+" } else { "" };
         }
     }

@@ -114,7 +114,9 @@ pub(crate) fn sql_name(data_type: &Type, modifier: i32) -> String {
 
 /// Finds a type by its internal name or its name in SQL.
 pub(crate) fn named(name: &str) -> Option<&'static Type> {
-    ALL.iter().flat_map(|known| [&known.scalar, &known.array]).find(|one| one.name() == name || sql_name(one, -1) == name)
+    ALL.iter()
+        .flat_map(|known| [&known.scalar, &known.array])
+        .find(|one| one.name() == name || sql_name(one, -1) == name)
 }
 
 fn definition(scalar: &Type) -> Option<&'static Definition> {

@@ -9,6 +9,9 @@ use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
 use millstream_types::ErrorKind;
 use tokio::sync::watch;
 
+/// Kind under which the metadata stores the views of `CREATE VIEW`. They have no tasks.
+pub const SAVED_VIEW: &str = "sql-view";
+
 /// Deployments of the cluster.
 pub struct QuorumDeployments {
     quorum: Quorum,
@@ -38,6 +41,7 @@ fn read(image: &Image) -> Vec<Deployment> {
     let mut found: Vec<Deployment> = image
         .deployments()
         .iter()
+        .filter(|(key, _)| key.kind != SAVED_VIEW)
         .filter_map(|(key, stored)| match serde_json::from_value(stored.value.clone()) {
             Ok(deployment) => Some(deployment),
             Err(error) => {

@@ -21,6 +21,7 @@ const FAILOVER_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The home node according to the metadata.
+#[derive(Clone)]
 pub struct HomeFinder {
     pub quorum: Quorum,
     pub client: Client,
@@ -34,6 +35,14 @@ impl Home for HomeFinder {
     }
 
     async fn connect(&self) -> Result<Option<Box<dyn Connection>>, Error> {
+        let Some(stream) = self.open(Channel::Http).await? else { return Ok(None) };
+        self.speak_http(stream).await.map(Some).map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
+    }
+}
+
+impl HomeFinder {
+    /// Opens a stream to the home node, or returns `None` if this node is the home. Waits during a failover.
+    pub async fn open(&self, channel: Channel) -> Result<Option<Stream>, Error> {
         let clock = &*self.runtime.clock;
         let deadline = clock.elapsed() + FAILOVER_MAX;
         loop {
@@ -42,7 +51,7 @@ impl Home for HomeFinder {
             if home == self.quorum.node_id() {
                 return Ok(None);
             }
-            let reason = match self.connect_to(&image, home).await {
+            let reason = match self.connect_to(&image, home, channel).await {
                 Ok(connection) => return Ok(Some(connection)),
                 Err(reason) => reason,
             };
@@ -55,12 +64,13 @@ impl Home for HomeFinder {
             clock.sleep(RETRY).await;
         }
     }
-}
 
-impl HomeFinder {
-    async fn connect_to(&self, image: &Image, home: BrokerId) -> Result<Box<dyn Connection>, String> {
+    async fn connect_to(&self, image: &Image, home: BrokerId, channel: Channel) -> Result<Stream, String> {
         let address = cluster_address(image, home).ok_or("its address is unknown")?;
-        let stream = self.client.open(&address, Channel::Http).await?;
+        Ok(self.client.open(&address, channel).await?)
+    }
+
+    async fn speak_http(&self, stream: Stream) -> Result<Box<dyn Connection>, String> {
         let (sender, connection) =
             handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         self.runtime.tasks.spawn_until_stopped("http to the home node", async move {

@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
 
-/// Serves HTTP connections of other nodes.
-pub type HttpService = Box<dyn Fn(Stream) + Send + Sync>;
+/// Serves connections of other nodes.
+pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 
 /// Services that have started. Connections for the others are closed, and their nodes try again.
 #[derive(Default)]
@@ -19,7 +19,8 @@ pub struct NodeServices {
     quorum: OnceLock<Inbound>,
     audit: OnceLock<Arc<AuditTopic>>,
     kafka: OnceLock<Adopted>,
-    http: OnceLock<HttpService>,
+    http: OnceLock<StreamService>,
+    postgres: OnceLock<StreamService>,
 }
 
 impl NodeServices {
@@ -35,7 +36,12 @@ impl NodeServices {
         self.kafka.get_or_init(|| kafka);
     }
 
-    pub fn serve_http(&self, http: HttpService) {
+    #[cfg(feature = "sql")]
+    pub fn serve_postgres(&self, postgres: StreamService) {
+        self.postgres.get_or_init(|| postgres);
+    }
+
+    pub fn serve_http(&self, http: StreamService) {
         self.http.get_or_init(|| http);
     }
 }
@@ -61,6 +67,12 @@ impl Services for NodeServices {
                 TlsStream::Server(stream) => kafka.serve_secured(stream, from),
                 TlsStream::Client(_) => {}
             },
+        }
+    }
+
+    fn postgres(&self, stream: Stream) {
+        if let Some(postgres) = self.postgres.get() {
+            postgres(stream);
         }
     }
 

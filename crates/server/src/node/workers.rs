@@ -31,6 +31,8 @@ pub struct Parts {
     pub peers: Identity,
     /// The node that answers HTTP requests.
     pub home: Arc<dyn Home>,
+    #[cfg(feature = "sql")]
+    pub postgres: Arc<super::postgres::Sessions>,
 }
 
 impl Parts {
@@ -45,6 +47,14 @@ impl Parts {
         connectors
     }
 
+    #[cfg(feature = "sql")]
+    fn start_sql(&self, runtime: &Runtime, parts: kinds::sql::Parts) -> Result<Arc<dyn millstream_admin::Sql>, Error> {
+        let sessions = Runtime { tasks: parts.queries.clone(), ..runtime.clone() };
+        let statements = kinds::sql::start(runtime, &self.settings, parts)?;
+        self.postgres.replace(sessions, statements.clone());
+        Ok(statements)
+    }
+
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
         let oidc = self.settings.http_security.oidc.clone().map(Oidc::new).transpose();
         oidc.map_err(|error| Error::Part { what: "oidc.issuer", reason: error.message })
@@ -53,7 +63,7 @@ impl Parts {
 
 /// Creates the task host and the API. The deployed tasks do not run yet.
 pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
-    let Parts { access, core, settings, metrics, environment, peers, home } = parts;
+    let Parts { access, core, settings, metrics, environment, peers, home, .. } = parts;
     let tasks = runtime.tasks.child();
     let runtime = &Runtime { tasks: tasks.clone(), ..runtime.clone() };
     let log = core.topics(runtime);
@@ -81,10 +91,11 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let sql = {
         let (cluster, groups, cold) = (cluster.clone(), groups.clone(), core.cold.clone());
         let (log, connectors) = (log.clone(), connectors.clone());
-        let system = kinds::sql::System { cluster, groups, host: host.clone(), log, cold, connectors };
+        let system =
+            kinds::sql::System { cluster, groups, host: host.clone(), log, cold, connectors, queries: Arc::default() };
         let (topics, schemas, metrics, queries) = (topics.clone(), schemas.clone(), metrics.clone(), queries.clone());
-        let parts = kinds::sql::Parts { topics, schemas, system, host: host.clone(), metrics, queries };
-        Some(kinds::sql::start(runtime, settings, parts)?)
+        let sql = kinds::sql::Parts { topics, schemas, system, host: host.clone(), metrics, queries };
+        Some(parts.start_sql(runtime, sql)?)
     };
     #[cfg(not(feature = "sql"))]
     let sql = None;

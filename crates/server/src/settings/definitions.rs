@@ -177,7 +177,12 @@ const NODE_CONFIGS: &[ConfigDef] = &[
 
 /// All options of a node that are not broker options.
 pub fn of_node() -> impl Iterator<Item = &'static ConfigDef> {
-    NODE_CONFIGS.iter().chain(TLS_CONFIGS).chain(super::access::ACCESS_CONFIGS).chain(super::http::CONFIGS)
+    NODE_CONFIGS
+        .iter()
+        .chain(TLS_CONFIGS)
+        .chain(super::access::ACCESS_CONFIGS)
+        .chain(super::http::CONFIGS)
+        .chain(super::postgres::CONFIGS)
 }
 
 /// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options under their broker

@@ -26,8 +26,8 @@ pub trait Access: Send + Sync + 'static {
     /// The caller does not have it.
     fn require(&self, right: Right, topic: &str) -> Result<(), Error>;
 
-    /// Returns whether the caller may see a row of a system table.
-    fn sees(&self, table: SystemTable, row: &Map<String, Value>) -> bool;
+    /// Returns the part of a row of a system table that the caller may see.
+    fn visible(&self, table: SystemTable, row: Map<String, Value>) -> Option<Map<String, Value>>;
 }
 
 /// The rows of the system tables that one caller may see.
@@ -39,8 +39,6 @@ pub(super) struct VisibleRows {
 #[async_trait]
 impl SystemTables for VisibleRows {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
-        let mut rows = self.all.rows(table).await?;
-        rows.retain(|row| self.access.sees(table, row));
-        Ok(rows)
+        Ok(self.all.rows(table).await?.into_iter().filter_map(|row| self.access.visible(table, row)).collect())
     }
 }

@@ -15,7 +15,10 @@ pub enum Command {
     /// Drops a stream or a materialized view.
     DropStream,
     CreateView(CreateView),
-    DropView { name: String, if_exists: bool },
+    DropView {
+        name: String,
+        if_exists: bool,
+    },
     CreateTable(CreateTable),
     Insert(Insert),
     /// `CANCEL QUERY id`.

@@ -17,7 +17,12 @@ use serde_json::Value;
 #[async_trait]
 pub trait Frontend: Send + Sync + 'static {
     /// Rewrites a statement and adds the tables and functions that it needs. It runs on the threads of the query.
-    async fn prepare(&self, statement: &mut Statement, state: &mut SessionState, relations: &Relations) -> Result<(), DataFusionError>;
+    async fn prepare(
+        &self,
+        statement: &mut Statement,
+        state: &mut SessionState,
+        relations: &Relations,
+    ) -> Result<(), DataFusionError>;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +60,9 @@ impl Relations {
             let row = materialized.iter().find(|row| row.get("name").is_some_and(|found| *found == name));
             let (kind, definition) = match row {
                 _ if schema != PUBLIC => (RelationKind::View, None),
-                Some(row) => (RelationKind::MaterializedView, row.get("sql").and_then(Value::as_str).map(str::to_owned)),
+                Some(row) => {
+                    (RelationKind::MaterializedView, row.get("sql").and_then(Value::as_str).map(str::to_owned))
+                }
                 None if self.0.context.log.topic(&name).is_some() => (RelationKind::Topic, None),
                 None => (RelationKind::View, catalog.query(&name)),
             };

@@ -31,7 +31,8 @@ pub struct Parameter {
 /// # Errors
 /// The text is too large, or a string in it is not terminated.
 pub fn parameter_count(sql: &str) -> Result<usize, Error> {
-    let indexes = Words::new(sql)?.filter_map(|token| if let Token::Placeholder(name) = token { index(&name) } else { None });
+    let indexes =
+        Words::new(sql)?.filter_map(|token| if let Token::Placeholder(name) = token { index(&name) } else { None });
     Ok(indexes.max().map_or(0, |last| last + 1))
 }
 
@@ -46,14 +47,19 @@ pub(super) fn bind(statement: &mut Statement, parameters: &[Parameter], keeps_un
         })?;
         bytes += size(&parameter.value);
         if bytes > BOUND_BYTES_MAX {
-            return Err(Error::TooComplex { what: "parameters with a size in bytes of", value: bytes, limit: BOUND_BYTES_MAX });
+            return Err(Error::TooComplex {
+                what: "parameters with a size in bytes of",
+                value: bytes,
+                limit: BOUND_BYTES_MAX,
+            });
         }
         if !keeps_untyped || parameter.sql_type.is_some() {
             *expr = expression(parameter)?;
         }
         Ok(())
     };
-    let visited = visit_expressions_mut(statement, |expr| replace(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue));
+    let visited =
+        visit_expressions_mut(statement, |expr| replace(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue));
     visited.break_value().map_or(Ok(()), Err)
 }
 

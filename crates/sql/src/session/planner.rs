@@ -1,7 +1,7 @@
 //! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of the right to read.
 
 use super::saved_views::WithViews;
-use super::{Relations, Request, Right, Session, lateral, parameters, show};
+use super::{Relations, Request, Right, Session, parameters, show};
 use crate::Error;
 use crate::catalog::CATALOG;
 use crate::engine::{logical, physical};
@@ -68,7 +68,7 @@ impl Planner {
         inner.views.push(name.to_owned());
         let mut statement = parse_query(query)?;
         standard(&mut statement).map(|sql| parameters::bind(sql, &[], false)).transpose()?;
-        let plan = lateral::rewrite(logical(&inner.state()?, statement).await?)?;
+        let plan = logical(&inner.state()?, statement).await?;
         let mut names = HashSet::new();
         if let Some(repeated) = plan.schema().fields().iter().find(|field| !names.insert(field.name())) {
             return invalid(&format!("has the column {:?} twice; name its columns with AS", repeated.name()));
@@ -99,7 +99,12 @@ impl Planner {
         Ok(empty(analyzed.schema().inner().clone()))
     }
 
-    async fn plan(&self, state: &mut SessionState, request: &Request, goal: &Goal) -> Result<LogicalPlan, DataFusionError> {
+    async fn plan(
+        &self,
+        state: &mut SessionState,
+        request: &Request,
+        goal: &Goal,
+    ) -> Result<LogicalPlan, DataFusionError> {
         let shown = show::query(&request.sql, &self.context).await?;
         let mut statement = parse_query(shown.as_ref().unwrap_or(&request.sql))?;
         let mut right = Right::Read;
@@ -116,7 +121,7 @@ impl Planner {
         }
         let plan = logical(state, statement).await?;
         self.context.log.require_named(right)?;
-        lateral::rewrite(plan)
+        Ok(plan)
     }
 
     fn state(&self) -> Result<SessionState, Error> {

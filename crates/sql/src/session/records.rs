@@ -3,15 +3,18 @@
 use super::Insert;
 use crate::Error;
 use crate::topic::layout::{HEADERS, KEY, Layout, OFFSET, PARTITION, Part, Rows, TIMESTAMP, VALUE};
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimestampMillisecondType};
 use millstream_record::Columns;
-use millstream_schema::{Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, json_schema, value_subject, wire};
+use millstream_schema::{
+    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, json_schema, value_subject, wire,
+};
 use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::fmt::Display;
+use std::sync::Arc;
 
 const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
 
@@ -61,16 +64,22 @@ impl RecordWriter {
     /// The columns are not those of the topic, or its schema is not usable.
     pub fn new(insert: &Insert, rows: &Schema, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
         let layout = Layout::of(&insert.topic, Rows::Good, schemas)?;
-        let targets = if insert.columns.is_empty() { in_order(&layout, rows) } else { named(&layout, &insert.columns)? };
+        let targets =
+            if insert.columns.is_empty() { in_order(&layout, rows) } else { named(&layout, &insert.columns)? };
         if targets.len() != rows.fields().len() {
             let (given, wanted) = (rows.fields().len(), targets.len());
-            let reason = format!("a row has {given} values for {wanted} columns of {:?}; give one value per column", insert.topic);
+            let reason = format!(
+                "a row has {given} values for {wanted} columns of {:?}; give one value per column",
+                insert.topic
+            );
             return Err(Error::Invalid { reason });
         }
         check_distinct(targets.iter().map(|index| layout.schema.field(*index).name()))?;
         let latest = schemas.latest(&value_subject(&insert.topic));
         let form = latest.as_ref().map(|latest| millstream_schema::Schema::of(latest, schemas).and_then(JsonForm::new));
-        let form = form.transpose().map_err(|error| Error::Schema { topic: insert.topic.clone(), reason: error.to_string() })?;
+        let form = form
+            .transpose()
+            .map_err(|error| Error::Schema { topic: insert.topic.clone(), reason: error.to_string() })?;
         let avro_id = latest.filter(|latest| latest.schema_type == SchemaType::Avro).map(|latest| latest.id);
         Ok(Self { layout, targets, form, avro_id })
     }
@@ -87,11 +96,17 @@ impl RecordWriter {
             let value = encoded.as_deref().or_else(|| bytes(parts.value.as_ref(), row));
             let times = parts.timestamp.as_ref().filter(|times| times.is_valid(row));
             let time = times.map_or(now.0, |times| times.as_primitive::<TimestampMillisecondType>().value(row));
-            let pairs = parts.headers.as_ref().filter(|lists| lists.is_valid(row)).map(|lists| lists.as_list::<i32>().value(row));
+            let pairs = parts
+                .headers
+                .as_ref()
+                .filter(|lists| lists.is_valid(row))
+                .map(|lists| lists.as_list::<i32>().value(row));
             let headers = pairs.iter().flat_map(|pairs| {
                 let [names, values] = [0, 1].map(|index| pairs.as_struct().column(index).as_string::<i32>());
-                names.iter().zip(values).map(|(name, value)| (name.unwrap_or_default(), value.map(str::as_bytes)))
+                names.iter().zip(values).map(|(name, value)| (name.unwrap_or_default(), value.map(stored)))
             });
+            let headers: Vec<_> = headers.collect();
+            let headers = headers.iter().map(|(name, value)| (*name, value.as_deref()));
             records.push(time, bytes(parts.key.as_ref(), row), value, headers);
         }
         Ok(records)
@@ -123,7 +138,10 @@ impl RecordWriter {
         let takes_json = target.data_type().is_nested() || target.metadata().contains_key(JSON_TEXT);
         if takes_json && column.data_type().is_string() {
             let texts = cast(column, &DataType::Utf8)?.as_string::<i32>().clone();
-            let parsed = texts.iter().flatten().try_for_each(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).map(drop));
+            let parsed = texts
+                .iter()
+                .flatten()
+                .try_for_each(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).map(drop));
             return parsed.map(|()| texts).map_err(|error| format!("it is not JSON: {error}"));
         }
         if takes_json || column.data_type().is_nested() {
@@ -141,7 +159,8 @@ impl RecordWriter {
         match column.data_type() {
             // Avro's JSON form has one character per byte.
             bytes if bytes.is_binary() => {
-                let text = |bytes: &[u8]| Value::from(bytes.iter().copied().map(char::from).collect::<String>()).to_string();
+                let text =
+                    |bytes: &[u8]| Value::from(bytes.iter().copied().map(char::from).collect::<String>()).to_string();
                 Ok(cast(&column, &DataType::Binary)?.as_binary::<i32>().iter().map(|bytes| bytes.map(text)).collect())
             }
             // A JSON number would be read as a float.
@@ -150,12 +169,21 @@ impl RecordWriter {
         }
     }
 
-    fn value(&self, fields: &[(&FieldShape, StringArray)], row: usize) -> Result<Option<Vec<u8>>, millstream_schema::Error> {
+    fn value(
+        &self,
+        fields: &[(&FieldShape, StringArray)],
+        row: usize,
+    ) -> Result<Option<Vec<u8>>, millstream_schema::Error> {
         let Some(form) = self.form.as_ref().filter(|_| !fields.is_empty()) else { return Ok(None) };
         // An optional field of a JSON Schema is null in a row when it is absent in the record.
-        let present = fields.iter().filter(|(field, texts)| texts.is_valid(row) || field.nullable || self.avro_id.is_some());
+        let present =
+            fields.iter().filter(|(field, texts)| texts.is_valid(row) || field.nullable || self.avro_id.is_some());
         let members = present.map(|(field, texts)| {
-            format!("{}:{}", Value::from(field.name.as_str()), if texts.is_valid(row) { texts.value(row) } else { "null" })
+            format!(
+                "{}:{}",
+                Value::from(field.name.as_str()),
+                if texts.is_valid(row) { texts.value(row) } else { "null" }
+            )
         });
         let object = format!("{{{}}}", members.collect::<Vec<_>>().join(","));
         let mut value = self.avro_id.map_or_else(Vec::new, |id| wire::prefix(id).to_vec());
@@ -164,7 +192,9 @@ impl RecordWriter {
     }
 
     fn misfit(&self, what: &str, reason: &dyn Display) -> Error {
-        Error::Invalid { reason: format!("{what} does not fit the topic {:?}, so no row was written: {reason}", self.layout.topic) }
+        Error::Invalid {
+            reason: format!("{what} does not fit the topic {:?}, so no row was written: {reason}", self.layout.topic),
+        }
     }
 }
 
@@ -185,7 +215,9 @@ fn in_order(layout: &Layout, rows: &Schema) -> Vec<usize> {
 fn named(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Error> {
     let target = |column: &String| {
         if [PARTITION, OFFSET].contains(&column.as_str()) {
-            return Err(Error::Invalid { reason: format!("{column} can't be set: leave it out; _key chooses the partition") });
+            return Err(Error::Invalid {
+                reason: format!("{column} can't be set: leave it out; _key chooses the partition"),
+            });
         }
         layout.schema.index_of(column).map_err(|_| Error::UnknownColumn {
             column: column.clone(),
@@ -206,9 +238,13 @@ fn check_distinct<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(),
 /// Casts a column, and fails where a cast would give null or drop a fraction.
 fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
     let options = CastOptions { safe: false, ..CastOptions::default() };
-    let strict = |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options).map_err(|error| error.to_string());
+    let strict =
+        |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options).map_err(|error| error.to_string());
     let result = strict(column, to)?;
-    if to.is_integer() && column.data_type().is_numeric() && strict(&result, column.data_type())?.as_ref() != column.as_ref() {
+    if to.is_integer()
+        && column.data_type().is_numeric()
+        && strict(&result, column.data_type())?.as_ref() != column.as_ref()
+    {
         return Err("expected a whole number; use round()".to_owned());
     }
     Ok(result)
@@ -216,12 +252,18 @@ fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
 
 /// Converts keys or whole values: bytes stay as they are, nested values become JSON, and all others text.
 fn binary(source: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, String> {
-    let content = match column.data_type() {
-        bytes if bytes.is_binary() => column.clone(),
-        nested if nested.is_nested() => std::sync::Arc::new(json(source, column)?),
-        _ => cast(column, &DataType::Utf8)?,
+    let texts = match column.data_type() {
+        bytes if bytes.is_binary() => return cast(column, &DataType::Binary),
+        nested if nested.is_nested() => json(source, column)?,
+        _ => cast(column, &DataType::Utf8)?.as_string().clone(),
     };
-    cast(&content, &DataType::Binary)
+    Ok(Arc::new(texts.iter().map(|text| text.map(stored)).collect::<BinaryArray>()))
+}
+
+/// Reverses the form `\xff00` in which queries show bytes that are not UTF-8.
+fn stored(text: &str) -> Vec<u8> {
+    let bytes = text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok());
+    bytes.filter(|bytes| std::str::from_utf8(bytes).is_err()).unwrap_or_else(|| text.into())
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {

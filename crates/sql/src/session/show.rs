@@ -37,7 +37,10 @@ pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>
     let name = words.table()?;
     words.end()?;
     if !context.system.rows(table).await?.iter().any(|row| row.get("name").is_some_and(|found| *found == name)) {
-        return Err(Error::UnknownTable { table: name, hint: format!("SHOW {}S lists the {kind}s", kind.to_uppercase()) });
+        return Err(Error::UnknownTable {
+            table: name,
+            hint: format!("SHOW {}S lists the {kind}s", kind.to_uppercase()),
+        });
     }
     Ok(Some(format!("SELECT sql FROM system.{} WHERE name = '{}'", table.name(), name.replace('\'', "''"))))
 }

@@ -177,6 +177,21 @@ system_tables! {
         lag: Option<u64>,
         last_error: Option<String>,
     }
+    /// Views of `CREATE VIEW`.
+    Views "views" ViewRow {
+        name: String,
+        query: String,
+        sql: String,
+    }
+    /// Running queries.
+    Queries "queries" QueryRow {
+        id: u64,
+        user_name: String,
+        protocol: String,
+        started: TimestampMs,
+        rows_read: u64,
+        sql: String,
+    }
     /// Rules of event buses.
     Rules "rules" RuleRow {
         name: String,

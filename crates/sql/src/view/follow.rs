@@ -52,12 +52,15 @@ impl Engine {
     /// # Errors
     /// The query is more than a filter and projection of one view or topic, or too many clients follow changes.
     pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
-        let context = self.context();
+        self.follow_in(self.context(), query).await
+    }
+
+    pub(crate) async fn follow_in(&self, context: Arc<Context>, query: &str) -> Result<Follower, Error> {
         let permit = context.materialized.followers.clone().try_acquire_owned().map_err(|_| Error::Log {
             kind: ErrorKind::Throttled,
             message: format!("{FOLLOWERS_MAX} clients follow changes, which is the limit; consume the topic instead"),
         })?;
-        let program = self.compile(query).await.map_err(|error| match error {
+        let program = self.compile_in(context.clone(), query).await.map_err(|error| match error {
             Error::Unsupported { .. } => refused(
                 "following more than SELECT columns FROM name WHERE condition",
                 "create a materialized view of the query, and follow that",

@@ -148,7 +148,6 @@ async fn what_postgresql_refuses_is_an_error() {
         ("id / 0 FROM t", "division by zero"),
         ("mod(id, 0) FROM t", "division by zero"),
         ("json_array_elements('{}')", "takes a JSON array"),
-        ("* FROM json_array_elements('[1]')", "write it as a column"),
         ("percentile_disc(2) WITHIN GROUP (ORDER BY id) FROM t", "a constant from 0 to 1"),
         ("age(1)", "age takes one or two times"),
     ] {

@@ -24,59 +24,109 @@ const fn empty(name: &'static str, columns: &'static str) -> Definition {
 }
 
 pub(super) const DEFINITIONS: &[Definition] = &[
-    table("pg_class", classes,
+    table(
+        "pg_class",
+        classes,
         "oid:int relname relnamespace:int reltype=0 reloftype=0 relowner=10 relam=0 relfilenode=0 reltablespace=0
          relpages=0 reltuples=-1 relallvisible=0 reltoastrelid=0 relhasindex=false relisshared=false relpersistence=p
          relkind relchecks=0 relhasrules=false relhastriggers=false relhassubclass=false relrowsecurity=false
          relforcerowsecurity=false relispopulated=true relreplident=d relispartition=false relrewrite=0 relacl:list
-         reloptions:list relpartbound"),
-    table("pg_attribute", attributes,
+         reloptions:list relpartbound",
+    ),
+    table(
+        "pg_attribute",
+        attributes,
         "attrelid:int attname atttypid:int attstattarget=-1 attlen:int attnum:int attndims:int atttypmod:int
          attstorage=p attcompression= attnotnull=false atthasdef=false atthasmissing=false attidentity= attgenerated=
          attisdropped=false attislocal=true attinhcount=0 attcollation=0 attacl:list attoptions:list
-         attfdwoptions:list"),
-    table("pg_type", data_types,
+         attfdwoptions:list",
+    ),
+    table(
+        "pg_type",
+        data_types,
         "oid:int typname typnamespace=11 typowner=10 typlen=-1 typbyval=false typtype=b typcategory
          typispreferred=false typisdefined=true typdelim=, typrelid=0 typelem=0 typarray=0 typinput typoutput typreceive
          typsend typalign=i typstorage=p typnotnull=false typbasetype=0 typtypmod=-1 typndims=0 typcollation=0
-         typdefault typacl:list"),
+         typdefault typacl:list",
+    ),
     table("pg_namespace", namespaces, "oid:int nspname nspowner=10 nspacl:list"),
-    table("pg_database", |_| vec![json!({})],
+    table(
+        "pg_database",
+        |_| vec![json!({})],
         "oid=16001 datname=millstream datdba=10 encoding=6 datlocprovider=c datistemplate=false datallowconn=true
-         datconnlimit=-1 dattablespace=0 datcollate=C datctype=C daticulocale datacl:list"),
-    table("pg_roles", |all| vec![json!({"oid": ROLE, "rolname": all.settings.user})],
+         datconnlimit=-1 dattablespace=0 datcollate=C datctype=C daticulocale datacl:list",
+    ),
+    table(
+        "pg_roles",
+        |all| vec![json!({"oid": ROLE, "rolname": all.settings.user})],
         "oid:int rolname rolsuper=false rolinherit=true rolcreaterole=false rolcreatedb=false rolcanlogin=true
-         rolreplication=false rolconnlimit=-1 rolvaliduntil rolbypassrls=false rolconfig:list"),
-    table("pg_user", |all| vec![json!({"usesysid": ROLE, "usename": all.settings.user})], "usename usesysid:int usecreatedb=false usesuper=false"),
-    table("pg_settings", |all| all.settings.all().map(|(name, value)| json!({"name": name, "setting": value})).collect(),
-        "name setting unit category short_desc context=user vartype=string"),
-    table("pg_tables", |all| of_kind(all, RelationKind::Topic, "table"),
-        "schemaname tablename tableowner tablespace hasindexes=false hasrules=false hastriggers=false rowsecurity=false"),
+         rolreplication=false rolconnlimit=-1 rolvaliduntil rolbypassrls=false rolconfig:list",
+    ),
+    table(
+        "pg_user",
+        |all| vec![json!({"usesysid": ROLE, "usename": all.settings.user})],
+        "usename usesysid:int usecreatedb=false usesuper=false",
+    ),
+    table(
+        "pg_settings",
+        |all| all.settings.all().map(|(name, value)| json!({"name": name, "setting": value})).collect(),
+        "name setting unit category short_desc context=user vartype=string",
+    ),
+    table(
+        "pg_tables",
+        |all| of_kind(all, RelationKind::Topic, "table"),
+        "schemaname tablename tableowner tablespace hasindexes=false hasrules=false hastriggers=false rowsecurity=false",
+    ),
     table("pg_views", |all| of_kind(all, RelationKind::View, "view"), "schemaname viewname viewowner definition"),
-    table("pg_matviews", |all| of_kind(all, RelationKind::MaterializedView, "matview"),
-        "schemaname matviewname matviewowner tablespace hasindexes=false ispopulated=true definition"),
+    table(
+        "pg_matviews",
+        |all| of_kind(all, RelationKind::MaterializedView, "matview"),
+        "schemaname matviewname matviewowner tablespace hasindexes=false ispopulated=true definition",
+    ),
     empty("pg_indexes", "schemaname tablename indexname tablespace indexdef"),
-    table("schemata", |all| NAMESPACES.map(|(_, name)| json!({"schema_name": name, "schema_owner": all.settings.user})).into(),
-        "catalog_name=millstream schema_name schema_owner"),
-    table("tables", |all| all.tables.values().map(standard_table).collect(),
-        "table_catalog=millstream table_schema table_name table_type is_insertable_into is_typed=NO"),
-    table("views", |all| all.tables.values().filter(|table| table.relation.kind != RelationKind::Topic).map(standard_table).collect(),
-        "table_catalog=millstream table_schema table_name view_definition check_option=NONE is_updatable=NO"),
-    table("columns", standard_columns,
+    table(
+        "schemata",
+        |all| NAMESPACES.map(|(_, name)| json!({"schema_name": name, "schema_owner": all.settings.user})).into(),
+        "catalog_name=millstream schema_name schema_owner",
+    ),
+    table(
+        "tables",
+        |all| all.tables.values().map(standard_table).collect(),
+        "table_catalog=millstream table_schema table_name table_type is_insertable_into is_typed=NO",
+    ),
+    table(
+        "views",
+        |all| {
+            all.tables.values().filter(|table| table.relation.kind != RelationKind::Topic).map(standard_table).collect()
+        },
+        "table_catalog=millstream table_schema table_name view_definition check_option=NONE is_updatable=NO",
+    ),
+    table(
+        "columns",
+        standard_columns,
         "table_catalog=millstream table_schema table_name column_name ordinal_position:int column_default is_nullable
          data_type character_maximum_length:int character_octet_length:int numeric_precision:int numeric_scale:int
          datetime_precision:int collation_name domain_name udt_catalog=millstream udt_schema=pg_catalog udt_name
-         is_identity=NO identity_generation is_generated=NEVER generation_expression is_updatable=NO"),
-    empty("table_constraints",
-        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name constraint_type"),
-    empty("key_column_usage",
+         is_identity=NO identity_generation is_generated=NEVER generation_expression is_updatable=NO",
+    ),
+    empty(
+        "table_constraints",
+        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name constraint_type",
+    ),
+    empty(
+        "key_column_usage",
         "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name column_name
-         ordinal_position:int position_in_unique_constraint:int"),
-    empty("constraint_column_usage",
-        "table_catalog table_schema table_name column_name constraint_catalog constraint_schema constraint_name"),
-    empty("referential_constraints",
+         ordinal_position:int position_in_unique_constraint:int",
+    ),
+    empty(
+        "constraint_column_usage",
+        "table_catalog table_schema table_name column_name constraint_catalog constraint_schema constraint_name",
+    ),
+    empty(
+        "referential_constraints",
         "constraint_catalog constraint_schema constraint_name unique_constraint_catalog unique_constraint_schema
-         unique_constraint_name match_option update_rule delete_rule"),
+         unique_constraint_name match_option update_rule delete_rule",
+    ),
 ];
 
 fn classes(all: &Snapshot) -> Vec<Value> {
@@ -157,7 +207,11 @@ fn standard_columns(all: &Snapshot) -> Vec<Value> {
 
 fn columns(all: &Snapshot, row: fn(&Table, usize, &Column, bool) -> Value) -> Vec<Value> {
     let rows = all.tables.values().flat_map(|table| {
-        table.columns.iter().zip(1..).map(move |((column, is_nullable), number)| row(table, number, column, *is_nullable))
+        table
+            .columns
+            .iter()
+            .zip(1..)
+            .map(move |((column, is_nullable), number)| row(table, number, column, *is_nullable))
     });
     rows.collect()
 }

@@ -1,11 +1,8 @@
 //! Metrics of queries: duration by outcome, returned rows and skipped records.
 
-use super::failed;
-use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use millstream_runtime::{Clock, Runtime};
 use millstream_sql::{Error, Stats};
-use millstream_task::Error as TaskError;
 use millstream_telemetry::{Counter, Metrics, catalogue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,10 +40,10 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Marks the query as failed and converts its error for the API.
-    pub fn failed(&mut self, error: &Error) -> TaskError {
+    /// Marks the query as failed and passes its error on.
+    pub fn failed(&mut self, error: Error) -> Error {
         self.outcome = "failed";
-        failed(error)
+        error
     }
 
     /// Marks the query as done after its last row, unless it has failed.
@@ -62,15 +59,15 @@ impl Measured {
     }
 
     /// Wraps the rows of the query. The measurement ends with them.
-    pub fn follow(
+    pub fn follow<T: Send + 'static>(
         self,
-        rows: impl Stream<Item = Result<Bytes, Error>> + Send + 'static,
-    ) -> BoxStream<'static, Result<Bytes, TaskError>> {
+        rows: impl Stream<Item = Result<T, Error>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, Error>> {
         let state = (rows.boxed(), self);
-        let step = |(mut rows, mut measured): (BoxStream<'static, Result<Bytes, Error>>, Self)| async move {
+        let step = |(mut rows, mut measured): (BoxStream<'static, Result<T, Error>>, Self)| async move {
             match rows.next().await {
                 Some(Ok(piece)) => Some((Ok(piece), (rows, measured))),
-                Some(Err(error)) => Some((Err(measured.failed(&error)), (rows, measured))),
+                Some(Err(error)) => Some((Err(measured.failed(error)), (rows, measured))),
                 None => {
                     measured.ended();
                     None

@@ -1,5 +1,6 @@
 //! Creation and deletion of streams. The schemas of the output are registered before the stream is deployed.
 
+use super::access::Client;
 use crate::adapters::schemas::QuorumSchemas;
 use millstream_admin::{Schemas, SchemasError};
 use millstream_metadata::schemas::Register;
@@ -7,8 +8,7 @@ use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_runtime::Clock;
 use millstream_schema::SchemaLookup;
 use millstream_sql::{
-    Creation, Engine, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream, drop_stream_name,
-    drops_view,
+    Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream, drop_stream_name, drops_view,
 };
 use millstream_task::{DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics, check_not_internal};
 use millstream_types::ErrorKind;
@@ -20,8 +20,6 @@ use std::time::Duration;
 const LOOK: Duration = Duration::from_millis(10);
 
 pub struct Streams {
-    /// Compiler of the queries.
-    pub engine: Arc<Engine>,
     pub topics: Arc<dyn Topics>,
     pub schemas: Arc<QuorumSchemas>,
     /// Task host that runs the streams.
@@ -64,9 +62,10 @@ pub(super) fn schemas_failed(error: SchemasError) -> TaskError {
 
 impl Streams {
     /// Runs one `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
-    pub async fn create(&self, sql: &str) -> Result<Created, TaskError> {
-        let spec = self.engine.create_stream_spec(sql).await?;
+    pub async fn create(&self, client: &Client, sql: &str) -> Result<Created, TaskError> {
+        let spec = client.session.create_stream_spec(sql).await?;
         let _alone = self.changing.lock().await;
+        client.require_new_stream(&spec, self.host.deployment(&key_of(&spec.name)).as_ref())?;
         if spec.view.is_some() {
             return self.create_view(spec).await;
         }
@@ -80,11 +79,12 @@ impl Streams {
     }
 
     /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.
-    pub async fn drop(&self, sql: &str) -> Result<String, TaskError> {
+    pub async fn drop(&self, client: &Client, sql: &str) -> Result<String, TaskError> {
         let (name, if_exists) = drop_stream_name(sql)?;
         let noun = if drops_view(sql)? { "materialized view" } else { "stream" };
         let _alone = self.changing.lock().await;
         let stored = self.host.deployment(&key_of(&name));
+        stored.iter().try_for_each(|stored| client.require_stored_stream(stored))?;
         match stored.as_ref().and_then(StreamSpec::of) {
             None if if_exists => {}
             None => {

@@ -4,6 +4,8 @@ use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::groups::CoordinatorGroups;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
+use crate::kinds::sql::queries::Queries;
+use crate::kinds::sql::saved_views::QuorumViews;
 use crate::kinds::sql::segments;
 use crate::kinds::tier::Cold;
 use async_trait::async_trait;
@@ -30,6 +32,7 @@ pub struct System {
     /// Source of the remote segments.
     pub cold: Cold,
     pub connectors: Arc<Connectors>,
+    pub queries: Arc<Queries>,
 }
 
 type Row = Map<String, Value>;
@@ -51,6 +54,8 @@ impl SystemTables for System {
                 let row = |one| super::materialized_views::system_row(&self.host, &one).map(Row::from);
                 Ok(self.host.deployments().into_iter().filter_map(row).collect())
             }
+            SystemTable::Views => Ok(QuorumViews(self.log.quorum.clone()).rows().map(Row::from).collect()),
+            SystemTable::Queries => Ok(self.queries.rows().into_iter().map(Row::from).collect()),
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule)),
         }
     }

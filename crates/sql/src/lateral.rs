@@ -8,7 +8,7 @@ use datafusion::logical_expr::{Expr, Join, LogicalPlan, LogicalPlanBuilder, lit}
 /// Name of the added column.
 const LIST: &str = "__lateral_list";
 
-pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|node| {
         if let LogicalPlan::Join(join) = &node
             && let Some(list) = unnested_list(&join.right).filter(|list| list.contains_outer())
@@ -22,7 +22,8 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Returns the list if a plan does nothing but unnest one.
 fn unnested_list(plan: &LogicalPlan) -> Option<&Expr> {
-    let renames = |exprs: &[Expr]| matches!(exprs, [one] if matches!(one.clone().unalias_nested().data, Expr::Column(_)));
+    let renames =
+        |exprs: &[Expr]| matches!(exprs, [one] if matches!(one.clone().unalias_nested().data, Expr::Column(_)));
     match plan {
         LogicalPlan::SubqueryAlias(alias) => unnested_list(&alias.input),
         LogicalPlan::Subquery(subquery) => unnested_list(&subquery.subquery),

@@ -1,0 +1,96 @@
+//! Permissions of a caller inside SQL.
+
+use super::streams::key_of;
+use millstream_admin::{Caller, Right};
+use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
+use serde_json::{Map, Value, json};
+
+/// A caller with its view of the engine.
+pub struct Client {
+    pub caller: Caller,
+    pub session: Session,
+}
+
+impl Client {
+    /// Checks that the caller may deploy a stream or materialized view in the place of `stored`.
+    pub fn require_new_stream(&self, spec: &StreamSpec, stored: Option<&Deployment>) -> Result<(), Error> {
+        self.caller.require_deployment(&key_of(&spec.name), &json!(spec))?;
+        // A materialized view creates its topic again if an empty one has its name.
+        if spec.view.is_some() {
+            self.caller.require(Right::Create(&spec.output))?;
+        }
+        match stored {
+            Some(stored) => self.require_stored_stream(stored),
+            None => self.check_no_view(&spec.output),
+        }
+    }
+
+    /// Checks that the caller may replace or drop a stream. That deletes the topics of a materialized view.
+    pub fn require_stored_stream(&self, stored: &Deployment) -> Result<(), Error> {
+        self.caller.require_deployment(&stored.key, &stored.spec)?;
+        let Some(view) = StreamSpec::of(stored).filter(|spec| spec.view.is_some()) else { return Ok(()) };
+        Ok(view
+            .late_topic
+            .iter()
+            .chain([&view.output])
+            .try_for_each(|topic| self.caller.require(Right::Delete(topic)))?)
+    }
+
+    /// Checks that a new topic would not hide a view.
+    pub fn check_no_view(&self, name: &str) -> Result<(), Error> {
+        let reason = format!("a view has the name {name:?}; choose another name, or DROP VIEW first");
+        self.session.views.query(name).map_or(Ok(()), |_| Err(Error::Taken { reason }))
+    }
+}
+
+/// A caller behind the engine's port.
+pub struct CallerAccess {
+    pub caller: Caller,
+    pub host: Host,
+}
+
+impl Access for CallerAccess {
+    fn may(&self, right: TableRight, topic: &str) -> bool {
+        self.caller.may(on_topic(right, topic))
+    }
+
+    fn require(&self, right: TableRight, topic: &str) -> Result<(), Error> {
+        Ok(self.caller.require(on_topic(right, topic))?)
+    }
+
+    fn visible(&self, table: SystemTable, mut row: Map<String, Value>) -> Option<Map<String, Value>> {
+        let text = |column: &str| row.get(column).and_then(Value::as_str).unwrap_or_default();
+        let (name, topic, caller) = (text("name"), text("topic"), &self.caller);
+        let sees = |kind| {
+            self.host
+                .deployment(&DeploymentKey { kind, name: name.to_owned() })
+                .is_some_and(|stored| caller.sees(&stored))
+        };
+        let is_visible = match table {
+            SystemTable::Topics | SystemTable::Views => caller.may(Right::Describe(name)),
+            SystemTable::Partitions | SystemTable::Replicas | SystemTable::Segments => {
+                caller.may(Right::Describe(topic))
+            }
+            SystemTable::Nodes => caller.may(Right::DescribeCluster),
+            SystemTable::Groups => caller.may(Right::DescribeGroup(name)) && caller.may(Right::Describe(topic)),
+            SystemTable::Functions => sees(DeploymentKind::Function),
+            SystemTable::Connectors => sees(DeploymentKind::Connector),
+            SystemTable::Streams | SystemTable::MaterializedViews => sees(DeploymentKind::Stream),
+            SystemTable::Rules => sees(DeploymentKind::Rule),
+            SystemTable::Queries => text("user_name") == caller.name() || caller.may(Right::Admin),
+        };
+        if table == SystemTable::Topics && !caller.may(Right::DescribeConfigs(name)) {
+            row.remove("configs");
+        }
+        is_visible.then_some(row)
+    }
+}
+
+const fn on_topic(right: TableRight, topic: &str) -> Right<'_> {
+    match right {
+        TableRight::Describe => Right::Describe(topic),
+        TableRight::Read => Right::Read(topic),
+        TableRight::Write => Right::Write(topic),
+    }
+}

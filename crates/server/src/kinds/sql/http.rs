@@ -1,0 +1,141 @@
+//! Statements behind the port of the HTTP API.
+
+use super::Statements;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use millstream_admin::{Caller, Condition, Format, LeftOut, Matches, QueryAnswer, Right, Sql};
+use millstream_record::Columns;
+use millstream_sql::{Outcome, Parameter, Request, split_statements};
+use millstream_task::Error as TaskError;
+use millstream_types::ErrorKind;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Size limit for the results of all statements of a request except the last. They are buffered until the last
+/// statement has started.
+const EARLIER_BYTES_MAX: usize = 64 << 20;
+
+const fn format(format: Format) -> millstream_sql::Format {
+    match format {
+        Format::Table => millstream_sql::Format::Table,
+        Format::Json => millstream_sql::Format::Json,
+        Format::Csv => millstream_sql::Format::Csv,
+        Format::Arrow => millstream_sql::Format::Arrow,
+    }
+}
+
+/// Encodes the result of a statement, and adds the counter of its skipped records to `counts`.
+fn encode(outcome: Outcome, wanted: Format, counts: &mut Vec<Count>) -> Rows {
+    match outcome {
+        Outcome::Rows(mut rows) => {
+            counts.push(std::mem::replace(&mut rows.left_out, Box::new(Vec::new)));
+            millstream_sql::encode(rows, format(wanted)).err_into().boxed()
+        }
+        Outcome::Done { sentence, left_out, .. } => {
+            counts.push(Box::new(move || left_out.clone()));
+            let shown = if wanted == Format::Table { Bytes::from(sentence + "\n") } else { Bytes::new() };
+            futures::stream::iter([Ok(shown)]).boxed()
+        }
+    }
+}
+
+type Rows = BoxStream<'static, Result<Bytes, TaskError>>;
+type Count = Box<dyn Fn() -> Vec<millstream_sql::LeftOut> + Send>;
+
+/// Sums the skipped records of several statements by topic.
+fn total(counts: &[Count]) -> Vec<LeftOut> {
+    let mut topics: BTreeMap<String, u64> = BTreeMap::new();
+    for one in counts.iter().flat_map(|count| count()) {
+        *topics.entry(one.topic).or_default() += one.records;
+    }
+    topics.into_iter().map(|(topic, records)| LeftOut { topic, records }).collect()
+}
+
+#[async_trait]
+impl Sql for Statements {
+    async fn query(
+        &self,
+        caller: &Caller,
+        sql: &str,
+        values: Vec<Value>,
+        wanted: Format,
+    ) -> Result<QueryAnswer, TaskError> {
+        let statements = split_statements(sql)?;
+        if statements.is_empty() {
+            return Err(TaskError::new(
+                ErrorKind::Invalid,
+                "the request has no statement: write one, such as SHOW TABLES",
+            ));
+        }
+        if wanted == Format::Arrow && statements.len() > 1 {
+            let message = format!(
+                "the request has {} statements, but an Arrow stream has the rows of one: send them one by one",
+                statements.len()
+            );
+            return Err(TaskError::new(ErrorKind::Invalid, message));
+        }
+        let client = self.client(caller.clone());
+        let parameters: Vec<_> = values.into_iter().map(|value| Parameter { value, sql_type: None }).collect();
+        let request = |sql: String| Request { sql, parameters: parameters.clone(), frontend: None };
+        let content_type = format(wanted).media_type();
+        // Each statement starts only after the previous one has returned its last row.
+        let (last, first) =
+            statements.split_last().map(|(last, first)| (last.to_string(), first.to_vec())).unwrap_or_default();
+        let (mut bodies, mut counts) = (Vec::new(), Vec::new());
+        let mut bytes = 0;
+        for statement in first {
+            let mut rows = encode(self.run(&client, request(statement), false).await?, wanted, &mut counts);
+            while let Some(piece) = rows.try_next().await? {
+                bytes += piece.len();
+                if bytes > EARLIER_BYTES_MAX {
+                    let message = format!(
+                        "the statements before the last have answers of more than {EARLIER_BYTES_MAX} bytes, which are kept until it begins; \
+                         send the statements one by one"
+                    );
+                    return Err(TaskError::new(ErrorKind::Exhausted, message));
+                }
+                bodies.push(piece);
+            }
+        }
+        let rows = encode(self.run(&client, request(last), true).await?, wanted, &mut counts);
+        let body = futures::stream::iter(bodies.into_iter().map(Ok)).chain(rows).boxed();
+        Ok(QueryAnswer { content_type, body, left_out: Box::new(move || total(&counts)) })
+    }
+
+    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
+        let created = self.deploy(&self.client(caller.clone()), sql).await?;
+        Ok((created.name, created.generation))
+    }
+
+    async fn follow(&self, caller: &Caller, query: &str) -> Result<Rows, TaskError> {
+        let follower = self.client(caller.clone()).session.follow(query).await?;
+        let (caller, topic) = (caller.clone(), follower.topic().to_owned());
+        // The response has no end, so it must notice when its caller loses the right.
+        let checked = follower.lines().map(move |lines| {
+            caller.require_current()?;
+            caller.require(Right::Read(&topic))?;
+            Ok(lines?)
+        });
+        Ok(checked.boxed())
+    }
+
+    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+        caller.require(Right::Read(topic))?;
+        let condition = self.engine.condition(topic, text).await?;
+        Ok(Arc::new(Compiled(condition)))
+    }
+}
+
+/// A condition behind the API's port.
+struct Compiled(millstream_sql::Condition);
+
+#[async_trait]
+impl Condition for Compiled {
+    async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, TaskError> {
+        let matches = self.0.matches(partition, records).await?;
+        Ok(Matches { rows: matches.rows, unfit: matches.unfit })
+    }
+}

@@ -1,0 +1,105 @@
+//! `CREATE VIEW` and `DROP VIEW`. The metadata log stores the views, and ACLs cover their names like those of topics.
+
+use super::Statements;
+use super::access::Client;
+use super::dispatch::done;
+use crate::adapters::deployments::SAVED_VIEW;
+use millstream_admin::Right;
+use millstream_metadata::DeploymentRecord;
+use millstream_metadata::deployments::{Delete, Put};
+use millstream_quorum::Handle as Quorum;
+use millstream_sql::system_rows::ViewRow;
+use millstream_sql::{CreateView, Error, OnExisting, Outcome, SavedViews};
+use millstream_types::ErrorKind;
+use serde_json::json;
+
+const VIEWS_MAX: usize = 1_000;
+const QUERY_BYTES_MAX: usize = 64 << 10;
+
+pub struct QuorumViews(pub Quorum);
+
+impl QuorumViews {
+    pub fn rows(&self) -> impl Iterator<Item = ViewRow> {
+        self.names().into_iter().filter_map(|name| {
+            let query = self.query(&name)?;
+            Some(ViewRow { sql: format!("CREATE VIEW \"{name}\" AS {query}"), name, query })
+        })
+    }
+
+    async fn put(&self, CreateView { name, query, .. }: &CreateView) -> Result<(), Error> {
+        let generation = self.0.image().deployment(SAVED_VIEW, name).map_or(1, |stored| stored.generation + 1);
+        if query.len() > QUERY_BYTES_MAX {
+            return Err(Error::TooComplex { what: "a size in bytes of", value: query.len(), limit: QUERY_BYTES_MAX });
+        }
+        if generation == 1 && self.names().len() >= VIEWS_MAX {
+            let message = format!("the cluster has {VIEWS_MAX} views, which is the limit; drop one first");
+            return Err(Error::Log { kind: ErrorKind::Exhausted, message });
+        }
+        let record = DeploymentRecord {
+            kind: SAVED_VIEW.to_owned(),
+            name: name.clone(),
+            generation,
+            value: json!({"query": query}),
+        };
+        self.0.ask(Put(record)).await.map_err(|error| refused(&error))
+    }
+}
+
+impl SavedViews for QuorumViews {
+    fn names(&self) -> Vec<String> {
+        let image = self.0.image();
+        image.deployments().iter().filter(|(key, _)| key.kind == SAVED_VIEW).map(|(key, _)| key.name.clone()).collect()
+    }
+
+    fn query(&self, name: &str) -> Option<String> {
+        self.0.image().deployment(SAVED_VIEW, name)?.value["query"].as_str().map(str::to_owned)
+    }
+}
+
+impl Statements {
+    pub(super) async fn create_view(&self, client: &Client, view: &CreateView) -> Result<Outcome, Error> {
+        const TAG: &str = "CREATE VIEW";
+        let name = &view.name;
+        super::tables::check_new_name(client, name)?;
+        client.session.check_view(view).await?;
+        let _alone = self.streams.changing.lock().await;
+        if self.streams.topics.topic(name).is_some() {
+            return Err(Error::Taken { reason: format!("a topic has the name {name:?}; give the view another name") });
+        }
+        match self.views.query(name).map(|_| view.on_existing) {
+            None => {}
+            Some(OnExisting::Replace) => client.caller.require(Right::Delete(name))?,
+            Some(OnExisting::Keep) => return Ok(done(TAG, format!("view {name} already exists"))),
+            Some(OnExisting::Fail) => {
+                return Err(Error::Taken {
+                    reason: format!("view {name:?} already exists; use CREATE OR REPLACE VIEW"),
+                });
+            }
+        }
+        self.views.put(view).await?;
+        client.caller.changed(TAG, &format!("view:{name}"));
+        Ok(done(TAG, format!("view {name} created")))
+    }
+
+    pub(super) async fn drop_view(&self, client: &Client, name: &str, if_exists: bool) -> Result<Outcome, Error> {
+        const TAG: &str = "DROP VIEW";
+        client.caller.require(Right::Delete(name))?;
+        let _alone = self.streams.changing.lock().await;
+        if self.views.query(name).is_some() {
+            let delete = Delete { kind: SAVED_VIEW.to_owned(), name: name.to_owned() };
+            self.views.0.ask(delete).await.map_err(|error| refused(&error))?;
+            client.caller.changed(TAG, &format!("view:{name}"));
+        } else if self.streams.topics.topic(name).is_some() {
+            let reason =
+                format!("{name:?} is not a plain view; use DROP MATERIALIZED VIEW, or millstream topic delete");
+            return Err(Error::Invalid { reason });
+        } else if !if_exists {
+            return Err(Error::UnknownTable { table: name.to_owned(), hint: "SHOW VIEWS lists the views".to_owned() });
+        }
+        Ok(done(TAG, format!("view {name} dropped")))
+    }
+}
+
+fn refused(error: &millstream_quorum::Error) -> Error {
+    Error::Log { kind: error.kind(), message: error.to_string() }
+}

@@ -1,0 +1,113 @@
+//! `INSERT` and `CREATE TABLE`.
+
+use super::Statements;
+use super::access::Client;
+use super::dispatch::done;
+use super::streams::schemas_failed;
+use millstream_admin::{Right, Schemas};
+use millstream_metadata::schemas::Register;
+use millstream_metadata::{Schema, SchemaType as StoredType};
+use millstream_schema::{MemorySchemas, SchemaLookup, SchemaType, value_subject};
+use millstream_sql::{CreateTable, Error, Insert, Outcome, RecordWriter, Request, table_schema};
+use millstream_task::{TopicView, check_not_internal};
+
+const CREATE_TABLE: &str = "CREATE TABLE";
+
+impl Statements {
+    pub(super) async fn insert(&self, client: &Client, request: &Request, insert: &Insert) -> Result<Outcome, Error> {
+        client.caller.require(Right::Write(&insert.topic))?;
+        let topic = self.writable(&insert.topic)?;
+        let mut rows = self.rows(client, request, &insert.query).await?;
+        let writer = RecordWriter::new(insert, &rows.schema, self.streams.schemas.as_ref())?;
+        let records = self.writes.collect(&mut rows, writer, topic.partitions, &topic.configs).await?;
+        let count = self.writes.commit(&topic, records).await?;
+        let sentence = format!("{}: {count} records appended", topic.name);
+        Ok(Outcome::Done { tag: format!("INSERT 0 {count}"), sentence, left_out: (rows.left_out)() })
+    }
+
+    /// Creates the topic only after the query has succeeded.
+    pub(super) async fn create_table(
+        &self,
+        client: &Client,
+        request: &Request,
+        table: &CreateTable,
+    ) -> Result<Outcome, Error> {
+        let name = &table.name;
+        check_new_name(client, name)?;
+        client.caller.require(Right::Write(name))?;
+        if table.configs.contains_key("remote.storage.enable") {
+            client.caller.require(Right::Admin)?;
+        }
+        if self.streams.topics.topic(name).is_some() {
+            let reason = format!("topic {name:?} already exists; choose another name, or use INSERT INTO");
+            return table
+                .if_not_exists
+                .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
+                .ok_or(Error::Taken { reason });
+        }
+        let mut rows = self.rows(client, request, &table.query).await?;
+        let (schema, schemas) = (table_schema(name, &rows.schema)?, MemorySchemas::new());
+        if let Some(text) = &schema {
+            let registered = schemas.register(&value_subject(name), SchemaType::Json, text, &[]);
+            registered.map_err(|error| Error::Schema { topic: name.clone(), reason: error.to_string() })?;
+        }
+        let insert = Insert { topic: name.clone(), columns: Vec::new(), query: table.query.clone() };
+        let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?;
+        let records = self.writes.collect(&mut rows, writer, table.partitions, &table.configs).await?;
+        let topic = self.create_topic(client, table, schema).await?;
+        let count = self.writes.commit(&topic, records).await.map_err(|error| Error::Log {
+            kind: error.kind(),
+            message: format!("the topic {name:?} was created, but writing its rows failed: {error}"),
+        })?;
+        let tag = if count == 0 { CREATE_TABLE.to_owned() } else { format!("SELECT {count}") };
+        Ok(Outcome::Done {
+            tag,
+            sentence: format!("topic {name} created with {count} records"),
+            left_out: (rows.left_out)(),
+        })
+    }
+
+    async fn create_topic(
+        &self,
+        client: &Client,
+        table: &CreateTable,
+        schema: Option<String>,
+    ) -> Result<TopicView, Error> {
+        let _alone = self.streams.changing.lock().await;
+        client.check_no_view(&table.name)?;
+        let (subject, schemas) = (value_subject(&table.name), &self.streams.schemas);
+        let registered = schemas.latest(&subject).map(|latest| latest.text.to_string());
+        if registered.is_some() && registered != schema {
+            let reason = format!("the subject {subject:?} has another schema; delete it, or choose another name");
+            return Err(Error::Taken { reason });
+        }
+        let topic = self.streams.topics.create(&table.name, table.partitions, &table.configs).await?;
+        client.caller.changed(CREATE_TABLE, &format!("topic:{}", table.name));
+        if let Some(text) = schema.filter(|_| registered.is_none()) {
+            let schema = Schema { schema_type: StoredType::Json, text, references: Vec::new() };
+            schemas
+                .register(Register { subject, schema, checked_against: Some(None) })
+                .await
+                .map_err(schemas_failed)?;
+        }
+        Ok(topic)
+    }
+
+    fn writable(&self, name: &str) -> Result<TopicView, Error> {
+        check_not_internal(name)?;
+        if self.streams.specs().iter().any(|spec| spec.view.is_some() && spec.output == name) {
+            return Err(Error::Invalid {
+                reason: format!("{name:?} is a materialized view; insert into the topics that it reads"),
+            });
+        }
+        let hint = "INSERT needs a topic, and CREATE TABLE creates one".to_owned();
+        self.streams.topics.topic(name).ok_or_else(|| Error::UnknownTable { table: name.to_owned(), hint })
+    }
+}
+
+/// Checks that the caller may give this name to a topic or view.
+pub(super) fn check_new_name(client: &Client, name: &str) -> Result<(), Error> {
+    millstream_metadata::topics::check_name(name).map_err(|error| Error::Invalid { reason: error.to_string() })?;
+    check_not_internal(name)?;
+    Ok(client.caller.require(Right::Create(name))?)
+}

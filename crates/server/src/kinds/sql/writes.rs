@@ -1,0 +1,157 @@
+//! Writes the rows of a statement to a topic, all or none. They are collected first, so that a slow query does not keep
+//! a transaction open, which would hold back the topic's readers.
+
+use futures::TryStreamExt;
+use millstream_record::Columns;
+use millstream_runtime::Runtime;
+use millstream_sql::{Error, Limits, RecordWriter, Rows};
+use millstream_task::{Error as TaskError, TopicView, Topics, partition_of};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
+
+const TRANSACTIONAL_ID: &str = "millstream-sql-insert";
+const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
+const BATCH_BYTES_MAX: usize = 512 << 10;
+/// Upper bound for the bytes that a record or header needs besides its content.
+const OVERHEAD_BYTES: usize = 32;
+
+pub struct Writes {
+    runtime: Runtime,
+    topics: Arc<dyn Topics>,
+    /// One permit per byte that the collected records of all statements may have.
+    memory: Arc<Semaphore>,
+    memory_bytes_max: usize,
+    /// Held during a transaction, because all have the same id.
+    transaction: Mutex<()>,
+}
+
+/// Collected records of a statement.
+#[derive(Default)]
+pub struct Records {
+    /// Batches with their sizes, by partition.
+    batches: BTreeMap<i32, Vec<(Columns, usize)>>,
+    count: usize,
+    memory: Vec<OwnedSemaphorePermit>,
+}
+
+/// Rules for distributing records to batches.
+#[derive(Clone, Copy)]
+struct Placement {
+    partitions: i32,
+    /// Partition of the records without a key. They share one, so that they keep their order.
+    keyless: i32,
+    batch_bytes_max: usize,
+}
+
+impl Writes {
+    pub fn new(runtime: Runtime, topics: Arc<dyn Topics>, limits: &Limits) -> Self {
+        let memory_bytes_max = limits.memory_bytes_max.min(Semaphore::MAX_PERMITS);
+        Self {
+            runtime,
+            topics,
+            memory: Arc::new(Semaphore::new(memory_bytes_max)),
+            memory_bytes_max,
+            transaction: Mutex::default(),
+        }
+    }
+
+    /// Converts all rows to batches for a topic with these partitions and options.
+    pub async fn collect(
+        &self,
+        rows: &mut Rows,
+        writer: RecordWriter,
+        partitions: i32,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<Records, Error> {
+        let topic_max = configs.get("max.message.bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX);
+        let keyless = partition_of(&self.runtime.random.next_u64().to_be_bytes(), partitions);
+        let placement = Placement { partitions, keyless, batch_bytes_max: BATCH_BYTES_MAX.min(topic_max / 2) };
+        let (writer, now, mut records) = (Arc::new(writer), self.runtime.clock.now(), Records::default());
+        while let Some(batch) = rows.batches.try_next().await? {
+            let writer = writer.clone();
+            let added = self
+                .runtime
+                .compute
+                .run(async move { writer.records(&batch, now).map(|new| (records.add(&new, placement), records)) });
+            let bytes;
+            (bytes, records) = added.await.map_err(|lost| Error::Lost { reason: lost.to_string() })??;
+            records.memory.push(self.reserve(bytes)?);
+        }
+        Ok(records)
+    }
+
+    /// Writes the records and returns their number. The write continues if the caller goes away.
+    pub async fn commit(self: &Arc<Self>, topic: &TopicView, records: Records) -> Result<usize, Error> {
+        let (writes, topic, (sender, written)) = (self.clone(), topic.clone(), oneshot::channel());
+        self.runtime.tasks.spawn_until_stopped("write the rows of a statement", async move {
+            // The caller may have gone.
+            let _ = sender.send(writes.write(&topic, &records).await.map(|()| records.count));
+        });
+        let stopped = |_| TaskError::new(ErrorKind::Unavailable, "the node stops; check whether the rows were written");
+        Ok(written.await.map_err(stopped)??)
+    }
+
+    async fn write(&self, topic: &TopicView, records: &Records) -> Result<(), TaskError> {
+        let mut batches = Vec::new();
+        for (index, of_partition) in &records.batches {
+            let partition = TopicPartition::new(topic.id, PartitionIndex(*index));
+            batches.extend(of_partition.iter().map(|(batch, _)| (partition, batch)));
+        }
+        match batches[..] {
+            [] => return Ok(()),
+            [(partition, batch)] => return self.topics.append(partition, batch).await.map(drop),
+            _ => {}
+        }
+        let _alone = self.transaction.lock().await;
+        let written = self.transact(&batches).await;
+        if written.is_err()
+            && let Err(error) = self.topics.abort(TRANSACTIONAL_ID).await
+        {
+            tracing::warn!(%error, "the transaction of a failed INSERT stays open until its timeout");
+        }
+        written
+    }
+
+    async fn transact(&self, batches: &[(TopicPartition, &Columns)]) -> Result<(), TaskError> {
+        let producer = self.topics.producer(TRANSACTIONAL_ID, TRANSACTION_TIME_MAX).await?;
+        for (partition, batch) in batches {
+            producer.append(*partition, batch).await?;
+        }
+        producer.commit(TRANSACTIONAL_ID, &[]).await
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
+        let permit = u32::try_from(bytes).ok().and_then(|bytes| self.memory.clone().try_acquire_many_owned(bytes).ok());
+        permit.ok_or_else(|| Error::Memory {
+            limit: self.memory_bytes_max,
+            reason: "rows to write are kept until their query ends, unlike those of CREATE STREAM".to_owned(),
+        })
+    }
+}
+
+impl Records {
+    /// Adds records and returns their size.
+    fn add(&mut self, new: &Columns, placement: Placement) -> usize {
+        let mut total = 0;
+        for index in 0..new.len() {
+            let (key, value) = (new.keys.get(index), new.values.get(index));
+            let size = |name: usize, value: Option<&[u8]>| OVERHEAD_BYTES + name + value.map_or(0, <[u8]>::len);
+            let headers: usize = new.headers.get(index).map(|(name, value)| size(name.len(), value)).sum();
+            let bytes = size(key.map_or(0, <[u8]>::len), value) + headers;
+            let batches = self
+                .batches
+                .entry(key.map_or(placement.keyless, |key| partition_of(key, placement.partitions)))
+                .or_default();
+            let (mut batch, used) =
+                batches.pop_if(|(_, used)| *used + bytes <= placement.batch_bytes_max).unwrap_or_default();
+            batch.push(new.timestamps[index], key, value, new.headers.get(index));
+            batches.push((batch, used + bytes));
+            total += bytes;
+        }
+        self.count += new.len();
+        total
+    }
+}

@@ -1,0 +1,160 @@
+//! The listener for PostgreSQL's clients. It ends their TLS, and serves or relays the rest of each connection,
+//! depending on which node is the home.
+
+use super::core::Core;
+use crate::cluster::{HomeFinder, Links};
+use crate::kinds::sql::{NodeLogins, Statements};
+use crate::{Error, Settings};
+use arc_swap::ArcSwapOption;
+use millstream_admin::{Access, Home};
+use millstream_net::Tls;
+use millstream_peer::{Channel, Stream};
+use millstream_postgres::{Hello, Io, Negotiated, Server, negotiate, refuse};
+use millstream_runtime::Runtime;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+/// Connections beyond the limit of sessions, for logins and cancel requests. Further ones wait in the kernel's queue.
+const SPARE_CONNECTIONS: usize = 128;
+/// Delay after a failed accept, for example because no file descriptor is free.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// A bound listener that does not accept connections yet.
+pub struct Listener {
+    socket: TcpListener,
+    address: SocketAddr,
+    tls: Option<Arc<Tls>>,
+    connections_max: usize,
+}
+
+impl Listener {
+    /// Returns `None` if the listener is off. Its connections may use an eighth of `files`, the limit of open files.
+    pub async fn bind(runtime: &Runtime, settings: &Settings, files: Option<u64>) -> Result<Option<Self>, Error> {
+        let Some(address) = settings.postgres.listener else { return Ok(None) };
+        let failed = |source| Error::Postgres { address, source };
+        let socket = match TcpListener::bind(address).await {
+            Err(error) if settings.postgres.is_default && error.kind() == io::ErrorKind::AddrInUse => {
+                tracing::info!(in_use = %address, "the default port of postgres.listener is in use; the node takes a free one");
+                TcpListener::bind((address.ip(), 0)).await.map_err(failed)?
+            }
+            bound => bound.map_err(failed)?,
+        };
+        let tls = match &settings.postgres.tls {
+            Some(files) => Some(Tls::open(runtime, "postgres", files.clone(), settings.tls_reload_interval).await?),
+            None => None,
+        };
+        let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(usize::MAX);
+        let connections_max = files.clamp(1, settings.postgres.connections_max + SPARE_CONNECTIONS);
+        Ok(Some(Self { address: socket.local_addr().map_err(failed)?, socket, tls, connections_max }))
+    }
+}
+
+/// Connects clients to the server of the home node.
+pub struct Sessions {
+    access: Arc<Access>,
+    home: HomeFinder,
+    sessions_max: usize,
+    /// Server over the current workers of this node.
+    server: ArcSwapOption<Server>,
+}
+
+impl Sessions {
+    pub fn new(core: &Core, settings: &Settings, home: HomeFinder) -> Result<Arc<Self>, Error> {
+        let (access, sessions_max) =
+            (core.access("postgres", &home.runtime, settings)?, settings.postgres.connections_max);
+        Ok(Arc::new(Self { access, home, sessions_max, server: ArcSwapOption::empty() }))
+    }
+
+    /// Serves later sessions with `statements`, until the tasks of `runtime` stop.
+    pub fn replace(&self, runtime: Runtime, statements: Arc<Statements>) {
+        let logins = Arc::new(NodeLogins { access: self.access.clone(), statements });
+        self.server.store(Some(Arc::new(Server::new(runtime, logins, self.sessions_max))));
+    }
+
+    /// Accepts the connections of clients and of other nodes. Returns the address for clients.
+    pub fn serve(self: Arc<Self>, listener: Option<Listener>, links: &Links) -> Option<SocketAddr> {
+        let sessions = self.clone();
+        links.services.serve_postgres(Box::new(move |stream| {
+            sessions
+                .home
+                .runtime
+                .tasks
+                .spawn_until_stopped("relayed postgres connection", sessions.clone().relayed(stream));
+        }));
+        let listener = listener?;
+        let address = listener.address;
+        self.home.runtime.tasks.spawn_until_stopped("postgres", self.clone().accept(listener));
+        Some(address)
+    }
+
+    async fn accept(self: Arc<Self>, listener: Listener) {
+        let (permits, runtime) = (Arc::new(Semaphore::new(listener.connections_max)), &self.home.runtime);
+        while let Ok(permit) = permits.clone().acquire_owned().await {
+            match listener.socket.accept().await {
+                Ok((stream, from)) => {
+                    let (sessions, tls) = (self.clone(), listener.tls.clone());
+                    runtime.tasks.spawn_until_stopped("postgres connection", async move {
+                        if let Err(error) = sessions.connection(stream, from.ip().to_canonical(), tls).await {
+                            tracing::debug!(%error, "a PostgreSQL connection ended early");
+                        }
+                        drop(permit);
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "could not accept a PostgreSQL connection; retrying");
+                    runtime.clock.sleep(ACCEPT_RETRY).await;
+                }
+            }
+        }
+    }
+
+    async fn connection(&self, stream: TcpStream, from: IpAddr, tls: Option<Arc<Tls>>) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        // Sessions have no idle limit, so the kernel must notice clients that have vanished.
+        rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
+        let negotiated = negotiate(Box::new(stream), tls.map(|tls| tls.acceptor())).await;
+        let Some(Negotiated { stream, packet, certificates }) = negotiated else { return Ok(()) };
+        let principal = millstream_net::principal(Some(&certificates));
+        let hello = Hello { packet, from, principal, needs_login: self.access.needs_login() };
+        match self.home.open(Channel::Postgres).await {
+            Ok(None) => self.local(stream, hello).await,
+            Ok(Some(mut home)) => {
+                hello.write(&mut home).await?;
+                self.relay(stream, home).await?;
+            }
+            Err(error) => refuse(stream, &error.message).await,
+        }
+        Ok(())
+    }
+
+    /// Copies both directions until one ends, or until another node becomes the home, because the old one may hang.
+    async fn relay(&self, client: Box<dyn Io>, home: Stream) -> io::Result<()> {
+        let (mut images, first) = (self.home.quorum.watch(), self.home.quorum.image().home());
+        let ((mut requests, mut to_client), (mut responses, mut to_home)) =
+            (tokio::io::split(client), tokio::io::split(home));
+        tokio::select! {
+            biased;
+            copied = tokio::io::copy(&mut responses, &mut to_client) => copied.map(drop),
+            copied = tokio::io::copy(&mut requests, &mut to_home) => copied.map(drop),
+            _ = async { images.wait_for(|image| image.home() != first).await.is_ok() } => Ok(()),
+        }
+    }
+
+    async fn relayed(self: Arc<Self>, mut stream: Stream) {
+        match Hello::read(&mut stream).await {
+            Ok(hello) => self.local(Box::new(stream), hello).await,
+            Err(error) => tracing::debug!(%error, "a relayed PostgreSQL connection ended early"),
+        }
+    }
+
+    async fn local(&self, stream: Box<dyn Io>, hello: Hello) {
+        match self.server.load_full().filter(|_| self.home.is_here()) {
+            Some(server) => server.serve(stream, hello).await,
+            None => refuse(stream, "another node is taking over; connect again").await,
+        }
+    }
+}
