@@ -13,7 +13,8 @@ pub const VARIABLE: &str = "MILLSTREAM_E2E_CLIENTS";
 const KCAT: [&str; 3] = ["kcat", "librdkafka1", "libyajl2"];
 
 /// Installs all clients and returns their folder, which contains `python/bin/python`, `node/node_modules`, `go/client`,
-/// `go/franz-go.test`, `java/libs`, `java/programs.jar`, `java/kafka-tests`, `java/event-ruler` and `kcat/usr`.
+/// `go/franz-go.test`, `java/libs`, `java/programs.jar`, `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and
+/// `kcat/usr`.
 pub fn install(root: &Path) -> Result<PathBuf, String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
@@ -47,7 +48,9 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_java(root)?;
     install_programs(&cache, &sources.join("java"))?;
     install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
-    install_event_ruler(&cache, &sources.join("java/event-ruler"))?;
+    install_java_program(&cache, &sources, "event-ruler", "EventRuler")?;
+    install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
+    install_psql()?;
     install_kcat(&cache)?;
     install_chromium()?;
     Ok(cache)
@@ -120,11 +123,12 @@ fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
     })
 }
 
-/// Fetches Event Ruler, and compiles the program that matches event patterns with it.
-fn install_event_ruler(clients: &Path, sources: &Path) -> Result<(), String> {
-    let program = sources.join("src/EventRuler.java");
-    step(clients, "java-event-ruler", &(read(&sources.join("pom.xml"))? + &read(&program)?), || {
-        let folder = clients.join("java/event-ruler");
+/// Fetches the libraries of the folder `java/<name>`, and compiles its program with them.
+fn install_java_program(clients: &Path, sources: &Path, name: &str, class: &str) -> Result<(), String> {
+    let sources = &sources.join("java").join(name);
+    let program = sources.join(format!("src/{class}.java"));
+    step(clients, &format!("java-{name}"), &(read(&sources.join("pom.xml"))? + &read(&program)?), || {
+        let folder = clients.join("java").join(name);
         let libraries = folder.join("libs");
         let target = format!("-DoutputDirectory={}", libraries.display());
         let copy = ["-q", "-B", "-ntp", "dependency:copy-dependencies", &target];
@@ -166,24 +170,25 @@ fn install_chromium() -> Result<(), String> {
     {
         return Ok(());
     }
-    eprintln!("installing chromium (once)");
-    let install = || {
-        passes(
-            Command::new("apt-get")
-                .args(["-q", "install", "-y", "--no-install-recommends", "chromium"])
-                .stdout(Stdio::null()),
-        )
-    };
-    install()
-        .or_else(|_| {
-            // The package lists are outdated or missing.
-            passes(Command::new("apt-get").args(["-q", "update"]).stdout(Stdio::null())).and_then(|()| install())
-        })
-        .map_err(|error| {
-            format!(
-                "{error}\nthe tests of the console need Chromium: install it, or set MILLSTREAM_CHROMIUM to its path"
-            )
-        })
+    install_package("chromium").map_err(|error| {
+        format!("{error}\nthe tests of the console need Chromium: install it, or set MILLSTREAM_CHROMIUM to its path")
+    })
+}
+
+/// Installs Debian's psql if there is none.
+fn install_psql() -> Result<(), String> {
+    if Command::new("psql").arg("--version").output().is_ok_and(|output| output.status.success()) {
+        return Ok(());
+    }
+    install_package("postgresql-client").map_err(|error| format!("{error}\nthe tests need psql: install it"))
+}
+
+fn install_package(name: &str) -> Result<(), String> {
+    eprintln!("installing {name} (once)");
+    let apt = |args: &[&str]| passes(Command::new("apt-get").arg("-q").args(args).stdout(Stdio::null()));
+    let install = || apt(&["install", "-y", "--no-install-recommends", name]);
+    // The package lists may be outdated or missing.
+    install().or_else(|_| apt(&["update"]).and_then(|()| install()))
 }
 
 /// Returns the folder of the clients. It is in the project's cache folder, which all checkouts share.

@@ -17,7 +17,7 @@ fn a_statement_that_can_not_be_is_refused_in_words() {
         ("SELECT * FROM nope", &["topic or table \"nope\" does not exist", "the topics are", "raw"]),
         ("SELECT nope(1)", &["nope"]),
         ("DROP TABLE raw", &["DROP is not supported", "millstream topic delete"]),
-        ("INSERT INTO raw VALUES (1)", &["writing into a topic by SQL is not supported", "millstream topic produce"]),
+        ("INSERT INTO raw VALUES (1, 2)", &["2 values for 1 columns of \"raw\"", "one value per column"]),
         ("SELECT 1/0", &["division by zero"]),
         ("SELECT CAST('x' AS INT)", &["Cannot cast string 'x'", "Int32"]),
         ("CREATE STREAM s AS SELECT nope FROM raw", &["column \"nope\" does not exist"]),
