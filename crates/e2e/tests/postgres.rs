@@ -131,8 +131,8 @@ fn users_log_in_over_tls_and_have_only_their_rights() {
     ] {
         assert!(refusal(&mut psql(&node, options)).contains(words), "{options}");
     }
-    for (operation, topic) in [("read", "open"), ("describe", "listed"), ("all", "ann_*")] {
-        node.ok(&["acl", "create", "ann", "--operation", operation, "--topic", topic]);
+    for (operation, topic) in [("read", "open"), ("describe", "listed"), ("all", "ann_")] {
+        node.ok(&["acl", "create", "ann", "--operation", operation, "--topic", topic, "--prefixed"]);
     }
     script(&node, "permissions.py");
 }

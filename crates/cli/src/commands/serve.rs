@@ -21,6 +21,9 @@ enum LogFormat {
 pub struct Serve {
     #[command(flatten)]
     pub options: NodeOptions,
+    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
+    #[arg(long, value_name = "HOST:PORT")]
+    postgres: Option<String>,
     #[arg(long, value_name = "HOST:PORT", help = about("cluster.join"))]
     join: Vec<String>,
     #[arg(long, value_name = "TOKEN", help = about("cluster.join.token"))]
@@ -47,9 +50,6 @@ pub struct NodeOptions {
     /// The address of the HTTP listener [default: 127.0.0.1:9080].
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<String>,
-    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
-    #[arg(long, value_name = "HOST:PORT")]
-    pub postgres: Option<String>,
     /// The node's id in its cluster [default: 1].
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
@@ -76,7 +76,6 @@ impl NodeOptions {
             set.extend((!others.is_empty()).then(|| format!("log.dirs={}", others.join(","))));
         }
         set.extend(self.http.as_ref().map(|address| format!("http.listener={}", with_port(address, 9080))));
-        set.extend(self.postgres.as_ref().map(|address| format!("postgres.listener={address}")));
         set.extend(self.node_id.map(|id| format!("node.id={id}")));
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_")).collect();
         let kafka = self.kafka.as_ref().map(|address| with_port(address, 9092));
@@ -110,7 +109,8 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         .map_err(|error| Error::Usage(error.to_string()))?;
     let join = (!command.join.is_empty()).then(|| format!("cluster.join={}", command.join.join(",")));
     let token = command.join_token.map(|token| format!("cluster.join.token={token}"));
-    let settings = command.options.settings_with(join.into_iter().chain(token).collect())?;
+    let postgres = command.postgres.map(|address| format!("postgres.listener={address}"));
+    let settings = command.options.settings_with(join.into_iter().chain(token).chain(postgres).collect())?;
     raise_file_limit();
     let data_dir = settings.data_dir.clone();
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;

@@ -89,6 +89,8 @@ pub fn serve_takes_its_options(line: &CommandLine, folder: &Path, work: impl FnO
         "127.0.0.1:0",
         "--http",
         "127.0.0.1:0",
+        "--postgres",
+        "127.0.0.1:0",
         "--node-id",
         "7",
         "--config",
