@@ -6,6 +6,8 @@
 
 #[path = "listeners/http.rs"]
 mod http;
+#[path = "listeners/permissions.rs"]
+mod permissions;
 
 use millstream_e2e::{
     Node, binary, clients_folder, eventually, kafka_tool, kafka_tool_with_input, kafka_tools, run_program, run_script,
