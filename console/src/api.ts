@@ -1,6 +1,12 @@
 // Requests to the node's public HTTP API. The console uses nothing else, so everything it does can be scripted.
 
 import useSWR from 'swr'
+import { parse } from './json'
+
+export const SESSION = '/v1/session'
+
+/** A request without a session sends the event `needed`, and repeats itself at the next event `valid`. */
+export const logins = new EventTarget()
 
 /** Error response of the API. */
 export class ApiError extends Error {
@@ -37,6 +43,11 @@ export async function request(method: string, path: string, body?: unknown, sign
     if (signal?.aborted) throw error
     throw new ApiError('unreachable', 'The node does not answer. It may be restarting.', 0)
   }
+  if (response.status === 401 && path !== SESSION) {
+    logins.dispatchEvent(new Event('needed'))
+    await new Promise((resolve) => logins.addEventListener('valid', resolve, { once: true }))
+    return request(method, path, body, signal)
+  }
   if (!response.ok) throw await failure(response)
   return response
 }
@@ -45,7 +56,7 @@ export async function request(method: string, path: string, body?: unknown, sign
 export async function send<T = unknown>(method: string, path: string, body?: unknown): Promise<T> {
   const response = await request(method, path, body)
   const text = await response.text()
-  return (text ? JSON.parse(text) : null) as T
+  return (text ? parse(text) : null) as T
 }
 
 /** Loads `path` now and every `interval` milliseconds while the page is visible. */
@@ -54,7 +65,8 @@ export function useApi<T>(path: string | null, interval = 3000) {
     refreshInterval: interval,
     keepPreviousData: true,
     dedupingInterval: 500,
-    errorRetryInterval: 2000,
+    // The default backs off exponentially, which would keep the page stale long after a restart of the node.
+    onErrorRetry: (_error, _key, _config, retry, options) => setTimeout(retry, 2000, options),
   })
 }
 
@@ -74,9 +86,10 @@ export async function lines(response: Response, take: (lines: unknown[]) => void
   let rest = ''
   for (;;) {
     const { done, value } = await reader.read()
-    const parts = (rest + (value ?? '')).split('\n')
+    const parts = (value ?? '').split('\n')
+    parts[0] = rest + parts[0]
     rest = done ? '' : parts.pop()!
-    const whole = parts.filter((line) => line !== '').map((line) => JSON.parse(line))
+    const whole = parts.filter((line) => line !== '').map((line) => parse(line))
     if (whole.length > 0) take(whole)
     if (done) return
   }
@@ -150,11 +163,13 @@ export interface Group {
   group_type: string
   members: number
   lag: number
+  /** Lag by topic. */
+  topics: Record<string, number>
 }
 
 export interface GroupDetail extends Group {
   member_details: { member_id: string; client_id: string; client_host: string }[]
-  offsets: { topic: string; partition: number; offset: number; high_watermark: number | null; lag: number | null }[]
+  offsets: { topic: string; partition: number; offset: number; high_watermark: number | null; lag: number | null; member: string | null }[]
 }
 
 /** Kinds of deployments, as in the API's paths. */
@@ -193,6 +208,7 @@ export interface DeploymentDetail extends Deployment {
   spec: Record<string, unknown>
   history: { generation: number }[]
   last_error: unknown
+  may_change: boolean
   status: { tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
@@ -212,6 +228,8 @@ export interface Traffic {
   /** Oldest first: time in seconds since the epoch, records in, bytes in and bytes out per second. */
   history: [number, number, number, number][]
   topics: Record<string, { records_in: number; bytes_in: number; bytes_out: number }>
+  /** Seconds since the epoch, for the topics that were written since the node started. */
+  last_writes: Record<string, number>
   disk: { folder: string; free_bytes: number; used_bytes: number }[]
 }
 

@@ -1,5 +1,8 @@
 // Numbers, sizes and times as people read them.
 
+/** Characters of JSON that are indented. Longer strings overflow the stack of regular expressions. */
+const INDENTED_MAX = 1_000_000
+
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 })
 const plain = new Intl.NumberFormat('en')
 
@@ -57,7 +60,7 @@ export function text(value: unknown): string {
 export function pretty(value: unknown): string {
   if (typeof value !== 'string') return JSON.stringify(value, null, 2)
   const start = value.trimStart()[0]
-  if (start !== '{' && start !== '[') return value
+  if ((start !== '{' && start !== '[') || value.length > INDENTED_MAX) return value
   try {
     JSON.parse(value)
   } catch {
@@ -79,4 +82,14 @@ export function pretty(value: unknown): string {
     if (token === ',') return token + line()
     return token === ':' ? ': ' : token
   })
+}
+
+/** JSON in one line, as programs write it. Other text is returned as it is. */
+export function compacted(value: string): string {
+  try {
+    JSON.parse(value)
+    return value.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1')
+  } catch {
+    return value
+  }
 }

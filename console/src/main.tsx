@@ -7,6 +7,7 @@ import { Notifications } from '@mantine/notifications'
 import '@mantine/notifications/styles.css'
 import '@mantine/spotlight/styles.css'
 import { createRoot } from 'react-dom/client'
+import { Authenticated } from './session'
 import { Shell } from './shell'
 import './style.css'
 
@@ -22,7 +23,7 @@ createRoot(document.getElementById('root')!).render(
   <MantineProvider theme={theme} defaultColorScheme="auto">
     <Notifications position="bottom-right" />
     <ModalsProvider>
-      <Shell />
+      <Authenticated><Shell /></Authenticated>
     </ModalsProvider>
   </MantineProvider>,
 )

@@ -7,11 +7,12 @@ import {
 import { useDisclosure, useHotkeys } from '@mantine/hooks'
 import {
   IconArrowsSplit2, IconBinaryTree2, IconCloudComputing, IconDatabaseSearch, IconFunction, IconGauge, IconMoon, IconPlugConnected,
-  IconSearch, IconServer2, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
+  IconSearch, IconServer2, IconShieldLock, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
 } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, type ComponentType } from 'react'
 import { KINDS, useApi, type Kind } from './api'
 import { Problem } from './components'
+import Access from './pages/access'
 import Cluster from './pages/cluster'
 import Deployments from './pages/deployments'
 import Groups from './pages/groups'
@@ -21,6 +22,7 @@ import Topic from './pages/topic'
 import Topics from './pages/topics'
 import { link, useRoute } from './route'
 import { Search, openSearch } from './search'
+import { UserMenu } from './session'
 
 // These two bring a graph library and an editor, which the first page does not need.
 const Flow = lazy(() => import('./pages/flow'))
@@ -37,6 +39,7 @@ const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number;
   { path: 'connectors', label: 'Connectors', icon: IconPlugConnected },
   { path: 'rules', label: 'Event rules', icon: IconArrowsSplit2 },
   { path: 'schemas', label: 'Schemas', icon: IconCloudComputing },
+  { path: 'access', label: 'Access', icon: IconShieldLock },
   { path: 'cluster', label: 'Cluster', icon: IconServer2 },
 ]
 
@@ -50,6 +53,7 @@ function Page() {
   if (page === 'sql') return <Sql />
   if ((KINDS as readonly string[]).includes(page)) return <Deployments key={page} kind={page as Kind} name={name} />
   if (page === 'schemas') return <Schemas name={name} />
+  if (page === 'access') return <Access />
   if (page === 'cluster') return <Cluster />
   return <Problem title="There is no such page" error={`The address ends with "${path.join('/')}". Choose a page on the left.`} />
 }
@@ -103,6 +107,7 @@ export function Shell() {
                 {scheme === 'dark' ? <IconSun size={18} /> : <IconMoon size={18} />}
               </ActionIcon>
             </Tooltip>
+            <UserMenu />
           </Group>
         </Group>
       </AppShell.Header>

@@ -4,10 +4,12 @@ import { Badge, Group, Stack, Text } from '@mantine/core'
 import { useApi, type Broker, type Traffic } from '../api'
 import { Card, DataTable, Heading, Problem } from '../components'
 import { bytes, count } from '../format'
+import { useSession } from '../session'
 
 export default function Cluster() {
   const brokers = useApi<Broker[]>('/v1/cluster')
   const traffic = useApi<Traffic>('/v1/traffic', 5000)
+  const { user } = useSession()
   if (brokers.error && !brokers.data) return <Problem title="The cluster cannot be shown" error={brokers.error} />
   return (
     <>
@@ -21,17 +23,19 @@ export default function Cluster() {
             { title: 'Leads', cell: (one) => `${count(one.partitions)} partitions`, by: (one) => one.partitions, right: true },
           ]} />
         </Card>
-        <Card title="Disks">
-          {(traffic.data?.disk ?? []).map((disk) => {
-            const whole = disk.free_bytes + disk.used_bytes
-            return (
-              <div key={disk.folder}>
-                <Group justify="space-between" mb={5}><Text size="sm" className="mono" style={{ overflowWrap: 'anywhere' }}>{disk.folder}</Text><Text size="sm" c="dimmed">{bytes(disk.free_bytes)} free of {bytes(whole)}</Text></Group>
-                <div className="bar"><div style={{ width: `${(100 * disk.used_bytes) / Math.max(whole, 1)}%` }} /></div>
-              </div>
-            )
-          })}
-        </Card>
+        {user.sees_cluster && (
+          <Card title="Disks">
+            {(traffic.data?.disk ?? []).map((disk) => {
+              const whole = disk.free_bytes + disk.used_bytes
+              return (
+                <div key={disk.folder}>
+                  <Group justify="space-between" mb={5}><Text size="sm" className="mono" style={{ overflowWrap: 'anywhere' }}>{disk.folder}</Text><Text size="sm" c="dimmed">{bytes(disk.free_bytes)} free of {bytes(whole)}</Text></Group>
+                  <div className="bar"><div style={{ width: `${(100 * disk.used_bytes) / Math.max(whole, 1)}%` }} /></div>
+                </div>
+              )
+            })}
+          </Card>
+        )}
       </Stack>
     </>
   )

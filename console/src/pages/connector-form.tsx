@@ -1,10 +1,13 @@
 // Form for a connector, made from the JSON Schema of its type.
 
-import { Anchor, Autocomplete, Button, Group, JsonInput, NumberInput, PasswordInput, Select, Stack, Switch, TagsInput, Text, TextInput } from '@mantine/core'
+import { Anchor, Autocomplete, Button, Group, JsonInput, PasswordInput, Select, Stack, Switch, TagsInput, Text, TextInput } from '@mantine/core'
 import { useMemo, useState } from 'react'
 import { send, useApi, type Topic } from '../api'
 import { Problem, attempt, succeeded } from '../components'
+import { text } from '../format'
+import { parse } from '../json'
 import { go, link } from '../route'
+import { useSession } from '../session'
 
 interface Schema {
   type?: string | string[]
@@ -15,8 +18,6 @@ interface Schema {
   oneOf?: Schema[]
   anyOf?: Schema[]
   $ref?: string
-  minimum?: number
-  maximum?: number
   items?: Schema
   properties?: Record<string, Schema>
   required?: string[]
@@ -39,6 +40,7 @@ function resolve(schema: Schema, root: Schema): Schema {
 const choices = (schema: Schema): string[] | undefined => schema.enum ?? (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
 const typeOf = (schema: Schema) => (Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type)
 const SECRET = /secret|token|password/
+const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/
 
 function Field({ name, schema, required, value, change }: { name: string; schema: Schema; required: boolean; value: unknown; change: (value: unknown) => void }) {
   const shared = { label: name, required, description: schema.description?.replaceAll('\n', ' ') }
@@ -51,7 +53,8 @@ function Field({ name, schema, required, value, change }: { name: string; schema
       return <Switch {...shared} checked={Boolean(value ?? schema.default)} onChange={(event) => change(event.currentTarget.checked)} />
     case 'integer':
     case 'number':
-      return <NumberInput {...shared} placeholder={placeholder} min={schema.minimum} max={schema.maximum} allowDecimal={typeOf(schema) === 'number'} value={given as number | ''} onChange={(next) => change(next === '' ? undefined : Number(next))} />
+      // A number input would round the value to a double.
+      return <TextInput {...shared} placeholder={placeholder} inputMode="decimal" defaultValue={text(given)} onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : value || undefined)} />
     case 'array':
       if (typeOf(schema.items ?? {}) === 'string') return <TagsInput {...shared} placeholder="Enter adds a value" value={(value as string[]) ?? []} onChange={(next) => change(next.length > 0 ? next : undefined)} />
       return <Json {...shared} value={value} change={change} />
@@ -72,7 +75,7 @@ function Json({ value, change, ...shared }: { label: string; description?: strin
   const edit = (next: string) => {
     setTyped(next)
     try {
-      change(next.trim() === '' ? undefined : JSON.parse(next))
+      change(next.trim() === '' ? undefined : parse(next))
     } catch {
       // The input marks it as invalid when it loses the focus.
     }
@@ -88,6 +91,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   const [name, setName] = useState(edited ?? '')
   const [own, setOwn] = useState<string[]>((spec?.topics as string[]) ?? [])
   const [settings, setSettings] = useState<Record<string, unknown>>((spec?.settings as Record<string, unknown>) ?? {})
+  const { user } = useSession()
   const [all, setAll] = useState(false)
   const [valid, setValid] = useState<boolean>()
   const chosen = types.data?.find((one) => one.name === type)
@@ -111,7 +115,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   return (
     <form onSubmit={(event) => { event.preventDefault(); void submit(false) }}>
       <Stack>
-        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); setSettings({}) }} data={(types.data ?? []).map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
+        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); setSettings({}) }} data={(types.data ?? []).filter((one) => user.is_admin || one.name === 'generator').map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
         {types.error && <Problem title="The types cannot be loaded" error={types.error} />}
         {type && (
           <>

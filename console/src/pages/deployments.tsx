@@ -8,12 +8,13 @@ import { errorText, send, useApi, type Deployment, type DeploymentDetail, type K
 import { Card, DataTable, Empty, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { bytes, count, many } from '../format'
 import { go, link } from '../route'
+import { useSession } from '../session'
 import ConnectorForm from './connector-form'
 import RuleForm from './rule-form'
 
 const WORDS: Record<Kind, { title: string; one: string; about: string; empty: React.ReactNode }> = {
   functions: { title: 'Functions', one: 'function', about: 'WebAssembly that transforms records inside the broker.', empty: <>Make one with <code>millstream function new</code>, and deploy it with <code>millstream function deploy</code>.</> },
-  streams: { title: 'Streams', one: 'stream', about: 'SQL queries that run for every record.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
+  streams: { title: 'Streams', one: 'stream', about: 'Streams and materialized views: SQL queries that stay up to date.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
   connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to read files, receive HTTP requests or write to an object store.' },
   rules: { title: 'Event rules', one: 'rule', about: 'Patterns that send matching events on.', empty: 'Create one to send matching records to a topic or a URL.' },
 }
@@ -73,18 +74,20 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       <Anchor href={link([kind])} size="sm">{words.title}</Anchor>
       <Heading title={name} about={<>Generation {data.generation}, {lagOf(data.status.lag)}</>}>
         <State state={data.state} />
-        {data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>}
-        {(data.state === 'failed' || error) && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
-        <Menu position="bottom-end">
-          <Menu.Target><Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>More</Button></Menu.Target>
-          <Menu.Dropdown>
-            {(kind === 'connectors' || kind === 'rules') && <Menu.Item onClick={() => setEditing(true)}>Edit</Menu.Item>}
-            <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart</Menu.Item>
-            <Menu.Item onClick={() => setResetting(true)}>Process records again…</Menu.Item>
-            {data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
-            <Menu.Item color="red" onClick={remove}>Delete</Menu.Item>
-          </Menu.Dropdown>
-        </Menu>
+        {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
+        {data.may_change && (data.state === 'failed' || error) && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
+        {data.may_change && (
+          <Menu position="bottom-end">
+            <Menu.Target><Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>More</Button></Menu.Target>
+            <Menu.Dropdown>
+              {(kind === 'connectors' || kind === 'rules') && <Menu.Item onClick={() => setEditing(true)}>Edit</Menu.Item>}
+              <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart</Menu.Item>
+              <Menu.Item onClick={() => setResetting(true)}>Process records again…</Menu.Item>
+              {data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
+              <Menu.Item color="red" onClick={remove}>Delete</Menu.Item>
+            </Menu.Dropdown>
+          </Menu>
+        )}
       </Heading>
       {error && <Problem title={data.state === 'failed' ? 'It has failed' : errorText(data.error) ? 'It is retrying' : 'Last error'} error={error} />}
       <SimpleGrid cols={{ base: 1, lg: 2 }}>
@@ -136,17 +139,18 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
 export default function Deployments({ kind, name }: { kind: Kind; name?: string }) {
   const all = useApi<Deployment[]>(name ? null : `/v1/${kind}`)
   const [open, { open: add, close }] = useDisclosure()
+  const { user } = useSession()
   if (name) return <Detail key={name} kind={kind} name={name} />
   const words = WORDS[kind]
   if (all.error && !all.data) return <Problem title={`The ${kind} cannot be loaded`} error={all.error} />
   return (
     <>
       <Heading title={words.title} about={words.about}>
-        {kind === 'streams' && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => go('#/sql')}>New stream</Button>}
-        {(kind === 'connectors' || kind === 'rules') && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {words.one}</Button>}
+        {user.writes_topics && kind === 'streams' && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => go('#/sql')}>New stream</Button>}
+        {user.writes_topics && (kind === 'connectors' || kind === 'rules') && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {words.one}</Button>}
       </Heading>
       <Card p={0}>
-        <DataTable rows={all.data} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title={`No ${words.title.toLowerCase()} yet`}>{words.empty}</Empty>} columns={[
+        <DataTable rows={all.data} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title={`No ${words.title.toLowerCase()} yet`}>{user.writes_topics && words.empty}</Empty>} columns={[
           { title: 'Name', cell: (one) => <a className="name-link" href={link([kind, one.name])}>{one.name}</a>, by: (one) => one.name },
           { title: 'State', cell: (one) => <State state={one.state} />, by: (one) => one.state },
           { title: 'Reads', cell: (one) => <Topics names={one.inputs} />, optional: true },

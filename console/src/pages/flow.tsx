@@ -5,7 +5,7 @@ import dagre from '@dagrejs/dagre'
 import { Background, Controls, Handle, MarkerType, Position, ReactFlow, type Edge, type Node, type NodeProps } from '@xyflow/react'
 import '@xyflow/react/dist/style.css'
 import { useMemo } from 'react'
-import { errorText, useAll, useApi, type Group as ConsumerGroup, type GroupDetail, type Topic, type Traffic } from '../api'
+import { errorText, useApi, type Group as ConsumerGroup, type Topic, type Traffic } from '../api'
 import { Card, Empty, Heading, Problem, State } from '../components'
 import { count, rate } from '../format'
 import { go, link } from '../route'
@@ -37,7 +37,8 @@ function PartNode({ data }: NodeProps<Node<Part>>) {
 const TYPES = { part: PartNode }
 /** Consumer groups in the graph. */
 const READERS_MAX = 40
-const NONE: GroupDetail[] = []
+/** Topics without a connection in the graph. */
+const ALONE_MAX = 24
 
 /** Places connected parts in layers from left to right, and topics without a connection in rows below them. */
 function place(parts: Map<string, Part>, links: Edge[]): Node<Part>[] {
@@ -61,10 +62,9 @@ function place(parts: Map<string, Part>, links: Edge[]): Node<Part>[] {
 }
 
 /** Groups of clients, without those that belong to deployments. */
-function useReaders(): GroupDetail[] {
+function useReaders(): ConsumerGroup[] {
   const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
-  const names = (groups.data ?? []).map((one) => one.group).filter((name) => !/^millstream-(function|stream|connector|rule)-/.test(name))
-  return useAll<GroupDetail>(names.slice(0, READERS_MAX).map((name) => `/v1/groups/${encodeURIComponent(name)}`)) ?? NONE
+  return (groups.data ?? []).filter((one) => !/^millstream-(function|stream|connector|rule)-/.test(one.group)).slice(0, READERS_MAX)
 }
 
 export default function Flow() {
@@ -85,12 +85,12 @@ export default function Flow() {
       return id
     }
     const connect = (source: string, target: string, lag: number | null | undefined, active: boolean) => {
+      const speed = active && source.startsWith('topic:') && rates[source.slice('topic:'.length)]?.records_in
       links.set(`${source}>${target}`, {
-        id: `${source}>${target}`, source, target, animated: active, label: lag ? `${count(lag)} behind` : undefined,
+        id: `${source}>${target}`, source, target, animated: active, label: lag ? `${count(lag)} behind` : speed ? rate(speed) : undefined,
         markerEnd: { type: MarkerType.ArrowClosed }, style: { stroke: lag ? '#e8833a' : active ? '#12a594' : '#98a2ab', strokeWidth: active || lag ? 1.8 : 1.2 },
       })
     }
-    for (const topicRow of known.values()) if (!topicRow.internal) topic(topicRow.name)
     for (const one of deployments) {
       const id = `${one.kind}:${one.name}`
       const kind = one.kind.slice(0, -1)
@@ -103,13 +103,12 @@ export default function Flow() {
     for (const group of readers) {
       const id = `group:${group.group}`
       parts.set(id, { kind: 'group', name: group.group, path: ['groups', group.group], failed: false, note: `${group.members} members` })
-      for (const name of new Set(group.offsets.map((offset) => offset.topic))) {
-        const lag = group.offsets.filter((offset) => offset.topic === name).reduce((sum, offset) => sum + (offset.lag ?? 0), 0)
-        connect(topic(name), id, lag, group.members > 0)
-      }
+      for (const [name, lag] of Object.entries(group.topics)) connect(topic(name), id, lag, group.members > 0)
     }
+    const alone = [...known.values()].filter((one) => !one.internal && !parts.has(`topic:${one.name}`))
+    alone.slice(0, ALONE_MAX).forEach((one) => topic(one.name))
     const edges = [...links.values()]
-    return { nodes: place(parts, edges), edges }
+    return { nodes: place(parts, edges), edges, hidden: alone.length - ALONE_MAX }
   }, [topics.data, traffic.data, deployments, readers])
   if (topics.error && !topics.data) return <Problem title="The topics cannot be loaded" error={topics.error} />
   const ready = topics.data && loaded
@@ -132,6 +131,7 @@ export default function Flow() {
         {Object.entries(COLOURS).filter(([kind]) => kind !== 'outside').map(([kind, colour]) => (
           <Group key={kind} gap={5}><span style={{ width: 9, height: 9, borderRadius: 3, background: colour }} /><Text size="xs" c="dimmed">{kind}</Text></Group>
         ))}
+        {graph.hidden > 0 && <Text size="xs" c="dimmed">{count(graph.hidden)} more topics without a connection are not drawn.</Text>}
       </Group>
     </>
   )

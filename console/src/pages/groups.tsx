@@ -6,6 +6,7 @@ import { send, useApi, type Group as ConsumerGroup, type GroupDetail } from '../
 import { Card, DataTable, Empty, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { count, exact, many } from '../format'
 import { go, link } from '../route'
+import { useRights } from '../session'
 
 interface Plan {
   applied: boolean
@@ -64,8 +65,11 @@ function owner(group: string): string | null {
 function Detail({ name }: { name: string }) {
   const group = useApi<GroupDetail>(`/v1/groups/${encodeURIComponent(name)}`, 2000)
   const [resetting, setResetting] = useState(false)
+  const may = useRights(name)
   if (group.error && !group.data) return <Problem title={`The group ${name} cannot be shown`} error={group.error} />
   const data = group.data
+  const assigned = (member: string) => (data?.offsets ?? []).filter((offset) => offset.member === member)
+  const lagOf = (member: string) => assigned(member).reduce((sum, offset) => sum + (offset.lag ?? 0), 0)
   const remove = () => confirm({
     title: `Delete ${name}?`, label: 'Delete the group', children: 'Its committed offsets are lost. Consumers that use this name again start at their configured position.',
     action: async () => {
@@ -80,7 +84,7 @@ function Detail({ name }: { name: string }) {
       <Anchor href="#/groups" size="sm">Consumer groups</Anchor>
       <Heading title={name} about={data && `${many(data.members, 'member')}, ${many(data.lag, 'record')} behind`}>
         {data && <State state={data.state} />}
-        {owner(name) ? <Button size="xs" variant="default" component="a" href={owner(name)!}>Open its {/^millstream-(\w+)-/.exec(name)?.[1]}</Button> : (
+        {owner(name) ? <Button size="xs" variant="default" component="a" href={owner(name)!}>Open its {/^millstream-(\w+)-/.exec(name)?.[1]}</Button> : may.change_group && (
           <>
             <Button size="xs" variant="default" onClick={() => setResetting(true)} disabled={!data || data.offsets.length === 0}>Move offsets</Button>
             <Button size="xs" variant="default" color="red" onClick={remove}>Delete</Button>
@@ -99,9 +103,10 @@ function Detail({ name }: { name: string }) {
         </Card>
         <Card title="Members" p={0}>
           <DataTable rows={data?.member_details} id={(one) => one.member_id} empty={<Empty title="No consumer is connected" />} columns={[
-            { title: 'Client', cell: (one) => one.client_id, by: (one) => one.client_id },
+            { title: 'Client', cell: (one) => <span title={one.member_id}>{one.client_id}</span>, by: (one) => one.client_id },
             { title: 'Host', cell: (one) => one.client_host, by: (one) => one.client_host },
-            { title: 'Member', cell: (one) => <span className="mono">{one.member_id}</span>, optional: true },
+            { title: 'Partitions', cell: (one) => assigned(one.member_id).map(({ topic, partition }) => `${topic}-${partition}`).join(', '), optional: true },
+            { title: 'Behind', cell: (one) => exact(lagOf(one.member_id)), by: (one) => lagOf(one.member_id), right: true },
           ]} />
         </Card>
       </SimpleGrid>

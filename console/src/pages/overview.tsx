@@ -3,11 +3,13 @@
 import { Alert, Anchor, Button, Code, Grid, Group, List, SimpleGrid, Skeleton, Stack, Text } from '@mantine/core'
 import { IconCircleCheck, IconCircleX } from '@tabler/icons-react'
 import { Suspense, lazy } from 'react'
-import { KINDS, errorText, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type Kind, type Topic, type Traffic } from '../api'
+import { KINDS, errorText, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Heading, Problem, State, attempt, succeeded } from '../components'
 import { send } from '../api'
-import { bytes, count, many, rate } from '../format'
+import { ago, bytes, count, many, rate } from '../format'
+import { address } from '../records'
 import { go, link } from '../route'
+import { useRights, useSession } from '../session'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
 
@@ -61,6 +63,24 @@ function useNeeds(brokers: Broker[] | undefined, deployments: (Deployment & { ki
   return [...away, ...full, ...failed]
 }
 
+/** Free space, and how long it lasts at the rate of the last hour if retention deletes nothing. */
+function room({ disk, history }: Traffic): string | undefined {
+  if (!disk[0]) return undefined
+  const perDay = (86_400 * history.reduce((sum, point) => sum + point[2], 0)) / history.length
+  const days = Math.floor(disk[0].free_bytes / perDay)
+  return `${bytes(disk[0].free_bytes)} free${days < 365 ? `, ${days < 1 ? 'under a day' : many(days, 'day')} of writes` : ''}`
+}
+
+/** Lag in time: the age of the next record in the partition where the group is furthest behind. */
+function NextRecord({ group }: { group: string }) {
+  const detail = useApi<GroupDetail>(`/v1/groups/${encodeURIComponent(group)}`, 10_000)
+  const worst = detail.data?.offsets.toSorted((a, b) => (b.lag ?? 0) - (a.lag ?? 0))[0]
+  const may = useRights(worst?.topic ?? null)
+  const path = worst && may.read ? address(worst.topic, {}, { partition: String(worst.partition), from: String(worst.offset), limit: '1' }) : null
+  const time = useApi<Record_ | null>(path, 0).data?.timestamp
+  return time ? <Text span size="sm" c="dimmed">next is from {ago(time)}</Text> : null
+}
+
 /** First steps on a node without data. */
 function FirstSteps({ address }: { address: string }) {
   const write = async () => {
@@ -103,39 +123,42 @@ export function Overview() {
   const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
   const traffic = useApi<Traffic>('/v1/traffic', 5000)
   const { all: deployments, loaded } = useDeployments()
+  const { user } = useSession()
   const needs = useNeeds(brokers.data, deployments, traffic.data)
   if (topics.error && !topics.data) return <Problem title="The overview cannot be loaded" error={topics.error} />
   if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
   const own = topics.data.filter((topic) => !topic.internal)
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
   const history = traffic.data?.history ?? []
-  const now = history.at(-1)
+  const now = (of: 'records_in' | 'bytes_in') => traffic.data && Object.values(traffic.data.topics).reduce((sum, rates) => sum + rates[of], 0)
   return (
     <>
       <Heading title="Overview" />
       <Health needs={needs} />
-      {own.length === 0 && <FirstSteps address={brokers.data?.[0]?.address ?? 'localhost:9092'} />}
+      {own.length === 0 && user.creates_topics && <FirstSteps address={brokers.data?.[0]?.address ?? 'localhost:9092'} />}
       <SimpleGrid cols={{ base: 2, md: 4 }} spacing="md" my="md">
-        <Figure label="RECORDS IN" value={rate(now?.[1])} note={now && `${bytes(now[2])}/s written`} />
+        <Figure label="RECORDS IN" value={rate(now('records_in'))} note={`${bytes(now('bytes_in'))}/s written`} />
         <Figure label="TOPICS" value={count(own.length)} note={many(own.reduce((sum, topic) => sum + topic.records, 0), 'record')} />
-        <Figure label="ON DISK" value={bytes(topics.data.reduce((sum, topic) => sum + topic.bytes, 0))} note={traffic.data?.disk[0] && `${bytes(traffic.data.disk[0].free_bytes)} free`} />
+        <Figure label="ON DISK" value={bytes(topics.data.reduce((sum, topic) => sum + topic.bytes, 0))} note={traffic.data && room(traffic.data)} />
         <Figure label="NODES" value={count(brokers.data?.length)} note={(brokers.data ?? []).some((one) => one.fenced) ? 'some are away' : 'all are here'} />
       </SimpleGrid>
-      <SimpleGrid cols={{ base: 1, md: 2 }} spacing="md" mb="md">
-        <Card title="Records written per second, last hour">
-          <Suspense fallback={<Skeleton height={170} />}>
-            <Chart times={history.map((point) => point[0])} show={count} series={[{ label: 'Records', colour: '#12a594', values: history.map((point) => point[1]) }]} />
-          </Suspense>
-        </Card>
-        <Card title="Bytes per second, last hour">
-          <Suspense fallback={<Skeleton height={170} />}>
-            <Chart times={history.map((point) => point[0])} show={bytes} series={[
-              { label: 'Written', colour: '#3b82f6', values: history.map((point) => point[2]) },
-              { label: 'Read', colour: '#e8833a', values: history.map((point) => point[3]) },
-            ]} />
-          </Suspense>
-        </Card>
-      </SimpleGrid>
+      {user.sees_cluster && (
+        <SimpleGrid cols={{ base: 1, md: 2 }} spacing="md" mb="md">
+          <Card title="Records written per second, last hour">
+            <Suspense fallback={<Skeleton height={170} />}>
+              <Chart times={history.map((point) => point[0])} show={count} series={[{ label: 'Records', colour: '#12a594', values: history.map((point) => point[1]) }]} />
+            </Suspense>
+          </Card>
+          <Card title="Bytes per second, last hour">
+            <Suspense fallback={<Skeleton height={170} />}>
+              <Chart times={history.map((point) => point[0])} show={bytes} series={[
+                { label: 'Written', colour: '#3b82f6', values: history.map((point) => point[2]) },
+                { label: 'Read', colour: '#e8833a', values: history.map((point) => point[3]) },
+              ]} />
+            </Suspense>
+          </Card>
+        </SimpleGrid>
+      )}
       <SimpleGrid cols={{ base: 1, md: 2 }} spacing="md">
         <Card title="Furthest behind" p={0} right={<Anchor size="xs" href="#/groups">All groups</Anchor>}>
           {behind.length === 0 ? <Empty title="Every group has read everything" /> : (
@@ -144,6 +167,7 @@ export function Overview() {
                 <tr key={group.group}>
                   <td><a className="name-link" href={link(['groups', group.group])}>{group.group}</a></td>
                   <td className="right">{many(group.lag, 'record')}</td>
+                  <td className="right"><NextRecord group={group.group} /></td>
                 </tr>
               ))}</tbody>
             </table>

@@ -2,11 +2,35 @@
 
 import { Autocomplete, Button, Group, JsonInput, SegmentedControl, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
-import { send, useApi, type Topic } from '../api'
+import { ApiError, lines, request, send, useApi, type Record_, type Topic } from '../api'
 import { attempt, succeeded } from '../components'
+import { many, text } from '../format'
+import { parse } from '../json'
+import { address } from '../records'
 import { go, link } from '../route'
+import { useSession } from '../session'
 
-type Place = { topic?: string; bus?: string; url?: string }
+type Place = { topic?: string; bus?: string; http?: { url: string } }
+
+/** Number of the newest records on which a pattern is tried. */
+const SAMPLE = 20
+
+function object(json: string): object | undefined {
+  try {
+    return /^\s*\{/.test(json) ? parse<object>(json) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Tries a pattern on the newest records of a topic. */
+async function trial(topic: string, pattern: object) {
+  const values: string[] = []
+  await lines(await request('GET', address(topic, {}, { last: String(SAMPLE) })), (more) => values.push(...(more as Record_[]).map(({ value }) => text(value))))
+  const spec = { input: { topic: 'in' }, pattern, target: { topic: 'out' } }
+  const verdicts = await Promise.all(values.map(object).map((event) => event && send<{ matches: boolean }[]>('POST', '/v1/rules/test', { event, spec })))
+  return { tried: values.length, matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
+}
 
 export default function RuleForm({ name: edited, spec, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
   const topics = useApi<Topic[]>('/v1/topics', 0)
@@ -17,12 +41,20 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
   const [from, setFrom] = useState(input.bus ? 'bus' : 'topic')
   const [source, setSource] = useState(input.bus ?? input.topic ?? '')
   const [pattern, setPattern] = useState(JSON.stringify(spec?.pattern ?? { amount: [{ numeric: ['>', 100] }] }, null, 2))
-  const [to, setTo] = useState(target.url ? 'url' : 'topic')
-  const [destination, setDestination] = useState(target.url ?? target.topic ?? '')
+  const [to, setTo] = useState(target.http ? 'url' : 'topic')
+  const [destination, setDestination] = useState(target.http?.url ?? target.topic ?? '')
   const names = (topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)
+  const { user } = useSession()
+  const [result, setResult] = useState<Awaited<ReturnType<typeof trial>>>()
+  const parsed = () => {
+    const found = object(pattern)
+    if (!found) throw new ApiError('invalid', 'The pattern is not a JSON object.', 400)
+    return found
+  }
+  const test = async () => setResult(await attempt('try the pattern', () => trial(from === 'bus' ? `bus.${source}` : source, parsed())))
   const save = async () => {
     const done = await attempt('save the rule', async () => {
-      const next = { ...spec, input: { [from]: source }, pattern: JSON.parse(pattern), target: { ...target, topic: undefined, url: undefined, [to]: destination } }
+      const next = { ...spec, input: { [from]: source }, pattern: parsed(), target: to === 'url' ? { http: { ...target.http, url: destination } } : { topic: destination } }
       return send('POST', '/v1/rules', { name, spec: next })
     })
     if (!done) return
@@ -38,9 +70,14 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
           <SegmentedControl value={from} onChange={setFrom} data={[{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Event bus' }]} />
           <Autocomplete required label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : (buses.data ?? []).map((one) => one.name)} />
         </Group>
-        <JsonInput required label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={setPattern} />
+        <JsonInput required label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={(next) => { setPattern(next); setResult(undefined) }} />
+        <Group>
+          <Button size="xs" variant="default" disabled={!source} onClick={test}>Try on the newest records</Button>
+          {result && <Text size="sm">Matches {result.matches.length} of {many(result.tried, 'record')}.</Text>}
+        </Group>
+        {result?.matches.slice(-3).map((value, at) => <Text key={at} size="xs" className="mono cut">{value.slice(0, 200)}</Text>)}
         <Group align="flex-end" grow preventGrowOverflow={false}>
-          <SegmentedControl value={to} onChange={setTo} data={[{ value: 'topic', label: 'Topic' }, { value: 'url', label: 'URL' }]} />
+          <SegmentedControl value={to} onChange={setTo} data={[{ value: 'topic', label: 'Topic' }, { value: 'url', label: 'URL', disabled: !user.is_admin }]} />
           {to === 'topic' ? <Autocomplete required label="Matching events go to" value={destination} onChange={setDestination} data={names} /> : <TextInput required type="url" label="Matching events go to" placeholder="https://example.com/hook" value={destination} onChange={(event) => setDestination(event.currentTarget.value)} />}
         </Group>
         <Text size="xs" c="dimmed">The documentation of event patterns lists all conditions: prefix, suffix, numeric, exists, anything-but and others.</Text>

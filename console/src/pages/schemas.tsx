@@ -6,6 +6,7 @@ import { send, useApi } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
 import { pretty } from '../format'
 import { go, link } from '../route'
+import { useRights } from '../session'
 
 interface Version {
   subject: string
@@ -20,6 +21,7 @@ function Subject({ name }: { name: string }) {
   const [chosen, setChosen] = useState<string>()
   const version = chosen ?? (versions.data && String(versions.data.at(-1)))
   const schema = useApi<Version>(version ? `/subjects/${encodeURIComponent(name)}/versions/${version}` : null, 0)
+  const may = useRights(name.replace(/-(key|value)$/, ''))
   if (versions.error && !versions.data) return <Problem title={`The subject ${name} cannot be shown`} error={versions.error} />
   const remove = () => confirm({
     title: `Delete ${name}?`, label: 'Delete the subject', children: 'Records that were written with its schemas can still be read.',
@@ -35,7 +37,7 @@ function Subject({ name }: { name: string }) {
       <Anchor href="#/schemas" size="sm">Schemas</Anchor>
       <Heading title={name} about={schema.data && `${schema.data.schemaType ?? 'AVRO'}, id ${schema.data.id}`}>
         {versions.data && versions.data.length > 1 && <SegmentedControl size="xs" value={version} onChange={setChosen} data={versions.data.slice(-8).map((one) => ({ value: String(one), label: `Version ${one}` }))} />}
-        <Button size="xs" variant="default" color="red" onClick={remove}>Delete</Button>
+        {may.delete && <Button size="xs" variant="default" color="red" onClick={remove}>Delete</Button>}
       </Heading>
       <Card p={0}><pre className="pre" style={{ maxHeight: 'none' }}>{schema.data && pretty(schema.data.schema)}</pre></Card>
     </>

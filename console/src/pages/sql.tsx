@@ -12,7 +12,9 @@ import { Suspense, lazy, useCallback, useEffect, useMemo, useRef, useState } fro
 import { request, sql, type Answer } from '../api'
 import { Card, DataTable, Heading, Problem, attempt, succeeded, type Column } from '../components'
 import { count, many, text } from '../format'
+import { approximate } from '../json'
 import { go, link, useQuery } from '../route'
+import { useSession } from '../session'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
 
@@ -70,21 +72,21 @@ const isTime = (value: unknown) => typeof value === 'string' && /^\d{4}-\d\d-\d\
 
 /** The first column is the horizontal axis if it holds times or numbers. The other numeric columns are lines. */
 function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
-  const numeric = columns.filter((column) => rows.some((row) => typeof row[column] === 'number') && rows.every((row) => row[column] == null || typeof row[column] === 'number'))
+  const numeric = columns.filter((column) => rows.some((row) => approximate(row[column]) !== null) && rows.every((row) => row[column] == null || approximate(row[column]) !== null))
   const axis = columns.find((column) => rows.every((row) => isTime(row[column])))
   const lines = numeric.slice(0, COLOURS.length)
   if (lines.length === 0) return <Text p="md" size="sm" c="dimmed">A chart needs a column of numbers, such as a count.</Text>
   if (!axis) {
     const [label, value] = [columns.find((column) => !numeric.includes(column)) ?? columns[0]!, lines[0]!]
-    const top = [...rows].sort((a, b) => Number(b[value] ?? 0) - Number(a[value] ?? 0)).slice(0, 25)
-    const max = Math.max(...top.map((row) => Math.abs(Number(row[value] ?? 0))), 1)
+    const top = [...rows].sort((a, b) => (approximate(b[value]) ?? 0) - (approximate(a[value]) ?? 0)).slice(0, 25)
+    const max = Math.max(...top.map((row) => Math.abs(approximate(row[value]) ?? 0)), 1)
     return (
       <Stack p="md" gap={6}>
         {top.map((row, at) => (
           <Group key={at} wrap="nowrap" gap="sm">
             <Text size="sm" w={160} className="cut">{text(row[label])}</Text>
-            <div className="bar" style={{ flex: 1, height: 16 }}><div style={{ width: `${(100 * Math.abs(Number(row[value] ?? 0))) / max}%` }} /></div>
-            <Text size="sm" w={90} ta="right">{count(Number(row[value] ?? 0))}</Text>
+            <div className="bar" style={{ flex: 1, height: 16 }}><div style={{ width: `${(100 * Math.abs(approximate(row[value]) ?? 0)) / max}%` }} /></div>
+            <Text size="sm" w={90} ta="right">{count(approximate(row[value]) ?? 0)}</Text>
           </Group>
         ))}
       </Stack>
@@ -93,18 +95,25 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
   const sorted = [...rows].sort((a, b) => Date.parse(String(a[axis])) - Date.parse(String(b[axis])))
   return (
     <Suspense>
-      <Chart height={320} show={count} times={sorted.map((row) => Date.parse(String(row[axis])) / 1000)} series={lines.map((column, at) => ({ label: column, colour: COLOURS[at]!, values: sorted.map((row) => row[column] as number | null) }))} />
+      <Chart height={320} show={count} times={sorted.map((row) => Date.parse(String(row[axis])) / 1000)} series={lines.map((column, at) => ({ label: column, colour: COLOURS[at]!, values: sorted.map((row) => approximate(row[column])) }))} />
     </Suspense>
   )
 }
 
-/** Turns the query into a stream that writes each new matching record to a topic. */
+/** Guesses whether rows of the result can change later, as those of aggregates and joins do. */
+const needsView = (query: string) => /\b(group\s+by|join|select\s+distinct|having)\b|\b(count|sum|avg|min|max|latest)\s*\(/i.test(query.replace(/'[^']*'|"[^"]*"|--.*/g, ''))
+
+/** Returns whether the text is certainly one statement that only reads. */
+const onlyReads = (query: string) => /^\s*(select|with|show|describe)\b[^;]*;?\s*$/i.test(query) && !/(insert|into|create|drop|alter|update|delete|copy)\b/i.test(query)
+
+/** Turns the query into a stream or a materialized view. */
 function Continuous({ query, close }: { query: string; close: () => void }) {
   const [name, setName] = useState('')
+  const [kind, setKind] = useState(needsView(query) ? 'view' : 'stream')
   const create = async () => {
-    const statement = `CREATE STREAM "${name.replaceAll('"', '""')}" AS ${query.trim().replace(/;\s*$/, '')}`
-    if (await attempt('create the stream', () => request('POST', '/v1/streams', { sql: statement }))) {
-      succeeded(`The stream ${name} writes its records to the topic ${name}.`)
+    const statement = `CREATE ${kind === 'view' ? 'MATERIALIZED VIEW' : 'STREAM'} "${name.replaceAll('"', '""')}" AS ${query.trim().replace(/;\s*$/, '')}`
+    if (await attempt(`create the ${kind}`, () => request('POST', '/v1/streams', { sql: statement }))) {
+      succeeded(`The ${kind} ${name} stays up to date. Query it by its name.`)
       close()
       go(link(['streams', name]))
     }
@@ -112,9 +121,10 @@ function Continuous({ query, close }: { query: string; close: () => void }) {
   return (
     <form onSubmit={(event) => { event.preventDefault(); void create() }}>
       <Stack>
-        <Text size="sm">A stream runs this query for every record that arrives and writes the result to a topic of its own, exactly once.</Text>
-        <TextInput required data-autofocus label="Name of the stream and its topic" value={name} onChange={(event) => setName(event.currentTarget.value)} />
-        <Button type="submit">Create stream</Button>
+        <SegmentedControl value={kind} onChange={setKind} data={[{ value: 'stream', label: 'Stream' }, { value: 'view', label: 'Materialized view' }]} />
+        <Text size="sm">{kind === 'view' ? 'A view holds the current result of this query and changes its rows as records arrive.' : 'A stream runs this query for every record that arrives and writes the result to a topic of its own, exactly once.'}</Text>
+        <TextInput required data-autofocus label={`Name of the ${kind} and its topic`} value={name} onChange={(event) => setName(event.currentTarget.value)} />
+        <Button type="submit">Create {kind}</Button>
       </Stack>
     </form>
   )
@@ -130,6 +140,7 @@ export default function Sql() {
   const [history, setHistory] = useLocalStorage<string[]>({ key: 'millstream-sql', defaultValue: [] })
   const [limit, setLimit] = useState<string | null>('1000')
   const [streaming, setStreaming] = useState(false)
+  const { user } = useSession()
   const ran = useRef('')
   const run = useCallback(async (text: string) => {
     if (!text.trim()) return
@@ -148,11 +159,12 @@ export default function Sql() {
       setRunning((now) => (now === stop ? undefined : now))
     }
   }, [limit, share, setHistory])
-  // An address with another query, such as a link or a step back, runs that query.
+  // An address with another query, such as a link or a step back, runs that query. Any site can link here, so a change needs a click.
   useEffect(() => {
     if (!shared || shared === ran.current) return
     setQuery(shared)
-    void run(shared)
+    if (onlyReads(shared)) void run(shared)
+    else setAnswer(undefined)
   }, [shared, run])
   const columns = useMemo(() => [...new Set((answer?.rows ?? []).slice(0, 200).flatMap((row) => (row && typeof row === 'object' ? Object.keys(row) : [])))], [answer])
   const rows = useMemo(() => (answer?.rows ?? []).map((row, at) => ({ at, row })), [answer])
@@ -172,7 +184,7 @@ export default function Sql() {
           ) : (
             <Tooltip label="Ctrl+Enter"><Button leftSection={<IconPlayerPlay size={16} />} onClick={() => void run(query)}>Run</Button></Tooltip>
           )}
-          <Button variant="default" leftSection={<IconWaveSine size={16} />} onClick={() => setStreaming(true)}>Keep this up to date</Button>
+          {user.writes_topics && <Button variant="default" leftSection={<IconWaveSine size={16} />} onClick={() => setStreaming(true)}>Keep this up to date</Button>}
           <Select aria-label="Rows" w={130} value={limit} onChange={setLimit} allowDeselect={false} data={[{ value: '100', label: '100 rows' }, { value: '1000', label: '1,000 rows' }, { value: '5000', label: '5,000 rows' }]} />
           <Menu position="bottom-start" width={520}>
             <Menu.Target><ActionIcon size={36} variant="default" aria-label="History"><IconHistory size={17} /></ActionIcon></Menu.Target>
@@ -191,8 +203,8 @@ export default function Sql() {
               <DataTable height="50vh" rows={rows} id={({ at }) => String(at)} empty={<Text p="md" size="sm" c="dimmed">The query returned no rows.</Text>} columns={columns.map((column): Column<{ at: number; row: Record<string, unknown> }> => ({
                 title: column,
                 cell: ({ row }) => <span className="mono" style={{ whiteSpace: 'nowrap' }}>{row[column] == null ? <Text span c="dimmed" size="xs">null</Text> : text(row[column]).slice(0, 300)}</span>,
-                by: ({ row }) => (typeof row[column] === 'number' ? (row[column] as number) : text(row[column])),
-                right: typeof answer.rows[0]?.[column] === 'number',
+                by: ({ row }) => approximate(row[column]) ?? text(row[column]),
+                right: approximate(answer.rows[0]?.[column]) !== null,
               }))} />
             )}
           </Card>

@@ -5,91 +5,38 @@ import {
 } from '@mantine/core'
 import { useDebouncedValue } from '@mantine/hooks'
 import { IconArrowBackUp, IconChartBar, IconDots, IconDownload, IconPencil, IconPlayerPause, IconPlayerPlay, IconSend, IconTrash, IconX } from '@tabler/icons-react'
-import { Fragment, Suspense, lazy, useCallback, useEffect, useRef, useState } from 'react'
-import { ApiError, lines, request, send, sql, useAll, useApi, type GroupDetail, type Group as ConsumerGroup, type Record_, type TopicDetail } from '../api'
+import { Fragment, Suspense, lazy, useEffect, useRef, useState } from 'react'
+import { send, sql, useApi, type Group as ConsumerGroup, type Record_, type TopicDetail } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
-import { ago, bytes, count, exact, many, moment, pretty, text } from '../format'
+import { ago, bytes, compacted, count, exact, many, moment, pretty, text } from '../format'
+import { SHOWN_MAX, address, useRecords } from '../records'
 import { go, link, useQuery } from '../route'
+import { useRights } from '../session'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
 
-/** Records that the page keeps at most. A live tail drops the oldest. */
-const SHOWN_MAX = 500
 /** Characters of a value in the list. A whole value opens with a click. */
 const PREVIEW = 400
 /** Characters of an opened value. A larger one can be downloaded. */
 const OPENED = 200_000
 
-interface Filter {
-  where: string
-  key: string
-  since: string
-  until: string
-}
-
-function address(topic: string, filter: Filter, more: Record<string, string>): string {
-  const set = Object.entries({ decode: 'text', ...filter, ...more }).filter(([, value]) => value !== '')
-  return `/v1/topics/${encodeURIComponent(topic)}/records?${new URLSearchParams(set)}`
-}
-
-/** The newest records that match, and with `live` every further one as it arrives. */
-function useRecords(topic: string, filter: Filter, amount: number, live: boolean) {
-  const [records, setRecords] = useState<Record_[]>()
-  const [error, setError] = useState<unknown>()
-  const [skipped, setSkipped] = useState(0)
-  const [round, setRound] = useState(0)
-  const { where, key, since, until } = filter
-  useEffect(() => {
-    const stop = new AbortController()
-    const filter = { where, key, since, until }
-    // Records arrive faster than a page can draw them. They are shown together, a few times a second.
-    let waiting: Record_[] = []
-    const flush = () => {
-      if (waiting.length === 0) return
-      const more = waiting.reverse()
-      waiting = []
-      setRecords((now) => [...more, ...(now ?? [])].slice(0, SHOWN_MAX))
-    }
-    const timer = setInterval(flush, 250)
-    const load = async () => {
-      const found: Record_[] = []
-      await lines(await request('GET', address(topic, filter, { last: String(amount) }), undefined, stop.signal), (more) => found.push(...(more as Record_[])))
-      const failed = found.at(-1) as unknown as { error?: { kind: string; message: string } } | undefined
-      if (failed?.error) throw new ApiError(failed.error.kind, failed.error.message, 200)
-      setRecords(found.reverse())
-      setError(undefined)
-      if (!live) return
-      await lines(await request('GET', address(topic, filter, { from: 'latest', follow: 'true' }), undefined, stop.signal), (more) => {
-        waiting.push(...(more as Record_[]))
-        if (waiting.length > SHOWN_MAX) {
-          setSkipped((now) => now + waiting.length - SHOWN_MAX)
-          waiting = waiting.slice(-SHOWN_MAX)
-        }
-      })
-    }
-    setSkipped(0)
-    load().catch((error) => !stop.signal.aborted && setError(error))
-    return () => {
-      clearInterval(timer)
-      stop.abort()
-    }
-  }, [topic, where, key, since, until, amount, live, round])
-  return { records, error, skipped, reload: useCallback(() => setRound((now) => now + 1), []) }
-}
-
 const header = (record: Record_, name: string) => record.headers.find(([key]) => key === name)?.[1]
-
-/** JSON in one line, as programs write it. Other text is returned as it is. */
-const compacted = (value: string) => (pretty(value) === value && !/^\s*[{[]/.test(value) ? value : pretty(value).replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1'))
 
 /** Editor for a new record, or for a copy of `from`. */
 function Editor({ topic, from, close, sent }: { topic: string; from?: Record_; close: () => void; sent: () => void }) {
   const [key, setKey] = useState(from?.key == null ? '' : text(from.key))
   const [value, setValue] = useState(from ? pretty(from.value) : '{\n  "user": "ada",\n  "amount": 120.5\n}')
-  const [headers, setHeaders] = useState((from?.headers ?? []).filter(([name]) => !name.startsWith('millstream.')).map(([name, value]) => `${name}: ${text(value)}`).join('\n'))
+  const kept = (from?.headers ?? []).filter(([name]) => !name.startsWith('millstream.'))
+  const [headers, setHeaders] = useState(kept.map(([name, value]) => `${name}: ${text(value)}`).join('\n'))
+  const [first] = useState({ key, value, headers })
   const write = async () => {
     const pairs = headers.split('\n').map((line) => line.split(/:\s*(.*)/s)).filter(([name]) => name?.trim())
-    const record = { key: key === '' ? null : key, value: compacted(value), headers: pairs.map(([name, value]) => [name!.trim(), value ?? '']) }
+    // Parts without an edit are sent as they came, because text cannot express null or other bytes.
+    const record = {
+      key: from && key === first.key ? from.key : key || null,
+      value: from && value === first.value ? from.value : compacted(value),
+      headers: headers === first.headers ? kept : pairs.map(([name, value]) => [name!.trim(), value ?? '']),
+    }
     const done = await attempt('write the record', () => send<{ offsets: { partition: number; offset: number }[] }>('POST', `/v1/topics/${encodeURIComponent(topic)}/records`, { records: [record], schema: 'text' }))
     if (!done) return
     succeeded(`Wrote the record to partition ${done.offsets[0]?.partition} at offset ${done.offsets[0]?.offset}.`)
@@ -117,6 +64,8 @@ function download(name: string, content: BlobPart, type: string) {
 function Opened({ topic, record, edit }: { topic: string; record: Record_; edit: (record: Record_) => void }) {
   const value = pretty(record.value)
   const origin = header(record, 'millstream.source.topic')
+  const may = useRights(topic)
+  const mayAtOrigin = useRights(origin == null ? null : String(origin))
   const back = async () => {
     const to = String(origin)
     const done = await attempt('send the record back', async () => {
@@ -136,8 +85,8 @@ function Opened({ topic, record, edit }: { topic: string; record: Record_; edit:
         </Text>
       )}
       <Group gap="xs" mb="xs">
-        {origin != null && header(record, 'millstream.omitted') == null && <Button size="compact-xs" leftSection={<IconArrowBackUp size={14} />} onClick={back}>Send back to {String(origin)}</Button>}
-        <Button size="compact-xs" variant="default" leftSection={<IconPencil size={14} />} onClick={() => edit(record)}>Edit and write again</Button>
+        {mayAtOrigin.write && header(record, 'millstream.omitted') == null && <Button size="compact-xs" leftSection={<IconArrowBackUp size={14} />} onClick={back}>Send back to {String(origin)}</Button>}
+        {may.write && <Button size="compact-xs" variant="default" leftSection={<IconPencil size={14} />} onClick={() => edit(record)}>Edit and write again</Button>}
         <Button size="compact-xs" variant="default" leftSection={<IconDownload size={14} />} onClick={() => download(`${topic}-${record.partition}-${record.offset}.json`, value, 'application/json')}>Download</Button>
       </Group>
       {record.headers.length > 0 && (
@@ -195,7 +144,8 @@ function Records({ topic }: { topic: string }) {
   const [opened, setOpened] = useState<string>()
   const [editing, setEditing] = useState<{ from?: Record_ }>()
   const [chart, setChart] = useState(false)
-  const { records, error, skipped, reload } = useRecords(topic, { where, key, since, until }, amount, live === 'yes')
+  const { records, error, sampled, reload } = useRecords(topic, { where, key, since, until }, amount, live === 'yes')
+  const may = useRights(topic)
   const first = useRef(true)
   useEffect(() => {
     if (!first.current) setKey(settled)
@@ -213,7 +163,7 @@ function Records({ topic }: { topic: string }) {
         <TextInput aria-label="Key" placeholder="Key" w={140} value={typedKey} onChange={(event) => setTypedKey(event.currentTarget.value)} />
         <Tooltip label="Number of records over time"><ActionIcon size="lg" variant={chart ? 'filled' : 'default'} aria-label="Histogram" onClick={() => setChart(!chart)}><IconChartBar size={17} /></ActionIcon></Tooltip>
         <Button variant={live ? 'filled' : 'default'} leftSection={live ? <IconPlayerPause size={16} /> : <IconPlayerPlay size={16} />} onClick={() => setLive(live ? '' : 'yes')}>{live ? 'Pause' : 'Live'}</Button>
-        <Button leftSection={<IconPencil size={16} />} onClick={() => setEditing({})}>Write</Button>
+        {may.write && <Button leftSection={<IconPencil size={16} />} onClick={() => setEditing({})}>Write</Button>}
         <Menu position="bottom-end">
           <Menu.Target><ActionIcon size="lg" variant="default" aria-label="Export"><IconDownload size={17} /></ActionIcon></Menu.Target>
           <Menu.Dropdown>
@@ -225,9 +175,9 @@ function Records({ topic }: { topic: string }) {
       {chart && <Histogram topic={topic} where={where} onRange={(from, to) => { setSince(from); setUntil(to) }} />}
       {(since || until) && <Group px="sm" pb="xs" gap="xs"><Badge variant="light" rightSection={<IconX size={12} style={{ cursor: 'pointer' }} onClick={clear} />}>{since && moment(Date.parse(since) || 0)} to {until ? moment(Date.parse(until) || 0) : 'now'}</Badge></Group>}
       {error !== undefined && <Box px="sm"><Problem title="The records cannot be read" error={error} /></Box>}
-      {skipped > 0 && <Text size="xs" c="dimmed" px="sm">More records arrive than a page can show: {count(skipped)} were left out. A filter shows those that you look for.</Text>}
+      {sampled && <Text size="xs" c="dimmed" px="sm">More records arrive than a page can show, so some are left out. A filter shows those that you look for.</Text>}
       {!records ? !error && <Text p="md" size="sm" c="dimmed">Reading…</Text> : records.length === 0 ? (
-        <Empty title={where || key || since ? 'No record matches' : 'This topic is empty'}>{live ? 'New records appear here as they arrive.' : 'Write one here, or let a client do it.'}</Empty>
+        <Empty title={where || key || since ? 'No record matches' : 'This topic is empty'}>{live ? 'New records appear here as they arrive.' : may.write && 'Write one here, or let a client do it.'}</Empty>
       ) : (
         <div className="scroll" style={{ maxHeight: 'calc(100vh - 330px)', minHeight: 240 }}>
           <table className="table" style={{ tableLayout: 'fixed' }}>
@@ -258,11 +208,7 @@ function Records({ topic }: { topic: string }) {
 
 function Readers({ topic }: { topic: string }) {
   const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
-  const details = useAll<GroupDetail>(groups.data?.map((group) => `/v1/groups/${encodeURIComponent(group.group)}`))
-  const rows = details?.flatMap((group) => {
-    const here = group.offsets.filter((offset) => offset.topic === topic)
-    return here.length > 0 ? [{ group, lag: here.reduce((sum, offset) => sum + (offset.lag ?? 0), 0) }] : []
-  })
+  const rows = groups.data?.filter((group) => Object.hasOwn(group.topics, topic)).map((group) => ({ group, lag: group.topics[topic]! }))
   return (
     <Card p={0}>
       <DataTable rows={rows} id={({ group }) => group.group} empty={<Empty title="No consumer group reads this topic" />} columns={[
@@ -294,6 +240,7 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
   const [value, setValue] = useState('')
   const [partitions, setPartitions] = useState<string | number>(topic.partitions)
   const path = `/v1/topics/${encodeURIComponent(topic.name)}`
+  const may = useRights(topic.name)
   const alter = async (body: unknown, said: string) => {
     if (await attempt('change the topic', () => send('PATCH', path, body))) {
       succeeded(said)
@@ -306,28 +253,33 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
         <DataTable rows={Object.entries(topic.configs)} id={([name]) => name} empty={<Empty title="All options have their defaults" />} columns={[
           { title: 'Option', cell: ([name]) => <Code>{name}</Code>, by: ([name]) => name },
           { title: 'Value', cell: ([, value]) => <Code>{value}</Code> },
-          { title: '', cell: ([name]) => <Button size="compact-xs" variant="subtle" color="gray" onClick={() => alter({ configs: { [name]: null } }, `${name} has its default again.`)}>Restore default</Button>, right: true },
+          { title: '', cell: ([name]) => may.alter_configs && <Button size="compact-xs" variant="subtle" color="gray" onClick={() => alter({ configs: { [name]: null } }, `${name} has its default again.`)}>Restore default</Button>, right: true },
         ]} />
-        <form onSubmit={(event) => { event.preventDefault(); void alter({ configs: { [name]: value } }, `Set ${name} to ${value}.`) }}>
-          <Group p="sm" align="flex-end">
-            <TextInput label="Option" placeholder="retention.ms" required value={name} onChange={(event) => setName(event.currentTarget.value)} />
-            <TextInput label="Value" placeholder="86400000" required value={value} onChange={(event) => setValue(event.currentTarget.value)} />
-            <Button type="submit" variant="default">Set</Button>
+        {may.alter_configs && (
+          <form onSubmit={(event) => { event.preventDefault(); void alter({ configs: { [name]: value } }, `Set ${name} to ${value}.`) }}>
+            <Group p="sm" align="flex-end">
+              <TextInput label="Option" placeholder="retention.ms" required value={name} onChange={(event) => setName(event.currentTarget.value)} />
+              <TextInput label="Value" placeholder="86400000" required value={value} onChange={(event) => setValue(event.currentTarget.value)} />
+              <Button type="submit" variant="default">Set</Button>
+            </Group>
+          </form>
+        )}
+      </Card>
+      {may.alter && (
+        <Card title="Partitions">
+          <Group align="flex-end">
+            <NumberInput description="Partitions can be added, but not removed. Keys may move to other partitions." min={topic.partitions} value={partitions} onChange={setPartitions} />
+            <Button variant="default" disabled={Number(partitions) <= topic.partitions} onClick={() => alter({ partitions: Number(partitions) }, `${topic.name} has ${partitions} partitions.`)}>Add partitions</Button>
           </Group>
-        </form>
-      </Card>
-      <Card title="Partitions">
-        <Group align="flex-end">
-          <NumberInput description="Partitions can be added, but not removed. Keys may move to other partitions." min={topic.partitions} value={partitions} onChange={setPartitions} />
-          <Button variant="default" disabled={Number(partitions) <= topic.partitions} onClick={() => alter({ partitions: Number(partitions) }, `${topic.name} has ${partitions} partitions.`)}>Add partitions</Button>
-        </Group>
-      </Card>
+        </Card>
+      )}
     </Stack>
   )
 }
 
 export default function Topic({ name }: { name: string }) {
   const topic = useApi<TopicDetail>(`/v1/topics/${encodeURIComponent(name)}`)
+  const may = useRights(name)
   const [tab, setTab] = useQuery('tab', 'records')
   if (topic.error && !topic.data) return <Problem title={`The topic ${name} cannot be shown`} error={topic.error} />
   const remove = () => confirm({
@@ -345,10 +297,12 @@ export default function Topic({ name }: { name: string }) {
     <>
       <Heading title={name} about={data && `${many(data.records, 'record')}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
         <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM "${name.replaceAll('"', '""')}" LIMIT 100` }))}>Query with SQL</Button>
-        <Menu position="bottom-end">
-          <Menu.Target><ActionIcon variant="default" size={30} aria-label="More"><IconDots size={16} /></ActionIcon></Menu.Target>
-          <Menu.Dropdown><Menu.Item color="red" leftSection={<IconTrash size={15} />} onClick={remove}>Delete topic</Menu.Item></Menu.Dropdown>
-        </Menu>
+        {may.delete && (
+          <Menu position="bottom-end">
+            <Menu.Target><ActionIcon variant="default" size={30} aria-label="More"><IconDots size={16} /></ActionIcon></Menu.Target>
+            <Menu.Dropdown><Menu.Item color="red" leftSection={<IconTrash size={15} />} onClick={remove}>Delete topic</Menu.Item></Menu.Dropdown>
+          </Menu>
+        )}
       </Heading>
       <SegmentedControl hiddenFrom="xs" mb="sm" fullWidth value={tab} onChange={setTab} data={['records', 'readers', 'partitions', 'options']} />
       <Tabs value={tab} onChange={(value) => setTab(value ?? 'records')} keepMounted={false}>

@@ -3,11 +3,12 @@
 import { Button, Modal, NumberInput, Select, Stack, Switch, TextInput } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import { IconPlus } from '@tabler/icons-react'
-import { useState } from 'react'
-import { send, useApi, type Topic, type Traffic } from '../api'
+import { useMemo, useState } from 'react'
+import { send, useApi, type Group, type Topic, type Traffic } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, succeeded } from '../components'
-import { bytes, count, rate } from '../format'
+import { ago, bytes, count, many, rate } from '../format'
 import { go, link, useQuery } from '../route'
+import { useSession } from '../session'
 
 function NewTopic({ close }: { close: () => void }) {
   const [name, setName] = useState('')
@@ -38,15 +39,25 @@ function NewTopic({ close }: { close: () => void }) {
 export default function Topics() {
   const topics = useApi<Topic[]>('/v1/topics')
   const traffic = useApi<Traffic>('/v1/traffic', 5000)
+  const groups = useApi<Group[]>('/v1/groups', 5000)
+  const { user } = useSession()
+  const readers = useMemo(() => {
+    const lags = new Map<string, number[]>()
+    for (const [topic, lag] of (groups.data ?? []).flatMap((group) => Object.entries(group.topics))) lags.set(topic, [...(lags.get(topic) ?? []), lag])
+    return lags
+  }, [groups.data])
   const [internal, setInternal] = useQuery('internal')
   const [open, { open: add, close }] = useDisclosure()
   if (topics.error && !topics.data) return <Problem title="The topics cannot be loaded" error={topics.error} />
+  const written = (topic: Topic) => Number(traffic.data?.last_writes[topic.name]) || 0
+  const lags = (topic: Topic) => readers.get(topic.name) ?? []
+  const lag = (topic: Topic) => Math.max(0, ...lags(topic))
   const speed = (topic: Topic) => traffic.data?.topics[topic.name]?.records_in ?? 0
   return (
     <>
       <Heading title="Topics">
         <Switch label="Internal topics" size="xs" checked={internal === 'yes'} onChange={(event) => setInternal(event.currentTarget.checked ? 'yes' : '')} />
-        <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New topic</Button>
+        {user.creates_topics && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New topic</Button>}
       </Heading>
       <Card p={0}>
         <DataTable
@@ -57,11 +68,13 @@ export default function Topics() {
             { title: 'Name', cell: (topic) => <a className="name-link" href={link(['topics', topic.name])}>{topic.name}</a>, by: (topic) => topic.name },
             { title: 'Records', cell: (topic) => count(topic.records), by: (topic) => topic.records, right: true },
             { title: 'Written', cell: (topic) => (speed(topic) ? rate(speed(topic)) : '–'), by: speed, right: true },
+            { title: 'Last write', cell: (topic) => (written(topic) ? ago(written(topic) * 1000) : <span title="Not written since the node started">–</span>), by: written, right: true, optional: true },
+            { title: 'Readers', cell: (topic) => (lags(topic).length > 0 ? many(lags(topic).length, 'group') + (lag(topic) ? `, ${count(lag(topic))} behind` : '') : '–'), by: lag, right: true, optional: true },
             { title: 'Size', cell: (topic) => bytes(topic.bytes), by: (topic) => topic.bytes, right: true, optional: true },
             { title: 'Partitions', cell: (topic) => topic.partitions, by: (topic) => topic.partitions, right: true, optional: true },
             { title: 'Cleanup', cell: (topic) => topic.cleanup_policy + (topic.cold ? ', cold storage' : ''), by: (topic) => topic.cleanup_policy, optional: true },
           ]}
-          empty={<Empty title="No topics yet">Create one here, or let a Kafka client write to it.</Empty>}
+          empty={<Empty title="No topics yet">{user.creates_topics ? 'Create one here, or let a Kafka client write to it.' : 'Topics appear here when you have a right on them.'}</Empty>}
         />
       </Card>
       <Modal opened={open} onClose={close} title="New topic"><NewTopic close={close} /></Modal>

@@ -1,0 +1,25 @@
+// JSON without rounding. A number that a double cannot hold stays a `JSON.rawJSON`, which `JSON.stringify` writes back digit by digit.
+
+declare global {
+  interface JSON {
+    rawJSON(text: string): unknown
+    isRawJSON?(value: unknown): value is { rawJSON: string }
+  }
+}
+
+/** A double holds every number of 15 digits. */
+const LONG = /[\d.]{16}/
+
+export function parse<T = unknown>(text: string): T {
+  if (!LONG.test(text)) return JSON.parse(text)
+  return JSON.parse(text, (_key: string, value: unknown, context?: { source?: string }) => {
+    const source = typeof value === 'number' ? context?.source : undefined
+    return source && LONG.test(source) && source.replace(/\.0$/, '') !== String(value) ? JSON.rawJSON(source) : value
+  })
+}
+
+/** The nearest double of a parsed number, for charts and sorting. Other values give null. */
+export function approximate(value: unknown): number | null {
+  if (typeof value === 'number') return value
+  return JSON.isRawJSON?.(value) ? Number(value.rawJSON) : null
+}

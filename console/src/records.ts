@@ -1,0 +1,78 @@
+// Reads the records of a topic for a page.
+
+import { useCallback, useEffect, useState } from 'react'
+import { ApiError, lines, request, type Record_ } from './api'
+import { text } from './format'
+
+/** Records that the page keeps at most. A live tail drops the oldest. */
+export const SHOWN_MAX = 500
+/** Characters of values that the page keeps at most. */
+const CHARACTERS_MAX = 50_000_000
+
+export interface Filter {
+  where: string
+  key: string
+  since: string
+  until: string
+}
+
+export function address(topic: string, filter: Partial<Filter>, more: Record<string, string>): string {
+  const set = Object.entries({ decode: 'text', ...filter, ...more }).filter(([, value]) => value !== '')
+  return `/v1/topics/${encodeURIComponent(topic)}/records?${new URLSearchParams(set)}`
+}
+
+function bounded(records: Record_[]): Record_[] {
+  let characters = 0
+  return records.slice(0, SHOWN_MAX).filter((record, at) => (characters += text(record.value).length) < CHARACTERS_MAX || at === 0)
+}
+
+/**
+ * The newest records that match, and with `live` every further one as it arrives. A tail that breaks, or gets more records than a page can
+ * show, starts again at the newest records.
+ */
+export function useRecords(topic: string, filter: Filter, amount: number, live: boolean) {
+  const [records, setRecords] = useState<Record_[]>()
+  const [error, setError] = useState<unknown>()
+  const [sampledPath, setSampledPath] = useState<string>()
+  const [round, setRound] = useState(0)
+  const reload = useCallback(() => setRound((now) => now + 1), [])
+  const path = address(topic, filter, { last: String(amount), follow: live ? 'true' : '' })
+  useEffect(() => {
+    const stop = new AbortController()
+    let found: Record_[] = []
+    let arrived = -amount
+    let drawing: number | undefined
+    let retrying: number | undefined
+    const retry = () => { retrying ??= window.setTimeout(reload, 1500) }
+    const take = (more: unknown[]) => {
+      const failed = (more.at(-1) as { error?: { kind: string; message: string } }).error
+      if (failed) throw new ApiError(failed.kind, failed.message, 200)
+      found = bounded([...(more as Record_[]).reverse(), ...found])
+      arrived += more.length
+      if (!live || arrived <= SHOWN_MAX) return
+      setSampledPath(path)
+      stop.abort()
+      retry()
+    }
+    const load = async () => {
+      const response = await request('GET', path, undefined, stop.signal)
+      setError(undefined)
+      if (live) drawing = window.setInterval(() => { arrived = Math.min(arrived, 0); setRecords(found) }, 250)
+      await lines(response, take)
+      setRecords(found)
+      if (live && !filter.until) retry()
+    }
+    load().catch((failed) => {
+      if (stop.signal.aborted) return
+      const isRefused = failed instanceof ApiError && failed.status !== 0
+      if (isRefused) setError(failed)
+      if (!isRefused || failed.status === 503 || (live && failed.status === 200)) retry()
+    })
+    return () => {
+      clearInterval(drawing)
+      clearTimeout(retrying)
+      stop.abort()
+    }
+  }, [path, amount, live, filter.until, round, reload])
+  return { records, error, sampled: sampledPath === path, reload }
+}
