@@ -254,6 +254,8 @@ pub struct GroupOffset {
     pub high_watermark: Option<i64>,
     /// Lag: the high watermark minus the committed offset.
     pub lag: Option<i64>,
+    /// Id of the member to which the partition is assigned.
+    pub member: Option<String>,
 }
 
 #[async_trait]

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
-use millstream_e2e::{Node, run_script};
-use std::path::PathBuf;
+use millstream_e2e::{Node, binary, run_program, run_script};
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Returns the path of Chromium: `MILLSTREAM_CHROMIUM`, or the program on `PATH`, where `cargo xtask test` installs it.
 fn chromium() -> PathBuf {
@@ -27,4 +29,30 @@ fn everyday_jobs_in_the_console() {
     let arguments = [node.http.as_str(), pictures.to_str().unwrap(), chromium().to_str().unwrap()].map(str::to_owned);
     let jobs = run_script("console.js", &arguments.each_ref().map(String::as_str), &[]);
     assert_eq!(jobs.len(), 13, "{jobs:?}");
+}
+
+/// Runs the demo in `folder` on the first rows of its data.
+fn load_demo(folder: &Path) {
+    let (data, sample) =
+        (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/data"), tempfile::tempdir().unwrap());
+    for name in ["airlines", "airports", "weather", "flights"].map(|name| format!("{name}.csv.zst")) {
+        let file = BufReader::new(zstd::Decoder::new(std::fs::File::open(data.join(&name)).unwrap()).unwrap());
+        let rows: Vec<String> = file.lines().take(3_000).map(Result::unwrap).collect();
+        std::fs::write(sample.path().join(name), zstd::encode_all(rows.join("\n").as_bytes(), 1).unwrap()).unwrap();
+    }
+    run_program(
+        Command::new(binary()).args(["demo", "--flights"]).arg(sample.path()).arg("--data-dir").arg(folder),
+        "",
+    );
+}
+
+/// `MILLSTREAM_PICTURES` names a folder for a screenshot of every page.
+#[test]
+fn every_page_as_admin_and_as_other_users() {
+    let folder = tempfile::tempdir().unwrap();
+    load_demo(folder.path());
+    let pictures = std::env::var_os("MILLSTREAM_PICTURES").unwrap_or_default();
+    let paths = [binary(), folder.path().to_owned(), pictures.into(), chromium()];
+    let jobs = run_script("console-users.js", &paths.each_ref().map(|path| path.to_str().unwrap()), &[]);
+    assert_eq!(jobs.len(), 11, "{jobs:?}");
 }

@@ -261,7 +261,11 @@ fn the_readme_opens_a_node_with_tls_and_a_user() {
     );
     let output = tour.run(&script);
     let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(printed.ends_with("['private']\n200 200 401 401 401 401 401 "), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        printed.ends_with("['private']\n200 200 401 401 401 401 401 "),
+        "{printed}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]

@@ -4,16 +4,22 @@ use super::topics::{LogTopics, refused};
 use async_trait::async_trait;
 use millstream_admin::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 use millstream_coordinator::Error as CoordinatorError;
+use millstream_coordinator::group::subscription::read_assignment;
 use millstream_coordinator::group::{DescribedConsumer, Error as GroupError, GroupType, ListFilter};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Groups that this node coordinates.
 pub struct CoordinatorGroups(pub LogTopics);
 
 fn no_group(group: &str) -> Error {
     Error::new(ErrorKind::NotFound, format!("group {group:?} does not exist; `millstream group list` shows all groups"))
+}
+
+fn assign(offsets: &mut [GroupOffset], member: &str, (topic, partitions): (&str, &BTreeSet<i32>)) {
+    let assigned = offsets.iter_mut().filter(|one| one.topic == topic && partitions.contains(&one.partition));
+    assigned.for_each(|one| one.member = Some(member.to_owned()));
 }
 
 fn lag_by_topic(offsets: &[GroupOffset]) -> BTreeMap<String, i64> {
@@ -41,6 +47,7 @@ impl CoordinatorGroups {
                     offset: one.offset.0,
                     high_watermark: end,
                     lag: end.map(|end| (end - one.offset.0).max(0)),
+                    member: None,
                 });
             }
         }
@@ -53,7 +60,13 @@ impl CoordinatorGroups {
             Err(CoordinatorError::Group(GroupError::OtherProtocol { .. })) => return self.consumer_detail(group).await,
             described => described.map_err(|error| refused(&error))?,
         };
-        let offsets = self.offsets(group).await?;
+        let mut offsets = self.offsets(group).await?;
+        for one in &described.members {
+            // Groups of other protocols than that of consumers have no readable assignment.
+            for (topic, partitions) in read_assignment(&one.assignment).unwrap_or_default().0 {
+                assign(&mut offsets, &one.member, (&topic, &partitions));
+            }
+        }
         let member = |one: &millstream_coordinator::group::DescribedMember| GroupMember {
             member_id: one.member.clone(),
             client_id: one.client_id.clone(),
@@ -77,7 +90,14 @@ impl CoordinatorGroups {
     /// Describes a group of the consumer protocol (KIP-848).
     async fn consumer_detail(&self, group: &str) -> Result<GroupDetail, Error> {
         let described = self.0.coordinator.describe_consumer(group).map_err(|error| refused(&error))?;
-        let offsets = self.offsets(group).await?;
+        let (mut offsets, image) = (self.offsets(group).await?, self.0.quorum.image());
+        for one in &described.members {
+            for (topic, partitions) in
+                one.assignment.iter().filter_map(|(id, partitions)| Some((image.topic(*id)?, partitions)))
+            {
+                assign(&mut offsets, &one.member, (&topic.name, partitions));
+            }
+        }
         let member = |one: &DescribedConsumer| GroupMember {
             member_id: one.member.clone(),
             client_id: one.metadata.client_id.clone(),
