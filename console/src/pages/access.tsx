@@ -161,7 +161,7 @@ export default function Access() {
   return (
     <>
       <Heading title="Access" about={`You are ${user.name}, with ${user.role ? `the role ${user.role}` : 'the rights of your ACLs'}.`}>
-        {user.is_admin && <Button size="xs" variant="default" component="a" href={link(['topics', '__audit_log'])}>Audit log</Button>}
+        {user.is_admin && <Button size="xs" variant="default" component="a" href={link(['topics', '__millstream_audit'])}>Audit log</Button>}
       </Heading>
       {!is_enforced && <Alert color="orange" mb="md" title="Every client has all rights">The first role or ACL changes that for good: clients without one are then refused, also on Kafka listeners without a login.</Alert>}
       {!user.is_admin ? <Tokens /> : (

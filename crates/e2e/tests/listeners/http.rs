@@ -160,7 +160,7 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     writer.expect(201, &rule("inside", "open", r#"{"topic": "new"}"#));
     let hook = rule("outside", "open", r#"{"http": {"url": "http://127.0.0.1:9/"}}"#);
     assert!(writer.expect(403, &hook).contains("needs an administrator"));
-    writer.expect(403, &rule("leak", "__audit_log", r#"{"topic": "new"}"#));
+    writer.expect(403, &rule("leak", "__millstream_audit", r#"{"topic": "new"}"#));
     writer.expect(403, r#"PATCH /v1/topics/open {"configs": {"remote.storage.enable": "false"}}"#);
     node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "own", "--topic", "rules.dead-letters"]);
     let own = |name, input| rule(name, input, r#"{"topic": "own"}"#);
@@ -175,7 +175,7 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
 fn changes_and_refusals_are_audited(root: &Curl) {
     root.expect(204, "DELETE /v1/topics/open");
     let log = eventually("the deletion is audited", PATIENCE, || {
-        Some(root.send("GET /v1/topics/__audit_log/records").1).filter(|log| log.contains("/v1/topics/open"))
+        Some(root.send("GET /v1/topics/__millstream_audit/records").1).filter(|log| log.contains("/v1/topics/open"))
     });
     for words in
         [["writer", "changed", "rule:inside"], ["reader", "denied", "secret"], ["root", "set password", "user:one"]]
