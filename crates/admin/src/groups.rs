@@ -20,7 +20,8 @@ pub fn routes() -> Api {
     let mut detail = row.clone();
     detail["member_details"] =
         json!([{"member_id": "billing-1-6f1c", "client_id": "billing-1", "client_host": "127.0.0.1"}]);
-    detail["offsets"] = json!([{"topic": "orders", "partition": 0, "offset": 383, "high_watermark": 400, "lag": 17}]);
+    detail["offsets"] = json!([{"topic": "orders", "partition": 0, "offset": 383, "high_watermark": 400, "lag": 17,
+        "member": "billing-1-6f1c"}]);
     let moved = json!({"group": "billing", "applied": false, "partitions": [{"topic": "orders", "partition": 0, "old_offset": 383,
         "new_offset": 0, "read_again": 383, "skipped": 0}]});
     let reset_about =
