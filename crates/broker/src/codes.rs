@@ -292,6 +292,8 @@ impl From<millstream_coordinator::Error> for Failure {
                 ResponseError::CoordinatorLoadInProgress
             }
             E::Busy { .. } | E::Damaged { .. } | E::Controller(_) => ResponseError::CoordinatorNotAvailable,
+            E::ReservedGroup { .. } => ResponseError::GroupAuthorizationFailed,
+            E::ReservedTransactionalId { .. } => ResponseError::TransactionalIdAuthorizationFailed,
             E::WrongReply { .. } => ResponseError::UnknownServerError,
         };
         Self::new(code, error.to_string())
@@ -310,6 +312,8 @@ impl From<millstream_quorum::Error> for Failure {
             E::Disk { .. } | E::DiskFull { .. } | E::ControllerFull { .. } => ResponseError::KafkaStorageError,
             E::Corrupt { .. }
             | E::Beyond { .. }
+            | E::MetadataMissing { .. }
+            | E::OldCopy { .. }
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }

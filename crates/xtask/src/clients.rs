@@ -35,7 +35,8 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     })?;
     let go = sources.join("go");
     let module = read(&go.join("go.mod"))?;
-    let programs = ["main.go", "franz.go", "sarama.go", "doors.go"].map(|program| read(&go.join(program)));
+    let programs =
+        ["main.go", "franz.go", "sarama.go", "doors.go", "history.go"].map(|program| read(&go.join(program)));
     let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
     step(&cache, "go", &wanted, || {
         passes(Command::new("go").args(["build", "-o"]).arg(cache.join("go/client")).arg(".").current_dir(&go))
@@ -52,6 +53,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
     install_psql()?;
     install_kcat(&cache)?;
+    install_iproute()?;
     install_chromium()?;
     Ok(cache)
 }
@@ -71,8 +73,18 @@ pub fn install_java(root: &Path) -> Result<PathBuf, String> {
 
 /// Compiles the Java programs of the tests and creates a class data archive for a faster start.
 fn install_programs(clients: &Path, sources: &Path) -> Result<(), String> {
-    const NAMES: [&str; 9] =
-        ["Archived", "Batches", "Client", "Compacted", "Doors", "ShareMember", "Tools", "Transactions", "WordCount"];
+    const NAMES: [&str; 10] = [
+        "Archived",
+        "Batches",
+        "Client",
+        "Compacted",
+        "Doors",
+        "History",
+        "ShareMember",
+        "Tools",
+        "Transactions",
+        "WordCount",
+    ];
     let programs = NAMES.map(|name| sources.join(format!("src/main/java/{name}.java")));
     let wanted: String = programs.iter().map(|program| read(program)).collect::<Result<_, _>>()?;
     step(clients, "java-programs", &(read(&sources.join("pom.xml"))? + &wanted), || {
@@ -162,6 +174,15 @@ fn install_kcat(clients: &Path) -> Result<(), String> {
     })
 }
 
+/// Installs `ip`, which connects the network namespaces of the cluster's fault tests.
+fn install_iproute() -> Result<(), String> {
+    if Command::new("ip").arg("-V").output().is_ok() {
+        return Ok(());
+    }
+    install_package("iproute2")
+        .map_err(|error| format!("{error}\nthe tests of the cluster need `ip`: install iproute2"))
+}
+
 /// Installs Debian's Chromium if there is no browser for the tests of the console.
 fn install_chromium() -> Result<(), String> {
     let is_there = |name: &str| Command::new(name).arg("--version").output().is_ok();
@@ -183,6 +204,7 @@ fn install_psql() -> Result<(), String> {
     install_package("postgresql-client").map_err(|error| format!("{error}\nthe tests need psql: install it"))
 }
 
+/// Installs a Debian package, which needs root.
 fn install_package(name: &str) -> Result<(), String> {
     eprintln!("installing {name} (once)");
     let apt = |args: &[&str]| passes(Command::new("apt-get").arg("-q").args(args).stdout(Stdio::null()));

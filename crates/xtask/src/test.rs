@@ -73,6 +73,23 @@ const LONG: &[Check] = &[
     ),
     long("all-simulation", &[("SIMULATION_SEEDS", "10000")], &["cargo", "test", "--workspace", "--test", "simulation"]),
     long(
+        "all-replication",
+        &[("REPLICATION_HISTORIES", "1000000"), ("REPLICATION_CRASHES", "2")],
+        &[
+            "cargo",
+            "test",
+            "--package=millstream-metadata",
+            "--test=simulation",
+            "--config=profile.dev.package.millstream-metadata.opt-level=2",
+            "--config=profile.dev.package.millstream-replica.opt-level=2",
+        ],
+    ),
+    long(
+        "all-clusters",
+        &[("MILLSTREAM_CLUSTERS", "2000")],
+        &["cargo", "test", "--workspace", "--test", "cluster_simulation"],
+    ),
+    long(
         "all-consumer",
         &[("MILLSTREAM_SEEDS", "3000")],
         &["cargo", "test", "--workspace", "--test", "consumer_simulation"],
@@ -81,6 +98,11 @@ const LONG: &[Check] = &[
         "all-share",
         &[("MILLSTREAM_SEEDS", "10000")],
         &["cargo", "test", "--workspace", "--test", "share_simulation", "--test", "share_group_simulation"],
+    ),
+    long(
+        "all-dataflow",
+        &[("MILLSTREAM_SEEDS", "2000")],
+        &["cargo", "test", "--workspace", "--lib", "view_equals_query"],
     ),
     long("all-log", &[("MODEL_SEEDS", "10000")], &["cargo", "test", "--workspace", "--test", "model"]),
     long("all-compaction", &[("MODEL_SEEDS", "10000")], &["cargo", "test", "--workspace", "--test", "compaction"]),
@@ -92,6 +114,11 @@ const LONG: &[Check] = &[
     ),
     long("all-view-kills", &[("MILLSTREAM_VIEW_KILLS", "50")], &["cargo", "test", "--workspace", "--test", "views"]),
     long("all-crash", &[("MILLSTREAM_CRASH_ROUNDS", "50")], &["cargo", "test", "--workspace", "--test", "crash"]),
+    long(
+        "all-faults",
+        &[("MILLSTREAM_FAULT_ROUNDS", "30")],
+        &["cargo", "test", "--workspace", "--test", "cluster", "faults"],
+    ),
     long(
         "all-streams",
         &[("MILLSTREAM_STREAMS_KILLS", "20")],

@@ -8,10 +8,12 @@ use crate::join::join;
 use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
-    AUTOMATIC, AlterIsr, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener, Partition, Record,
-    encode, topics,
+    AUTOMATIC, AlterIsr, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener, LogReport,
+    Partition, Record, ReportLogs, encode, topics,
 };
-use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{
+    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+};
 use uuid::Uuid;
 
 const HOME: BrokerId = BrokerId(1);
@@ -21,7 +23,7 @@ fn directory(id: i32) -> DirectoryId {
 }
 
 fn joining(id: i32) -> Join {
-    Join { directory: directory(id), cluster_address: format!("node{id}:9093") }
+    Join { directory: directory(id), cluster_address: format!("node{id}:9093"), node: None }
 }
 
 /// Formed cluster in which broker 1 is home and the others have joined.
@@ -116,6 +118,23 @@ fn a_data_folder_gets_the_same_node_id_again() {
 }
 
 #[test]
+fn no_id_is_assigned_before_the_first_node_has_registered() {
+    assert!(matches!(join(&cluster(0), &joining(2)), Err(Error::InvalidRequest { .. })));
+}
+
+#[test]
+fn a_requested_node_id_must_be_free() {
+    let mut image = cluster(2);
+    let wanting = |folder, id| Join { node: Some(BrokerId(id)), ..joining(folder) };
+    let joined = join(&image, &wanting(3, 7));
+    assert_eq!(commit(&mut image, joined).node, BrokerId(7));
+    for used in [1, 2, 7] {
+        assert!(join(&image, &wanting(4, used)).unwrap_err().to_string().contains("is used by another node"));
+    }
+    assert!(join(&image, &wanting(3, 8)).unwrap_err().to_string().contains("has joined as node 7"));
+}
+
+#[test]
 fn a_running_nodes_address_is_refused() {
     let mut image = cluster(1);
     let listener = Listener { name: crate::CLUSTER_LISTENER.into(), host: "a".into(), port: 9093 };
@@ -205,6 +224,50 @@ fn wrong_isr_changes_are_refused() {
     let outcomes = commit(&mut image, decided);
     assert!(matches!(&*outcomes, [(_, Ok(())), (_, Err(IsrRefused::Invalid { .. }))]), "{outcomes:?}");
     assert_eq!(seen(&image), (1, vec![1, 2], vec![]));
+}
+
+#[test]
+fn a_late_copy_of_a_refused_isr_change_is_refused() {
+    let mut image = cluster(2);
+    topic(&mut image, assigned(&[&[1, 2]]), &[]);
+    stop(&mut image, 2);
+    let both = request(&image, &[1, 2]);
+    assert_eq!(alter_isr(&mut image, &both), Err(IsrRefused::Ineligible { broker: BrokerId(2) }));
+    unfence(&mut image, 2);
+    assert!(matches!(alter_isr(&mut image, &both), Err(IsrRefused::StalePartitionEpoch { .. })));
+}
+
+/// Reports a log whose records up to `end` are committed.
+fn report(image: &mut Image, id: i32, end: i64, has_lost_records: bool) {
+    let (broker, log_end) = (BrokerId(id), Offset(end));
+    let log = LogReport { broker, last_epoch: LeaderEpoch(0), log_end, high_watermark: log_end, has_lost_records };
+    let of =
+        |leader_epoch| ReportLogs { broker, broker_epoch: epoch(image, id), logs: vec![(first(), leader_epoch, log)] };
+    let stale = of(LeaderEpoch::NONE).decide(image).unwrap();
+    assert!(!stale.answer && stale.records.is_empty());
+    let decided = of(state(image).leader_epoch).decide(image);
+    assert!(commit(image, decided));
+}
+
+#[test]
+fn only_a_complete_log_follows_the_last_in_sync_replica() {
+    for (ends, leader) in [([5, 7], 3), ([8, 7], 2), ([5, 6], -1)] {
+        let mut image = cluster(3);
+        topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
+        let alone = request(&image, &[1]);
+        alter_isr(&mut image, &alone).unwrap();
+        report(&mut image, 1, 7, true);
+        report(&mut image, 2, ends[0], false);
+        assert_eq!(seen(&image), (-1, vec![], vec![]), "broker 3 may have more");
+        let mut restored = Image::default();
+        restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
+        assert_eq!(restored, image, "a snapshot keeps the reports");
+        report(&mut image, 3, ends[1], false);
+        assert_eq!(seen(&image).0, leader, "{ends:?}");
+        report(&mut image, 1, 7, false);
+        assert_eq!(seen(&image).0, leader.max(1), "restored files count if nobody leads");
+        assert_eq!(state(&image).log_reports, []);
+    }
 }
 
 #[test]

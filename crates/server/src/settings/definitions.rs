@@ -26,6 +26,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
     )
     .falls_back(),
     ConfigDef::new(
+        "broker.session.timeout.ms",
+        Int,
+        "2000",
+        "Milliseconds without a heartbeat after which the controller fences a node and moves its partitions. A higher value tolerates longer pauses and delays the failover from a lost machine; an ended process is noticed earlier. Set it on all nodes.",
+    )
+    .min(1000),
+    ConfigDef::new(
         "cluster.advertised.listener",
         Text,
         "",
@@ -35,7 +42,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.join",
         List,
         "",
-        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it.",
+        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it. If all nodes start empty with the same list, the first one in it forms the cluster.",
     ),
     ConfigDef::new(
         "cluster.join.token",
@@ -58,6 +65,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
     )
     .min(0),
     ConfigDef::new("data.dir", Text, "./millstream-data", "Data folder of the node. It holds the metadata and, unless log.dirs names more folders, all partitions."),
+    ConfigDef::new(
+        "function.memory.bytes",
+        Long,
+        "2147483648",
+        "Maximum memory in bytes of all functions together. When it is used up, batches wait, and the function that holds the most gets new instances.",
+    )
+    .min(64 << 20),
     ConfigDef::new("function.component.bytes", Long, "67108864", "Maximum size of a Wasm component in bytes.")
         .min(1),
     ConfigDef::new(
