@@ -7,6 +7,7 @@ import { Notifications } from '@mantine/notifications'
 import '@mantine/notifications/styles.css'
 import '@mantine/spotlight/styles.css'
 import { createRoot } from 'react-dom/client'
+import { Authenticated } from './session'
 import { Shell } from './shell'
 import './style.css'
 
@@ -15,6 +16,7 @@ const theme = createTheme({
   fontFamily: 'Inter, system-ui, -apple-system, "Segoe UI", Roboto, sans-serif',
   fontFamilyMonospace: 'ui-monospace, "SF Mono", "Cascadia Mono", Menlo, Consolas, monospace',
   defaultRadius: 'md',
+  respectReducedMotion: true,
   cursorType: 'pointer',
 })
 
@@ -22,7 +24,7 @@ createRoot(document.getElementById('root')!).render(
   <MantineProvider theme={theme} defaultColorScheme="auto">
     <Notifications position="bottom-right" />
     <ModalsProvider>
-      <Shell />
+      <Authenticated><Shell /></Authenticated>
     </ModalsProvider>
   </MantineProvider>,
 )
