@@ -69,7 +69,7 @@ def load(node, lines, events):
     return {topic: int(count) for topic, count in map(str.split, printed.splitlines())}
 
 
-def run_view(node, name, words, query):
+def run_view(node, name, words, query, records):
     """Returns the CPU seconds until the view has caught up and the node is quiet, and the number of rows."""
     options = [f"state_bytes = {STATE_BYTES}"] + ["emit = 'final'"] * ("final" in words)
     if lateness := re.search(r"lateness=(\d+)", words):
@@ -82,7 +82,7 @@ def run_view(node, name, words, query):
         if status["state"] == "failed" or time.monotonic() > deadline:
             sys.exit(f"nexmark.py: {name} did not catch up: {json.dumps(status)}")
         time.sleep(1.5)
-        if status["caught_up"] and broker.cpu_s(pid) - before < 0.05:
+        if status["records_in"] >= records and broker.cpu_s(pid) - before < 0.05:
             break
     seconds, rows = broker.cpu_s(pid) - begin, node.count(name)
     node.sql(f"DROP MATERIALIZED VIEW {name}")
@@ -111,7 +111,7 @@ def compare(node, flink, args):
         if args.queries and name not in args.queries.split(","):
             continue
         records = sum(count for topic, count in sizes.items() if re.search(rf"(FROM|JOIN) (\w+\()?{topic}\b", query))
-        ours, rows = run_view(node, name, words, query)
+        ours, rows = run_view(node, name, words, query, records)
         theirs, flink_rows = min((run_flink(node, flink, name, number) for number in range(args.passes)), default=(float("nan"), None))
         others = {"batch": node.count(f"({query})"), "Flink": flink_rows}
         differences = "".join(f", but {engine} has {count:,}" for engine, count in others.items() if count not in (None, rows))

@@ -42,7 +42,7 @@ fn by_key(delta: &Delta, key: &[usize]) -> Result<Delta> {
 }
 
 fn by_copy(delta: &Delta, codec: &Codec, store: &mut Store) -> Result<(Delta, Vec<u32>)> {
-    let (rows, mut copies) = (codec.encode(delta.columns())?, Vec::new());
+    let (expanded, rows, mut copies) = (delta.expanded()?, codec.encode(delta.columns())?, Vec::new());
     for (row, weight) in delta.weights.iter().enumerate() {
         let old = store.add(Slot::permanent(COPIES, rows.get(row)), &[], *weight);
         let (Ok(old), Ok(new)) = (u32::try_from(old), u32::try_from(old + weight)) else {
@@ -50,5 +50,5 @@ fn by_copy(delta: &Delta, codec: &Codec, store: &mut Store) -> Result<(Delta, Ve
         };
         copies.extend(old.min(new)..old.max(new));
     }
-    Ok((delta.expanded()?, copies))
+    Ok((expanded, copies))
 }

@@ -1,13 +1,17 @@
 //! Rows with weights: the change of a relation.
 
 use super::codec::{Codec, Groups};
+use crate::bounded::volume;
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{CastOptions, cast_with_options, concat_batches, take_arrays};
 use arrow::datatypes::{DataType, SchemaRef};
-use datafusion::common::Result;
 use datafusion::common::cast::as_boolean_array;
+use datafusion::common::{Result, exec_err};
 use datafusion::physical_expr::PhysicalExpr;
 use std::sync::Arc;
+
+/// Maximum memory for the copies of rows whose weight is above one.
+const REPEATED_BYTES_MAX: u128 = 1 << 30;
 
 pub(super) type Expression = Arc<dyn PhysicalExpr>;
 
@@ -52,6 +56,12 @@ impl Delta {
         self.rows.columns()
     }
 
+    /// Average memory of a row with its weight.
+    pub(super) fn row_bytes(&self) -> usize {
+        let bytes: usize = self.columns().iter().map(|column| volume(column)).sum();
+        bytes / self.len().max(1) + size_of::<i64>()
+    }
+
     /// Returns other columns with the same weights and origins.
     pub(super) fn with_columns(&self, schema: &SchemaRef, columns: Vec<ArrayRef>) -> Result<Self> {
         Ok(Self { origins: self.origins.clone(), ..Self::new(schema, columns, self.weights.clone())? })
@@ -91,6 +101,10 @@ impl Delta {
 
     /// Repeats each row as often as its weight says, in the order of the origins.
     pub(super) fn expanded(&self) -> Result<Self> {
+        let repeats: u128 = self.weights.iter().map(|weight| u128::from(weight.unsigned_abs().saturating_sub(1))).sum();
+        if repeats > 0 && repeats * self.row_bytes() as u128 > REPEATED_BYTES_MAX {
+            return exec_err!("the result would repeat equal rows {repeats} times; narrow its join, or use DISTINCT");
+        }
         let copies = |(row, weight): (usize, &i64)| std::iter::repeat_n(row, weight.unsigned_abs() as usize);
         let mut rows: Vec<usize> = self.weights.iter().enumerate().flat_map(copies).collect();
         rows.sort_by_key(|row| self.origins.get(*row));

@@ -17,6 +17,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator as Ari
 use millstream_schema::UTC;
 
 const MONTH_MS_MAX: i64 = 31 * DAY_MS;
+/// Maximum size of a traced expression. Each projection can double it.
+const TRACED_NODES_MAX: usize = 256;
 
 /// Relation of an expression to the watermark.
 #[derive(Clone, Default)]
@@ -238,5 +240,7 @@ fn substitute(expr: &Expr, schema: &DFSchema, replacement: &dyn Fn(usize) -> Exp
         Expr::Column(column) => Ok(Transformed::yes(replacement(schema.index_of_column(column)?))),
         _ => Ok(Transformed::no(expr)),
     });
-    Some(replaced.ok()?.data)
+    let (replaced, mut nodes) = (replaced.ok()?.data, 0_usize..);
+    let is_large = replaced.exists(|_| Ok(nodes.next() == Some(TRACED_NODES_MAX))).ok()?;
+    (!is_large).then_some(replaced)
 }

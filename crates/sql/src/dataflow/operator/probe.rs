@@ -6,11 +6,13 @@ use crate::dataflow::codec::Encoded;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::store::{Blob, NEVER, number};
 use arrow::buffer::NullBuffer;
-use datafusion::common::{HashMap, Result};
+use datafusion::common::{HashMap, Result, exec_err};
 use std::ops::RangeInclusive;
 
 /// Number of pairs for which the join condition is evaluated at once.
 const CANDIDATES_MAX: usize = 4096;
+/// Maximum weight of a pair, which leaves room for sums of weights.
+const WEIGHT_MAX: u64 = 1 << 40;
 
 /// Arriving rows with their join keys.
 pub(super) struct Keyed {
@@ -101,7 +103,10 @@ impl<'a> Probe<'a> {
                 let partner = Partner { expiry, key: keyed.keys.get(row), row: Blob::from_slice(stored) };
                 *self.partners.entry(partner).or_default() += pairs.weights[*pair];
             }
-            pairs.weights[*pair] *= copies;
+            pairs.weights[*pair] = pairs.weights[*pair].saturating_mul(copies);
+            if pairs.weights[*pair].unsigned_abs() > WEIGHT_MAX {
+                return exec_err!("a join yields more than {WEIGHT_MAX} copies of a row; narrow its condition");
+            }
         }
         if join.emits_pairs && !passed.is_empty() {
             let pairs = pairs.take(&passed)?;

@@ -21,8 +21,7 @@ impl Unnest {
             elements.extend(ends[0] as usize..ends[1] as usize);
             rows.resize(elements.len(), row);
         }
-        let bytes = others.columns().iter().map(|column| column.to_data().get_slice_memory_size());
-        step.check_size((bytes.sum::<Result<usize, _>>()? / input.len()).saturating_mul(rows.len()))?;
+        step.check_size(others.row_bytes().saturating_mul(rows.len()))?;
         let repeated = others.take(&rows)?;
         let mut columns = repeated.columns().to_vec();
         columns.splice(self.column..self.column, take(std::slice::from_ref(lists.values()), &elements)?);

@@ -99,6 +99,17 @@ async fn state_limit_names_the_view_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn join_that_multiplies_rows_fails_instead_of_exhausting_memory() {
+    let mut view = view("", "SELECT x.n FROM latest(a) x, latest(a) y, latest(b) z").await;
+    for topic in ["a", "b"] {
+        for keys in (0..60).map(|batch| batch * 10..batch * 10 + 10) {
+            view.push(&keys.map(|k| row(topic, k, 0)).collect::<Vec<_>>()).unwrap();
+        }
+    }
+    assert!(view.flow.take_changes().err().unwrap().to_string().contains("repeat equal rows"));
+}
+
+#[tokio::test]
 async fn ratio_of_counts_waits_for_the_first_row() {
     let mut view = view("", "SELECT count(n) / count(*) FROM a").await;
     view.commit();
