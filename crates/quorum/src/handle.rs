@@ -241,7 +241,12 @@ impl Handle {
         } else if self.0.hard.get().await.diverged {
             return Err(self.old_copy());
         }
-        let is_fenced = self.ask(brokers::Heartbeat { broker: self.node_id(), epoch, want_fence }).await?;
+        let request = brokers::Heartbeat { broker: self.node_id(), epoch, want_fence };
+        let is_fenced = match self.ask(request).await {
+            // A change of the controller must not end the start of this node. The request is idempotent.
+            Err(Error::Unknown) => self.ask(request).await?,
+            outcome => outcome?,
+        };
         self.0.is_active.send_replace(!want_fence);
         Ok(is_fenced)
     }

@@ -55,6 +55,22 @@ class KafkaPython:
     def __init__(self, bootstrap, topic):
         import kafka
         self.library, self.bootstrap, self.topic = kafka, bootstrap.split(","), topic
+        self.keep_transactional_requests()
+
+    def keep_transactional_requests(self):
+        """Works around a bug of kafka-python 3.0.12: its sender drops a transactional request for good if the coordinator
+        refuses the connection, because it expects `await_ready` to return False and not to raise.
+        """
+        from kafka.net.compat import KafkaNetClient
+        raising = KafkaNetClient.await_ready
+
+        def await_ready(client, *args, **options):
+            try:
+                return raising(client, *args, **options)
+            except self.library.errors.KafkaConnectionError:
+                client.poll(timeout_ms=100)
+                return False
+        KafkaNetClient.await_ready = await_ready
 
     def producer(self, mode):
         settings = self.MODES.get(mode, {"transactional_id": self.topic})
