@@ -1,6 +1,6 @@
 // Functions, streams, connectors and rules: state, progress, errors and actions. They share one runtime and one page.
 
-import { Anchor, Button, Group, Menu, Modal, SimpleGrid, Stack, Table, Text, TextInput } from '@mantine/core'
+import { Alert, Anchor, Button, Group, Menu, Modal, SimpleGrid, Stack, Table, Text, TextInput } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import { IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'
@@ -65,7 +65,8 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       }
     },
   })
-  const error = errorText(data.error) ?? errorText(data.last_error)
+  const error = errorText(data.error)
+  const earlier = errorText(data.last_error)
   const statement = typeof data.spec.sql === 'string' ? data.spec.sql : null
   const shown = { ...data.spec }
   for (const key of ['sql', 'query', 'schema']) if (statement) delete shown[key]
@@ -89,9 +90,10 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           </Menu>
         )}
       </Heading>
-      {error && <Problem title={data.state === 'failed' ? 'It has failed' : errorText(data.error) ? 'It is retrying' : 'Last error'} error={error} />}
+      {error && <Problem title={data.state === 'failed' ? 'It has failed' : 'It is retrying'} error={error} />}
+      {!error && earlier && <Alert color="gray" mb="sm" py="xs" style={{ overflowWrap: 'anywhere' }}>Earlier error: {earlier}</Alert>}
       <SimpleGrid cols={{ base: 1, lg: 2 }}>
-        <Card title="Progress">
+        <Card title="Progress since the last start">
           <Table variant="vertical" withRowBorders={false} verticalSpacing={4}>
             <Table.Tbody>
               {data.inputs.length > 0 && <Table.Tr><Table.Th w={130}>Reads</Table.Th><Table.Td><Topics names={data.inputs} /></Table.Td></Table.Tr>}

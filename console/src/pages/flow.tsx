@@ -18,18 +18,18 @@ const COLOURS: Record<string, string> = {
 }
 const SIZE = { width: 210, height: 66 }
 
-function PartNode({ data }: NodeProps<Node<Part>>) {
+function PartNode({ data, sourcePosition = Position.Right, targetPosition = Position.Left }: NodeProps<Node<Part>>) {
   const open = () => data.path.length > 0 && go(link(data.path))
   return (
     <div className="flow-node" data-failed={data.failed} style={{ '--kind': COLOURS[data.kind] } as React.CSSProperties} role="link" tabIndex={0} onClick={open} onKeyDown={(event) => event.key === 'Enter' && open()}>
-      <Handle type="target" position={Position.Left} style={{ opacity: 0 }} />
+      <Handle type="target" position={targetPosition} style={{ opacity: 0 }} />
       <Group justify="space-between" wrap="nowrap" gap={4}>
         <span className="kind">{data.kind}</span>
         {data.state && data.state !== 'running' && <State state={data.state} />}
       </Group>
       <div className="cut" title={data.name} style={{ fontWeight: 600 }}>{data.name}</div>
       <div className="cut" style={{ opacity: 0.65, fontSize: 11.5 }}>{data.note}</div>
-      <Handle type="source" position={Position.Right} style={{ opacity: 0 }} />
+      <Handle type="source" position={sourcePosition} style={{ opacity: 0 }} />
     </div>
   )
 }
@@ -40,24 +40,33 @@ const READERS_MAX = 40
 /** Topics without a connection in the graph. */
 const ALONE_MAX = 24
 
-/** Places connected parts in layers from left to right, and topics without a connection in rows below them. */
-function place(parts: Map<string, Part>, links: Edge[]): Node<Part>[] {
+/** Arranges the connected parts in layers, and estimates the zoom at which they fit the window. */
+function layers(connected: Set<string>, links: Edge[], rankdir: 'LR' | 'TB') {
   const graph = new dagre.graphlib.Graph().setDefaultEdgeLabel(() => ({}))
-  graph.setGraph({ rankdir: 'LR', nodesep: 22, ranksep: 84 })
-  const connected = new Set(links.flatMap((edge) => [edge.source, edge.target]))
+  graph.setGraph({ rankdir, nodesep: 22, ranksep: rankdir === 'LR' ? 84 : 40 })
   connected.forEach((id) => graph.setNode(id, { ...SIZE }))
   links.forEach((edge) => graph.setEdge(edge.source, edge.target))
   dagre.layout(graph)
   const { width = 0, height = 0 } = connected.size > 0 ? graph.graph() : {}
+  return { graph, width, height, zoom: Math.min(1, (0.75 * innerWidth) / width, (0.7 * innerHeight) / height) }
+}
+
+/** Places connected parts in the direction that shows them larger, and topics without a connection in rows below them. */
+function place(parts: Map<string, Part>, links: Edge[]): Node<Part>[] {
+  const connected = new Set(links.flatMap((edge) => [edge.source, edge.target]))
+  const [across, down] = [layers(connected, links, 'LR'), layers(connected, links, 'TB')]
+  const isDown = down.zoom > across.zoom
+  const { graph, width, height } = isDown ? down : across
+  const handles = { sourcePosition: isDown ? Position.Bottom : Position.Right, targetPosition: isDown ? Position.Top : Position.Left }
   const columns = Math.max(4, Math.floor(width / (SIZE.width + 22)))
   let alone = 0
   return [...parts].map(([id, data]) => {
     if (connected.has(id)) {
       const { x, y } = graph.node(id)
-      return { id, type: 'part', data, position: { x: x - SIZE.width / 2, y: y - SIZE.height / 2 } }
+      return { id, type: 'part', data, ...handles, position: { x: x - SIZE.width / 2, y: y - SIZE.height / 2 } }
     }
     const at = alone++
-    return { id, type: 'part', data, position: { x: (at % columns) * (SIZE.width + 22), y: height + 60 + Math.floor(at / columns) * (SIZE.height + 22) } }
+    return { id, type: 'part', data, position: { x: (at % columns) * (SIZE.width + 22), y: height + 30 + Math.floor(at / columns) * (SIZE.height + 22) } }
   })
 }
 

@@ -202,10 +202,11 @@ export default function Sql() {
             {view === 'chart' ? <Drawn rows={answer.rows} columns={columns} /> : (
               <DataTable height="50vh" rows={rows} id={({ at }) => String(at)} empty={<Text p="md" size="sm" c="dimmed">The query returned no rows.</Text>} columns={columns.map((column): Column<{ at: number; row: Record<string, unknown> }> => ({
                 title: column,
+                width: 140,
                 cell: ({ row }) => <span className="mono" style={{ whiteSpace: 'nowrap' }}>{row[column] == null ? <Text span c="dimmed" size="xs">null</Text> : text(row[column]).slice(0, 300)}</span>,
                 by: ({ row }) => approximate(row[column]) ?? text(row[column]),
                 right: approximate(answer.rows[0]?.[column]) !== null,
-              }))} />
+              })).concat({ title: '', cell: () => null })} />
             )}
           </Card>
         )}

@@ -54,5 +54,5 @@ fn every_page_as_admin_and_as_other_users() {
     let pictures = std::env::var_os("MILLSTREAM_PICTURES").unwrap_or_default();
     let paths = [binary(), folder.path().to_owned(), pictures.into(), chromium()];
     let jobs = run_script("console-users.js", &paths.each_ref().map(|path| path.to_str().unwrap()), &[]);
-    assert_eq!(jobs.len(), 11, "{jobs:?}");
+    assert_eq!(jobs.len(), 13, "{jobs:?}");
 }

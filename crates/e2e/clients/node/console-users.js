@@ -12,7 +12,7 @@ const [, , binary, folder, pictures, executablePath] = process.argv
 const PASSWORD = 'a long password'
 /** Every page, with a text that it shows once it has loaded. */
 const PAGES = {
-  '': 'All is well', flow: 'very-late', topics: 'airlines', 'topics/flights': 'carrier', 'topics/flights?tab=readers': 'billing',
+  '': 'next is from', flow: 'very-late', topics: 'airlines', 'topics/flights': 'carrier', 'topics/flights?tab=readers': 'billing',
   'topics/flights?tab=partitions': 'End offset', 'topics/flights?tab=options': 'retention.ms', groups: 'billing', 'groups/billing': 'Committed',
   'sql?q=SELECT origin, count(*) AS flights FROM flights GROUP BY origin': 'JFK', functions: 'enrich', 'functions/enrich': 'Specification',
   streams: 'long_delays', 'streams/long_delays': 'CREATE STREAM', connectors: 'lake', 'connectors/lake': 'object-store', rules: 'very-late',
@@ -21,6 +21,7 @@ const PAGES = {
 /** Buttons that change something. Every user may create tokens. */
 const CHANGES = /^(New (?!token)|Write|Delete|More|Pause|Restart|Move|Keep this|Set$|Restore|Add |Edit)/
 const problems = []
+const loading = new Set()
 let base, issuer, node, browser, page
 
 async function listen() {
@@ -93,8 +94,12 @@ async function save() {
 async function walk(user) {
   const buttons = []
   for (const [path, text] of Object.entries(PAGES)) {
+    loading.clear()
     await open(path)
     await page.locator('main').getByText(text).first().waitFor()
+    // Buttons appear when the rights have loaded.
+    do await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))))
+    while (loading.size > 0)
     await picture(`${user} ${path || 'overview'}`)
     buttons.push(...(await page.locator('main button').evaluateAll((all) => all.map((one) => one.ariaLabel ?? one.textContent))))
   }
@@ -196,6 +201,20 @@ const JOBS = {
     await open('cluster')
     await api('DELETE', 'rules/exact')
   },
+  async 'keep an aggregate up to date'() {
+    await open('sql?q=SELECT origin, count(*) AS n FROM flights GROUP BY origin')
+    await click('Keep this up to date')
+    await fill('Name of the view', 'by_origin')
+    await click('Create view')
+    await page.locator('pre', { hasText: 'CREATE MATERIALIZED VIEW' }).waitFor()
+  },
+  async 'send a dead letter back'() {
+    await api('POST', 'topics/departures/records', { records: [{ key: 'broken', value: 'not a flight' }] })
+    await open('topics/departures-rejected?live=yes')
+    await page.getByText('not a flight').click()
+    await click('Send back to departures')
+    await page.locator('tr.clickable', { hasText: 'not a flight' }).nth(1).waitFor()
+  },
   async 'a link changes nothing'() {
     await open('sql?q=DROP STREAM long_delays')
     await see('long_delays')
@@ -226,6 +245,9 @@ const JOBS = {
     await see('belongs to a user of the node')
     await signOn('carol')
     await see('You are carol, with the role write')
+    await page.context().clearCookies({ name: 'millstream_session' })
+    await click('Use single sign-on')
+    await page.getByText('Your session has ended').waitFor({ state: 'detached' })
   },
 }
 
@@ -241,6 +263,8 @@ async function main() {
   browser = await chromium.launch({ executablePath, args: [local, '--no-proxy-server', '--disable-background-networking', '--no-first-run'] })
   page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' })
   page.setDefaultTimeout(40_000)
+  page.on('request', (request) => loading.add(request))
+  for (const end of ['requestfinished', 'requestfailed']) page.on(end, (request) => loading.delete(request))
   page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`))
   page.on('response', (response) => response.status() === 403 && !response.url().includes('/oidc/') && problems.push(`refused: ${response.url()}`))
   for (const [name, job] of Object.entries(JOBS)) {
