@@ -110,6 +110,8 @@ pub struct PartitionDetail {
     pub replicas: Vec<i32>,
     /// Node ids of the replicas that are in sync.
     pub isr: Vec<i32>,
+    /// Node ids of the eligible leader replicas, which are not in sync but have all committed records (KIP-966).
+    pub elr: Vec<i32>,
     /// Log start offset.
     pub log_start: Option<i64>,
     /// High watermark.
@@ -389,10 +391,18 @@ pub struct LeftOut {
 /// SQL engine. It checks the rights of the caller on every topic that a statement uses.
 #[async_trait]
 pub trait Sql: Send + Sync + 'static {
-    /// Runs statements and encodes their rows. `CREATE STREAM` and `DROP STREAM` are allowed.
-    async fn query(&self, caller: &Caller, sql: &str, format: Format) -> Result<QueryAnswer, Error>;
+    /// Runs statements and encodes their rows. `parameters` are the values of `$1`, `$2` and so on.
+    async fn query(
+        &self,
+        caller: &Caller,
+        sql: &str,
+        parameters: Vec<serde_json::Value>,
+        format: Format,
+    ) -> Result<QueryAnswer, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
     async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
+    /// Returns the rows of a query and then their changes, as JSON lines.
+    async fn follow(&self, caller: &Caller, query: &str) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error>;
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
     async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, Error>;
 }

@@ -46,7 +46,13 @@ pub fn routes() -> Api {
     let ask = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
     let statement = json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
     let create_about = About::new("Create a stream from a `CREATE STREAM` statement.").needs(Need::Login);
+    let follow_about =
+        About::new("Stream the rows of a query over one view or topic, and then their changes, as JSON lines.")
+            .needs(Need::Login)
+            .takes::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
+            .text("application/x-ndjson", "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n");
     Api::default()
+        .post("/v1/sql/follow", follow, follow_about)
         .post("/v1/sql", query, query_about.takes::<Query>(ask).text("application/x-ndjson", "{\"orders\":3}\n"))
         .post(
             "/v1/streams",
@@ -60,6 +66,9 @@ pub fn routes() -> Api {
 struct Query {
     /// SQL statements, separated by semicolons.
     query: String,
+    /// Values of `$1`, `$2` and so on in the statements.
+    #[serde(default)]
+    parameters: Vec<Value>,
     /// Output format of the rows.
     #[serde(default = "json_lines")]
     format: Format,
@@ -76,6 +85,13 @@ struct Create {
     sql: String,
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Follow {
+    /// `SELECT columns FROM name WHERE condition`.
+    query: String,
+}
+
 pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
     let without = || {
         Refusal(Error::new(ErrorKind::Invalid, "this binary was built without SQL; build it with the feature `sql`"))
@@ -84,8 +100,14 @@ pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
 }
 
 async fn query(State(node): State<Arc<Node>>, caller: Caller, Body(query): Body<Query>) -> Answer<Response> {
-    let answer = engine(&node)?.query(&caller, &query.query, query.format).await?;
+    let answer = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
     respond(node.runtime.clock.as_ref(), answer, query.format).await
+}
+
+async fn follow(State(node): State<Arc<Node>>, caller: Caller, Body(follow): Body<Follow>) -> Answer<Response> {
+    let lines = engine(&node)?.follow(&caller, &follow.query).await?;
+    let body = axum::body::Body::new(StreamBody::new(frames(lines, Format::Json, Box::new(Vec::new))));
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
 async fn respond(clock: &dyn Clock, answer: QueryAnswer, format: Format) -> Answer<Response> {

@@ -7,6 +7,7 @@ mod definitions;
 mod folders;
 mod http;
 mod listeners;
+mod postgres;
 mod pressure;
 mod sources;
 mod users;
@@ -19,6 +20,7 @@ pub use definitions::all_definitions;
 pub use http::HttpSecurity;
 pub use listeners::KafkaListener;
 pub(crate) use listeners::ListenerLimits;
+pub use postgres::PostgresSettings;
 pub use sources::Sources;
 pub use users::Secrets;
 
@@ -88,6 +90,7 @@ pub struct Settings {
     /// Additional host names under which clients reach the HTTP API.
     pub http_hosts: Vec<String>,
     pub http_security: HttpSecurity,
+    pub postgres: PostgresSettings,
     /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of topic options.
     pub broker: BTreeMap<String, String>,
     /// Other options of the node, for DescribeConfigs.
@@ -102,6 +105,8 @@ pub struct Settings {
     pub tier_interval: Duration,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
+    /// Memory limit of all queries together.
+    pub sql_total_memory_bytes: usize,
     /// Time limit of one query.
     pub sql_time: Duration,
     /// Maximum number of concurrent queries.
@@ -110,6 +115,8 @@ pub struct Settings {
     pub task_commit_interval: Duration,
     /// Size limit of a Wasm component.
     pub component_bytes_max: usize,
+    /// `function.memory.bytes`.
+    pub function_memory_bytes: usize,
 }
 
 impl Settings {
@@ -197,6 +204,7 @@ impl Settings {
             tls_reload_interval: Duration::from_millis(values.number("ssl.reload.interval.ms")?),
             http,
             http_hosts: values.list("http.hosts"),
+            postgres: postgres::read(values, http_security.has_users)?,
             http_security,
             broker,
             told: values.told(),
@@ -205,9 +213,11 @@ impl Settings {
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
+            sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),
+            function_memory_bytes: values.number("function.memory.bytes")?,
             component_bytes_max: values.number("function.component.bytes")?,
             data_dir,
             other_dirs,

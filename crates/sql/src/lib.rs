@@ -6,11 +6,13 @@
 //! `"topic$quarantine"`. A tombstone is a row whose fields are all null. All reads go through
 //! [`millstream_task::Topics`], so this crate does not depend on the location of records.
 
+mod admission;
 mod bounded;
 mod catalog;
 mod column_names;
 mod condition;
 mod counters;
+mod dataflow;
 mod dialect;
 mod engine;
 mod error;
@@ -18,16 +20,21 @@ mod error_messages;
 mod functions;
 mod guard;
 mod guarded;
+mod lateral;
 mod limits;
 mod log;
+mod memory_pool;
 mod output;
 mod query;
 mod rows_of_arrays;
+mod session;
 mod statement;
 mod stream;
 mod system;
 mod topic;
+mod view;
 mod watch;
+mod windows;
 
 pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};
@@ -37,6 +44,11 @@ pub use guard::split_statements;
 pub use limits::Limits;
 pub use output::{Format, encode};
 pub use query::QueryStream;
-pub use statement::{StatementKind, drop_stream_name, is_statement_ddl, statement_kind};
+pub use session::{
+    Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter, RecordWriter, Relation,
+    RelationKind, Relations, Request, Right, Rows, SavedViews, Session, Words, parameter_count, table_schema,
+};
+pub use statement::{StatementKind, drop_stream_name, drops_view, is_statement_ddl, statement_kind};
 pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
+pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, check_unread, decide as decide_view};

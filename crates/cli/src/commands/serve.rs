@@ -21,9 +21,12 @@ enum LogFormat {
 pub struct Serve {
     #[command(flatten)]
     pub options: NodeOptions,
+    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
+    #[arg(long, value_name = "HOST:PORT")]
+    postgres: Option<String>,
     #[arg(long, value_name = "HOST:PORT", help = about("cluster.join"))]
     join: Vec<String>,
-    #[arg(long, value_name = "TOKEN", help = about("cluster.join.token"))]
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, help = about("cluster.join.token"))]
     join_token: Option<String>,
     /// The format of log lines on standard error.
     #[arg(long, value_enum, default_value = "text")]
@@ -106,7 +109,8 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         .map_err(|error| Error::Usage(error.to_string()))?;
     let join = (!command.join.is_empty()).then(|| format!("cluster.join={}", command.join.join(",")));
     let token = command.join_token.map(|token| format!("cluster.join.token={token}"));
-    let settings = command.options.settings_with(join.into_iter().chain(token).collect())?;
+    let postgres = command.postgres.map(|address| format!("postgres.listener={address}"));
+    let settings = command.options.settings_with(join.into_iter().chain(token).chain(postgres).collect())?;
     raise_file_limit();
     let data_dir = settings.data_dir.clone();
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
@@ -115,6 +119,9 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         writeln!(out, "kafka {address}")?;
     }
     writeln!(out, "cluster {}", node.bound().cluster)?;
+    if let Some(address) = node.bound().postgres {
+        writeln!(out, "postgres {address}")?;
+    }
     // Scripts wait for this line, so it comes last.
     writeln!(out, "http {}", node.bound().http)?;
     out.flush()?;

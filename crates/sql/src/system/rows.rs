@@ -74,12 +74,13 @@ system_tables! {
         leader_epoch: i32,
         replicas: Vec<i32>,
         isr: Vec<i32>,
+        elr: Vec<i32>,
         log_start: Option<i64>,
         high_watermark: Option<i64>,
         local_bytes: Option<u64>,
         remote_bytes: u64,
     }
-    /// Replicas of the partitions.
+    /// Replicas of the partitions. The lag is NULL for a leader, and for a follower that has not fetched from it yet.
     Replicas "replicas" ReplicaRow {
         topic: String,
         partition: i32,
@@ -87,6 +88,9 @@ system_tables! {
         is_leader: bool,
         in_sync: bool,
         alive: bool,
+        lag_records: Option<i64>,
+        lag_bytes: Option<u64>,
+        lag_seconds: Option<f64>,
     }
     /// Nodes of the cluster.
     Nodes "nodes" NodeRow {
@@ -164,6 +168,33 @@ system_tables! {
         failures: u64,
         lag: Option<u64>,
         last_error: Option<String>,
+    }
+    /// Materialized views. They are also rows of `system.streams`, which has their counters.
+    MaterializedViews "materialized_views" MaterializedViewRow {
+        name: String,
+        state: State,
+        sql: String,
+        inputs: Vec<String>,
+        key_columns: Vec<String>,
+        late_topic: Option<String>,
+        state_bytes: Option<u64>,
+        lag: Option<u64>,
+        last_error: Option<String>,
+    }
+    /// Views of `CREATE VIEW`.
+    Views "views" ViewRow {
+        name: String,
+        query: String,
+        sql: String,
+    }
+    /// Running queries.
+    Queries "queries" QueryRow {
+        id: u64,
+        user_name: String,
+        protocol: String,
+        started: TimestampMs,
+        rows_read: u64,
+        sql: String,
     }
     /// Rules of event buses.
     Rules "rules" RuleRow {

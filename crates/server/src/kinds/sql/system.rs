@@ -4,6 +4,8 @@ use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::groups::CoordinatorGroups;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
+use crate::kinds::sql::queries::Queries;
+use crate::kinds::sql::saved_views::QuorumViews;
 use crate::kinds::sql::segments;
 use crate::kinds::tier::Cold;
 use async_trait::async_trait;
@@ -15,7 +17,7 @@ use millstream_sql::system_rows::{
 };
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error, Host, secret};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -30,6 +32,7 @@ pub struct System {
     /// Source of the remote segments.
     pub cold: Cold,
     pub connectors: Arc<Connectors>,
+    pub queries: Arc<Queries>,
 }
 
 type Row = Map<String, Value>;
@@ -47,6 +50,12 @@ impl SystemTables for System {
             SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function)),
             SystemTable::Connectors => Ok(self.deployments(DeploymentKind::Connector)),
             SystemTable::Streams => Ok(self.deployments(DeploymentKind::Stream)),
+            SystemTable::MaterializedViews => {
+                let row = |one| super::materialized_views::system_row(&self.host, &one).map(Row::from);
+                Ok(self.host.deployments().into_iter().filter_map(row).collect())
+            }
+            SystemTable::Views => Ok(QuorumViews(self.log.quorum.clone()).rows().map(Row::from).collect()),
+            SystemTable::Queries => Ok(self.queries.rows().into_iter().map(Row::from).collect()),
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule)),
         }
     }
@@ -91,6 +100,7 @@ impl System {
                     leader_epoch: detail.leader_epoch,
                     replicas: ids(&state.replicas),
                     isr: ids(&state.isr),
+                    elr: ids(&state.elr),
                     log_start: detail.log_start,
                     high_watermark: detail.high_watermark,
                     local_bytes: detail.bytes,
@@ -106,7 +116,10 @@ impl System {
         let mut rows = Vec::new();
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
+                let handle = self.log.partitions.get(TopicPartition::new(topic.id, index));
+                let followers = handle.map(|handle| handle.followers()).unwrap_or_default();
                 rows.extend(partition.replicas.iter().map(|node| {
+                    let follower = followers.iter().find(|one| one.broker == *node && one.log_end != Offset::NONE);
                     Row::from(ReplicaRow {
                         topic: topic.name.to_string(),
                         partition: index.0,
@@ -114,6 +127,9 @@ impl System {
                         is_leader: partition.leader == *node,
                         in_sync: partition.isr.contains(node),
                         alive: image.is_alive(*node),
+                        lag_records: follower.map(|follower| follower.lag_records),
+                        lag_bytes: follower.map(|follower| follower.lag_bytes),
+                        lag_seconds: follower.and_then(|follower| follower.lag).map(|lag| lag.as_secs_f64()),
                     })
                 }));
             }
@@ -169,6 +185,7 @@ impl System {
         statuses.map(|status| self.deployment(status)).collect()
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one row type per kind")]
     fn deployment(&self, status: DeploymentStatus) -> Row {
         let spec = self.host.deployment(&status.key).map_or(Value::Null, |stored| secret::hide(&stored.spec));
         let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);

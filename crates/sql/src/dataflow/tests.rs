@@ -1,0 +1,6 @@
+//! Tests of the incremental engine. The oracle is the batch engine.
+
+mod behavior;
+mod harness;
+mod nexmark;
+mod random;
