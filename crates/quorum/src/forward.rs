@@ -5,6 +5,7 @@
 //!              --another one is--> FORWARD --> decide there --> answer, log index --applied here--> answer
 //! ```
 
+use crate::heartbeat::BrokerHeartbeat;
 use crate::network::{address_of, cluster_address};
 use crate::{Error, Handle, wire};
 use bytes::Bytes;
@@ -211,6 +212,12 @@ impl Handle {
         }
         // The joining node asks again when the first node has formed the cluster.
         if matches!(request, Request::Join(_)) && self.image().brokers().next().is_none() {
+            return Reply::NoController;
+        }
+        // Otherwise the expired session would fence a returning broker again before its next regular heartbeat.
+        if let Request::Heartbeat(beat) = &request
+            && self.note_heartbeat(BrokerHeartbeat { broker: beat.broker, epoch: beat.epoch }).is_err()
+        {
             return Reply::NoController;
         }
         if let Request::Register(register) = &mut request {

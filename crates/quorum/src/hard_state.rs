@@ -35,6 +35,9 @@ pub(crate) struct Stored {
     /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from the cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
+    /// Set from the first start after a power failure until the controller knows of it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost_writes: bool,
 }
 
 /// End of a cleanly closed log.
@@ -93,6 +96,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             registering: None,
             boot: None,
             diverged: false,
+            lost_writes: false,
         })
     }
 }

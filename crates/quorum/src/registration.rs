@@ -45,6 +45,7 @@ impl Handle {
             crate::service::check_cluster(&shared.config.data_dir, &shared.identity, Some(stored))?;
         }
         self.register(!is_alone).await?;
+        shared.hard.update(|stored| stored.lost_writes = false).await.while_at("write", &shared.config.data_dir)?;
         if shared.config.unfence == Unfence::AtStart {
             self.heartbeat(false).await?;
         }

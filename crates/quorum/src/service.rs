@@ -160,11 +160,14 @@ async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -
     Ok(true)
 }
 
-/// Returns whether the machine failed while the last process ran. Unsynced writes of all logs are lost then.
+/// Returns whether the machine failed since the last registration. Unsynced writes of all logs are lost then.
 async fn has_lost_writes(config: &Config, hard: &HardState, was_closed: bool) -> Result<bool, Error> {
-    let last = hard.get().await.boot;
-    hard.update(|stored| stored.boot.clone_from(&config.boot_id)).await.while_at("write", &config.data_dir)?;
-    Ok(!was_closed && last.is_some() && last != config.boot_id)
+    let update = hard.update(|stored| {
+        stored.lost_writes |= !was_closed && stored.boot.is_some() && stored.boot != config.boot_id;
+        stored.boot.clone_from(&config.boot_id);
+    });
+    update.await.while_at("write", &config.data_dir)?;
+    Ok(hard.get().await.lost_writes)
 }
 
 pub(crate) fn check_cluster(

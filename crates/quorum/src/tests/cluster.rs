@@ -455,6 +455,21 @@ fn a_broker_that_was_cut_off_is_fenced_and_returns() {
 }
 
 #[test]
+fn a_returning_broker_gets_a_whole_session() {
+    let disks = disks();
+    life(4, &disks[0], async |runtime| {
+        let cluster = three(&runtime, &disks).await;
+        let (broker, epoch) = (BrokerId(3), cluster.nodes[2].broker_epoch().unwrap());
+        cluster.net.isolate(3);
+        until(&runtime, &cluster.nodes[0], |image| !image.is_alive(broker)).await;
+        // Only the request to return arrives, and no regular heartbeat.
+        cluster.nodes[1].ask(brokers::Heartbeat { broker, epoch, want_fence: false }).await.unwrap();
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+        assert!(cluster.nodes[0].image().is_alive(broker));
+    });
+}
+
+#[test]
 fn a_node_that_was_away_for_long_catches_up_from_a_snapshot() {
     let disks = disks();
     life(5, &disks[0], async |runtime| {

@@ -54,6 +54,19 @@ fn only_a_failure_of_the_machine_loses_writes() {
     }
 }
 
+#[test]
+fn lost_writes_are_remembered_until_the_registration() {
+    let disk = Arc::new(SimDisk::new());
+    let settings = |boot: &str| Config { boot_id: Some(boot.to_owned()), ..config(DATA) };
+    life(1, &disk, async |runtime| drop(Service::start(&runtime, settings("a")).await.unwrap()));
+    life(2, &disk, async |runtime| drop(Service::open(&runtime, settings("b")).await.unwrap()));
+    assert!(life(3, &disk, async |runtime| Service::start(&runtime, settings("b"))
+        .await
+        .unwrap()
+        .shared()
+        .lost_writes));
+}
+
 /// A clock that counts its timers.
 struct Counting(Arc<dyn Clock>, AtomicUsize);
 
