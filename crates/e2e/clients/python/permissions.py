@@ -35,6 +35,7 @@ class Provider(http.server.BaseHTTPRequestHandler):
 
     def answer(self, body):
         self.send_response(200)
+        self.send_header("Content-Type", "application/json")
         self.end_headers()
         self.wfile.write(json.dumps(body).encode())
 
