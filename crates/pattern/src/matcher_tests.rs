@@ -96,7 +96,7 @@ fn an_event_finds_its_rule_among_many() {
     assert_eq!(matcher.matches(event("order.700", 705).as_bytes()).unwrap(), [700]);
     assert_eq!(matcher.matches(event("order.700", 700).as_bytes()).unwrap(), [] as [usize; 0]);
     // Only possible matches are evaluated: ten ranges and one text, not twenty thousand.
-    let hits = matcher.look_up(&parsed(&json!({"type": "order.700", "total": 705}))).unwrap();
+    let hits = matcher.look_up(&parsed(&json!({"type": "order.700", "total": 705})), &Budget::for_matching()).unwrap();
     assert_eq!(hits.satisfied.len(), 11);
 }
 
