@@ -7,8 +7,10 @@
 //! of the error that ended the rows early.
 
 use crate::about::About;
+use crate::access::Caller;
 use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
+use crate::authorization::Need;
 use crate::ports::{Format, LeftOut, Node, QueryAnswer, Sql};
 use axum::Json;
 use axum::extract::State;
@@ -40,12 +42,13 @@ const HELD_TIME_MAX: Duration = Duration::from_millis(250);
 pub fn routes() -> Api {
     let query_about = About::new(
         "Run SQL statements and stream the rows of the last one as JSON lines (default), a table, CSV or an Arrow IPC stream.",
-    );
+    ).needs(Need::Login);
     let ask = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
     let statement = json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
-    let create_about = About::new("Create a stream from a `CREATE STREAM` statement.");
+    let create_about = About::new("Create a stream from a `CREATE STREAM` statement.").needs(Need::Login);
     let follow_about =
         About::new("Stream the rows of a query over one view or topic, and then their changes, as JSON lines.")
+            .needs(Need::Login)
             .takes::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
             .text("application/x-ndjson", "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n");
     Api::default()
@@ -63,6 +66,9 @@ pub fn routes() -> Api {
 struct Query {
     /// SQL statements, separated by semicolons.
     query: String,
+    /// Values of `$1`, `$2` and so on in the statements.
+    #[serde(default)]
+    parameters: Vec<Value>,
     /// Output format of the rows.
     #[serde(default = "json_lines")]
     format: Format,
@@ -93,13 +99,13 @@ pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
     node.sql.as_ref().ok_or_else(without)
 }
 
-async fn query(State(node): State<Arc<Node>>, Body(query): Body<Query>) -> Answer<Response> {
-    let answer = engine(&node)?.query(&query.query, query.format).await?;
+async fn query(State(node): State<Arc<Node>>, caller: Caller, Body(query): Body<Query>) -> Answer<Response> {
+    let answer = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
     respond(node.runtime.clock.as_ref(), answer, query.format).await
 }
 
-async fn follow(State(node): State<Arc<Node>>, Body(follow): Body<Follow>) -> Answer<Response> {
-    let (_topic, lines) = engine(&node)?.follow(&follow.query).await?;
+async fn follow(State(node): State<Arc<Node>>, caller: Caller, Body(follow): Body<Follow>) -> Answer<Response> {
+    let lines = engine(&node)?.follow(&caller, &follow.query).await?;
     let body = axum::body::Body::new(StreamBody::new(frames(lines, Format::Json, Box::new(Vec::new))));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
@@ -197,8 +203,12 @@ fn last_words(format: Format, error: Error) -> Result<Bytes, Error> {
     }
 }
 
-async fn create(State(node): State<Arc<Node>>, Body(create): Body<Create>) -> Answer<(StatusCode, Json<Value>)> {
-    let (name, generation) = engine(&node)?.create_stream(&create.sql).await?;
+async fn create(
+    State(node): State<Arc<Node>>,
+    caller: Caller,
+    Body(create): Body<Create>,
+) -> Answer<(StatusCode, Json<Value>)> {
+    let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;
     Ok((StatusCode::CREATED, Json(json!({"name": name, "generation": generation}))))
 }
 

@@ -68,6 +68,8 @@ pub struct Node {
     pub http: String,
     /// Address for other nodes.
     pub cluster: String,
+    /// Address for PostgreSQL's clients. It can change at a restart.
+    pub postgres: String,
 }
 
 impl Node {
@@ -96,13 +98,14 @@ impl Node {
         let mut command = serve(&folder, &way, kafka, http);
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the binary can be started");
         let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
-        let (mut listeners, mut cluster) = (Vec::new(), String::new());
+        let (mut listeners, mut cluster, mut postgres) = (Vec::new(), String::new(), String::new());
         let http = loop {
             let line = lines.next().and_then(Result::ok);
             let said = line.as_deref().and_then(|line| line.split_once(' '));
             match said {
                 Some(("kafka", address)) => listeners.push(address.to_owned()),
                 Some(("cluster", address)) => address.clone_into(&mut cluster),
+                Some(("postgres", address)) => address.clone_into(&mut postgres),
                 Some(("http", address)) if !listeners.is_empty() => break address.to_owned(),
                 _ => {
                     let log = std::fs::read_to_string(folder.path().join("node.log")).unwrap_or_default();
@@ -110,7 +113,7 @@ impl Node {
                 }
             }
         };
-        Self { process, folder, way, kafka: listeners[0].clone(), listeners, http, cluster }
+        Self { process, folder, way, kafka: listeners[0].clone(), listeners, http, cluster, postgres }
     }
 
     /// Kills the process with SIGKILL and starts it again with the same folder and ports.
@@ -194,15 +197,33 @@ impl Node {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
         let address = format!("http://{}/metrics", self.http);
-        let text = runtime.block_on(async { reqwest::get(address).await?.text().await }).expect("the node answers");
+        let mut request = reqwest::Client::new().get(address);
+        if let Some((user, password)) = self.first_user() {
+            request = request.basic_auth(user, Some(password));
+        }
+        let text = runtime.block_on(async { request.send().await?.text().await }).expect("the node answers");
         let values = text.lines().filter(|line| line.starts_with(series)).filter_map(|line| line.rsplit(' ').next());
         values.map(|value| value.parse::<u64>().expect("a counter is a whole number")).sum()
     }
 
-    /// Runs a command of the binary against this node.
+    /// Returns the name and password of the first user in the node's settings.
+    fn first_user(&self) -> Option<(String, String)> {
+        let users = self.way.settings.iter().find_map(|setting| match setting.split_once('=')? {
+            ("sasl.users", users) => Some(users.replace(',', "\n")),
+            ("sasl.users.file", path) => std::fs::read_to_string(path).ok(),
+            _ => None,
+        })?;
+        users.lines().next()?.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))
+    }
+
+    /// Runs a command of the binary against this node, as the first user in its settings if it has one.
     #[must_use]
     pub fn run(&self, args: &[&str]) -> Output {
-        Command::new(binary()).args(args).env("MILLSTREAM_HTTP", &self.http).output().expect("the binary can be run")
+        let mut command = Command::new(binary());
+        if let Some((user, password)) = self.first_user() {
+            command.env("MILLSTREAM_USER", user).env("MILLSTREAM_PASSWORD", password);
+        }
+        command.args(args).env("MILLSTREAM_HTTP", &self.http).output().expect("the binary can be run")
     }
 
     /// Runs a command that must succeed, and returns its standard output.

@@ -4,15 +4,28 @@ use super::topics::{LogTopics, refused};
 use async_trait::async_trait;
 use millstream_admin::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 use millstream_coordinator::Error as CoordinatorError;
+use millstream_coordinator::group::subscription::read_assignment;
 use millstream_coordinator::group::{DescribedConsumer, Error as GroupError, GroupType, ListFilter};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Groups that this node coordinates.
 pub struct CoordinatorGroups(pub LogTopics);
 
 fn no_group(group: &str) -> Error {
     Error::new(ErrorKind::NotFound, format!("group {group:?} does not exist; `millstream group list` shows all groups"))
+}
+
+fn assign(offsets: &mut [GroupOffset], member: &str, (topic, partitions): (&str, &BTreeSet<i32>)) {
+    let assigned = offsets.iter_mut().filter(|one| one.topic == topic && partitions.contains(&one.partition));
+    assigned.for_each(|one| one.member = Some(member.to_owned()));
+}
+
+fn lag_by_topic(offsets: &[GroupOffset]) -> BTreeMap<String, i64> {
+    let mut topics = BTreeMap::new();
+    offsets.iter().for_each(|one| *topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0));
+    topics
 }
 
 impl CoordinatorGroups {
@@ -34,6 +47,7 @@ impl CoordinatorGroups {
                     offset: one.offset.0,
                     high_watermark: end,
                     lag: end.map(|end| (end - one.offset.0).max(0)),
+                    member: None,
                 });
             }
         }
@@ -46,7 +60,13 @@ impl CoordinatorGroups {
             Err(CoordinatorError::Group(GroupError::OtherProtocol { .. })) => return self.consumer_detail(group).await,
             described => described.map_err(|error| refused(&error))?,
         };
-        let offsets = self.offsets(group).await?;
+        let mut offsets = self.offsets(group).await?;
+        for one in &described.members {
+            // Groups of other protocols than that of consumers have no readable assignment.
+            for (topic, partitions) in read_assignment(&one.assignment).unwrap_or_default().0 {
+                assign(&mut offsets, &one.member, (&topic, &partitions));
+            }
+        }
         let member = |one: &millstream_coordinator::group::DescribedMember| GroupMember {
             member_id: one.member.clone(),
             client_id: one.client_id.clone(),
@@ -60,6 +80,7 @@ impl CoordinatorGroups {
                 group_type: GroupType::Classic.name().to_owned(),
                 members: described.members.len(),
                 lag: offsets.iter().filter_map(|one| one.lag).sum(),
+                topics: lag_by_topic(&offsets),
             },
             member_details: described.members.iter().map(member).collect(),
             offsets,
@@ -74,7 +95,14 @@ impl CoordinatorGroups {
                 (GroupType::Consumer, self.0.coordinator.describe_consumer(group).map_err(|error| refused(&error))?)
             }
         };
-        let offsets = self.offsets(group).await?;
+        let (mut offsets, image) = (self.offsets(group).await?, self.0.quorum.image());
+        for one in &described.members {
+            for (topic, partitions) in
+                one.assignment.iter().filter_map(|(id, partitions)| Some((image.topic(*id)?, partitions)))
+            {
+                assign(&mut offsets, &one.member, (&topic.name, partitions));
+            }
+        }
         let member = |one: &DescribedConsumer| GroupMember {
             member_id: one.member.clone(),
             client_id: one.metadata.client_id.clone(),
@@ -88,6 +116,7 @@ impl CoordinatorGroups {
                 group_type: group_type.name().to_owned(),
                 members: described.members.len(),
                 lag: offsets.iter().filter_map(|one| one.lag).sum(),
+                topics: lag_by_topic(&offsets),
             },
             member_details: described.members.iter().map(member).collect(),
             offsets,

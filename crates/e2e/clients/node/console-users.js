@@ -1,0 +1,283 @@
+// Walks the console as different users, on a node with the demo's data and an OpenID provider. Arguments: the binary, the
+// folder of a finished demo, a folder for the pictures, and the path of Chromium. Prints a JSON line for each finished job.
+
+const assert = require('node:assert/strict')
+const { spawn } = require('node:child_process')
+const { once } = require('node:events')
+const { createServer } = require('node:http')
+const { createInterface } = require('node:readline')
+const { chromium } = require('playwright-core')
+
+const [, , binary, folder, pictures, executablePath] = process.argv
+const PASSWORD = 'a long password'
+/** Every page, with a text that it shows once it has loaded. */
+const PAGES = {
+  '': 'next is from', flow: 'very-late', topics: 'airlines', 'topics/flights': 'carrier', 'topics/flights?tab=readers': 'billing',
+  'topics/flights?tab=partitions': 'End offset', 'topics/flights?tab=options': 'retention.ms', groups: 'billing', 'groups/billing': 'Committed',
+  'sql?q=SELECT origin, count(*) AS flights FROM flights GROUP BY origin': 'JFK', functions: 'enrich', 'functions/enrich': 'Specification',
+  streams: 'long_delays', 'streams/long_delays': 'CREATE STREAM', connectors: 'lake', 'connectors/lake': 'object-store', rules: 'very-late',
+  'rules/very-late': 'numeric', schemas: 'flights-value', 'schemas/flights-value': 'properties', access: 'You are', cluster: 'controller',
+}
+/** Buttons that change something. Every user may create tokens. */
+const CHANGES = /^(New (?!token)|Write|Delete|More|Pause|Restart|Move|Keep this|Set$|Restore|Add |Edit)/
+const problems = []
+const loading = new Set()
+let base, issuer, node, browser, page
+
+async function listen() {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  return server
+}
+
+async function startProvider() {
+  // The provider prints notices, and standard output is for the jobs.
+  console.info = console.warn = () => undefined
+  const { default: Provider } = await import(require.resolve('oidc-provider'))
+  const server = await listen()
+  // Another site than the console's, so that the rules for cookies apply.
+  issuer = `http://localhost:${server.address().port}`
+  const clients = [{ client_id: 'console', client_secret: 'a+b/c', redirect_uris: [`${base}/v1/session/oidc/callback`] }]
+  server.on('request', new Provider(issuer, { clients, pkce: { required: () => true } }).callback())
+}
+
+async function startNode() {
+  const options = {
+    'tier.url': `${folder}/bucket`, 'connector.folders': folder, 'sasl.users': `admin:${PASSWORD}`, 'super.users': 'User:admin', 'oidc.issuer': issuer,
+    'oidc.client.id': 'console', 'oidc.client.secret': 'a+b/c', 'oidc.redirect.url': `${base}/v1/session/oidc/callback`,
+  }
+  const set = Object.entries(options).flatMap((pair) => ['--set', pair.join('=')])
+  node = spawn(binary, ['serve', '--log', 'error', '--data-dir', `${folder}/data`, '--kafka', '127.0.0.1:0', '--http', new URL(base).host, ...set], { stdio: ['ignore', 'pipe', 'inherit'] })
+  for await (const line of createInterface(node.stdout)) if (line.startsWith('http ')) break
+  for (let tries = 0; tries < 600 && !(await fetch(`${base}/readyz`)).ok; tries++) await new Promise((done) => setTimeout(done, 100))
+}
+
+async function api(method, path, body) {
+  const headers = { authorization: `Basic ${btoa(`admin:${PASSWORD}`)}`, 'content-type': 'application/json', connection: 'close' }
+  const response = await fetch(`${base}/v1/${path}`, { method, headers, body: JSON.stringify(body) })
+  const text = await response.text()
+  assert(response.ok, `${method} ${path}: ${text}`)
+  return text
+}
+
+const see = (text) => page.getByText(text).first().waitFor()
+const button = (name) => page.getByRole('button', { name, exact: true })
+const click = (name) => button(name).click()
+const fill = (name, value) => page.getByRole('textbox', { name }).last().fill(value)
+const open = (path) => page.goto(`${base}/#/${path}`)
+const picture = (name) => pictures && page.screenshot({ path: `${pictures}/${name.replace(/\W+/g, '-').slice(0, 50)}.png`, animations: 'disabled' })
+
+async function logIn(user, password = PASSWORD) {
+  await fill('User', user)
+  await page.locator('#login input[type=password]').fill(password)
+  await click('Log in')
+}
+
+async function logOut() {
+  await click('Account')
+  await Promise.all([page.waitForEvent('load'), page.getByRole('menuitem', { name: 'Log out' }).click()])
+}
+
+async function become(user) {
+  await open('cluster')
+  await logOut()
+  await logIn(user)
+  await button('Account').waitFor()
+}
+
+async function save() {
+  await click('Save')
+  await button('Save').waitFor({ state: 'detached' })
+}
+
+/** Opens every page and returns the buttons that change something. */
+async function walk(user) {
+  const buttons = []
+  for (const [path, text] of Object.entries(PAGES)) {
+    loading.clear()
+    await open(path)
+    await page.locator('main').getByText(text).first().waitFor()
+    // Buttons appear when the rights have loaded.
+    do await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))))
+    while (loading.size > 0)
+    await picture(`${user} ${path || 'overview'}`)
+    buttons.push(...(await page.locator('main button').evaluateAll((all) => all.map((one) => one.ariaLabel ?? one.textContent))))
+  }
+  return buttons.filter((name) => CHANGES.test(name))
+}
+
+async function signOn(user) {
+  await page.context().clearCookies()
+  await page.goto('about:blank')
+  await open('access')
+  await click('Use single sign-on')
+  await page.locator('[name=login]').fill(user)
+  await page.locator('[name=password]').fill('any')
+  await click('Sign-in')
+  await click('Continue')
+}
+
+const JOBS = {
+  async 'a wrong password'() {
+    await open('')
+    await logIn('admin', 'wrong')
+    await see('password is wrong')
+  },
+  async 'manage users'() {
+    await logIn('admin')
+    await open('access')
+    for (const [name, role] of [['reader', 'read-only'], ['<b>one', 'none']]) {
+      await click('New user')
+      await fill('Name', name)
+      await page.locator('[name=password]').fill(PASSWORD)
+      await page.locator('[name=role]').selectOption(role)
+      await save()
+    }
+    await open('access?tab=tokens')
+    await click('New token')
+    await fill('Name', 'ci')
+    await save()
+    await see('mst_')
+    await page.keyboard.press('Escape')
+    await open('access?tab=quotas')
+    await click('New quota')
+    await page.locator('[name=limit]').fill('1000000')
+    await save()
+    await see('every user')
+    await open('access?tab=acls')
+    await click('New ACL')
+    await fill('User', '<b>one')
+    await fill('Name', 'airl*')
+    await save()
+    await see('<b>one')
+  },
+  async 'every page as admin'() {
+    assert((await walk('admin')).length > 15)
+  },
+  async 'a session ends during an edit'() {
+    await api('POST', 'topics', { name: 'notes', partitions: 1, configs: { 'max.message.bytes': '20000000' } })
+    await open('topics/notes?live=yes')
+    await click('Write')
+    await fill('Value', '{"id": 9007199254740993}')
+    // Both happen in one step, before the page can notice the end of the session.
+    await button('Write to notes').evaluate((submit) => fetch('/v1/session', { method: 'DELETE', headers: { 'content-type': 'application/json' } }).then(() => submit.click()))
+    await see('Your session has ended')
+    await page.keyboard.press('Escape')
+    await picture('session ended')
+    assert.equal(await page.getByLabel('Value').inputValue(), '{"id": 9007199254740993}')
+    await logIn('admin')
+    await see('at offset 0')
+    await page.locator('td', { hasText: '{"id":9007199254740993}' }).waitFor()
+  },
+  async 'the live tail survives a restart and a flood'() {
+    node.kill('SIGKILL')
+    await once(node, 'exit')
+    await startNode()
+    await api('POST', 'topics/notes/records', { records: [{ value: 'after the restart' }] })
+    await see('after the restart')
+    await api('POST', 'topics/notes/records', { records: Array.from({ length: 10_000 }, (_, at) => ({ value: `number ${at}` })) })
+    await see('some are left out')
+    await see('number 9999')
+  },
+  async 'a large record'() {
+    await api('POST', 'topics/notes/records', { records: [{ key: 'huge', value: { text: 'x'.repeat(8_000_000) } }] })
+    await page.getByText('huge').click()
+    await see('Download the record to see all of it')
+  },
+  async 'numbers are exact'() {
+    await open("sql?q=SELECT 9007199254740992 %2B 1 AS a, CAST('1234567890.1234567890123' AS DECIMAL(30, 13)) AS b")
+    for (const hasText of ['9007199254740993', '1234567890.1234567890123']) await page.locator('td', { hasText }).waitFor()
+    await open('rules')
+    await click('New rule')
+    await fill('Name', 'exact')
+    await fill('Events come from', 'airlines')
+    await fill('Pattern', '{"carrier": ["UA", 9007199254740993]}')
+    await click('Try on the newest records')
+    await see('Matches 1 of 16 records')
+    await page.getByText('URL', { exact: true }).click()
+    await fill('Matching events go to', 'http://127.0.0.1:9/')
+    await click('Create rule')
+    await page.locator('pre', { hasText: '9007199254740993' }).waitFor()
+    await open('cluster')
+    await api('DELETE', 'rules/exact')
+  },
+  async 'keep an aggregate up to date'() {
+    await open('sql?q=SELECT origin, count(*) AS n FROM flights GROUP BY origin')
+    await click('Keep this up to date')
+    await fill('Name of the view', 'by_origin')
+    await click('Create view')
+    await page.locator('pre', { hasText: 'CREATE MATERIALIZED VIEW' }).waitFor()
+  },
+  async 'send a dead letter back'() {
+    await api('POST', 'topics/departures/records', { records: [{ key: 'broken', value: 'not a flight' }] })
+    await open('topics/departures-rejected?live=yes')
+    await page.getByText('not a flight').click()
+    await click('Send back to departures')
+    await page.locator('tr.clickable', { hasText: 'not a flight' }).nth(1).waitFor()
+  },
+  async 'a link changes nothing'() {
+    await open('sql?q=DROP STREAM long_delays')
+    await see('long_delays')
+    await open('sql?q=SELECT 6 * 7 AS a')
+    await page.locator('td', { hasText: '42' }).waitFor()
+    await api('GET', 'streams/long_delays')
+  },
+  async 'every page as reader'() {
+    await become('reader')
+    assert.deepEqual(await walk('reader'), [])
+  },
+  async 'a user with one topic'() {
+    await become('<b>one')
+    await page.setViewportSize({ width: 400, height: 800 })
+    await page.emulateMedia({ colorScheme: 'dark' })
+    for (const [path, text] of [['access', 'No tokens'], ['flow', 'airlines'], ['topics/airlines', 'carrier'], ['topics', 'Written'], ['', '16 records']]) {
+      await open(path)
+      await see(text)
+      assert.doesNotMatch(await page.locator('main').innerText(), /flights|airports|billing/)
+      assert(await page.evaluate(() => document.documentElement.scrollWidth <= window.innerWidth), `#/${path} is wider than the screen`)
+    }
+  },
+  async 'single sign-on'() {
+    await api('POST', 'users/carol', { role: 'write' })
+    const forged = await fetch(`${base}/v1/session/oidc/callback?code=a&state=b`, { headers: { cookie: 'millstream_oidc=c' } })
+    assert.equal(forged.status, 403)
+    await signOn('admin')
+    await see('belongs to a user of the node')
+    await signOn('carol')
+    await see('You are carol, with the role write')
+    await page.context().clearCookies({ name: 'millstream_session' })
+    await click('Use single sign-on')
+    await page.getByText('Your session has ended').waitFor({ state: 'detached' })
+  },
+}
+
+async function main() {
+  const reserved = await listen()
+  base = `http://127.0.0.1:${reserved.address().port}`
+  await startProvider()
+  await once(reserved.close(), 'close')
+  await startNode()
+  await api('POST', 'groups/billing/reset', { to: 'earliest', topics: ['flights'], create: true })
+  // The provider's pages load a font from another machine.
+  const local = '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1'
+  browser = await chromium.launch({ executablePath, args: [local, '--no-proxy-server', '--disable-background-networking', '--no-first-run'] })
+  page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' })
+  page.setDefaultTimeout(40_000)
+  page.on('request', (request) => loading.add(request))
+  for (const end of ['requestfinished', 'requestfailed']) page.on(end, (request) => loading.delete(request))
+  page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`))
+  page.on('response', (response) => response.status() === 403 && !response.url().includes('/oidc/') && problems.push(`refused: ${response.url()}`))
+  for (const [name, job] of Object.entries(JOBS)) {
+    await job().catch(async (error) => {
+      throw new Error(`${name}: ${error.message}\n${problems.join('\n')}\n--- the page ---\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
+    }).finally(() => picture(name))
+    console.log(JSON.stringify(name))
+  }
+  assert.deepEqual(problems, [])
+}
+
+main().then(() => 0, (error) => (console.error(error.message), 1)).then(async (code) => {
+  node?.kill('SIGKILL')
+  await browser?.close()
+  process.exit(code)
+})
