@@ -1,12 +1,15 @@
 //! HTTP on one port: the console at `/`, Millstream's own API under `/v1`, the schema registry's paths, metrics and
 //! health.
 //!
-//! This crate translates between HTTP and the ports in [`ports`], which the composition root implements. It makes no
-//! decisions itself.
+//! This crate translates between HTTP and the ports in [`ports`], which the composition root implements. It also
+//! authenticates clients ([`Access`]) and maps each route to a permission, about which `metadata` decides.
 
 mod about;
+mod access;
 mod answer;
 mod api;
+mod authentication;
+mod authorization;
 mod buses;
 mod cluster;
 mod connectors;
@@ -19,7 +22,9 @@ mod health;
 mod home;
 mod hosts;
 mod meter;
+mod oidc;
 mod openapi;
+mod permissions;
 mod ports;
 mod position;
 mod query;
@@ -27,14 +32,18 @@ mod records;
 mod registry;
 mod reset;
 mod rules;
+mod session;
 mod slow_body;
 mod sql;
 mod tier;
 mod topics;
 mod traffic;
 
+pub use access::{Access, AccessConfig, Caller, Right};
+pub use authentication::Peer;
 pub use home::{Connection, Home};
 pub use hosts::Hosts;
+pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use ports::{
     AlterTopic, BrokerRow, Buses, Cluster, Components, Condition, ConnectorTypes, Format, GroupDetail, GroupMember,
     GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, PartitionDetail, QueryAnswer, Schemas,
@@ -55,6 +64,9 @@ const JSON_BYTES_MAX: usize = 8 << 20;
 fn api() -> api::Api {
     api::Api::default()
         .merge(health::routes())
+        .merge(session::routes())
+        .merge(oidc::routes())
+        .merge(permissions::routes())
         .merge(topics::routes())
         .merge(records::routes())
         .merge(groups::routes())
@@ -70,14 +82,17 @@ fn api() -> api::Api {
         .merge(registry::routes())
 }
 
-/// Builds the router over `node`. The layers apply to all routes; the last one sees a request first.
+/// Builds the router over `node`. The layers apply to all routes; the last one sees a request first. Requests
+/// need the extension [`Peer`].
 pub fn router(node: Arc<Node>) -> Router {
     let api = api();
-    let types = Arc::new(api.media_types());
+    let (types, needs) = (Arc::new(api.media_types()), Arc::new(api.needs()));
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .layer(from_fn_with_state(needs.clone(), authorization::enforce))
         .layer(from_fn_with_state(node.clone(), home::pass_on))
+        .layer(from_fn_with_state((node.clone(), needs), authentication::of_client))
         .layer(from_fn_with_state(node.clone(), slow_body::limit))
         .layer(from_fn_with_state((node.clone(), types), cross_site::refuse_cross_site))
         .layer(from_fn_with_state(node.clone(), meter::measure))
@@ -86,13 +101,21 @@ pub fn router(node: Arc<Node>) -> Router {
 
 /// Builds the router for requests that another node has checked and passed on.
 pub fn router_for_nodes(node: Arc<Node>) -> Router {
-    api()
-        .into_router()
+    let api = api();
+    let needs = Arc::new(api.needs());
+    api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .layer(from_fn_with_state(needs, authorization::enforce))
+        .layer(from_fn_with_state(node.clone(), authentication::of_node))
         .layer(from_fn_with_state(node.clone(), home::only_at_home))
         .layer(from_fn_with_state(node.clone(), meter::measure))
         .with_state(node)
+}
+
+/// Builds the router of the probe listener: health and metrics without authentication.
+pub fn router_for_probes(node: Arc<Node>) -> Router {
+    health::routes().into_router().with_state(node)
 }
 
 #[cfg(test)]

@@ -21,9 +21,12 @@ enum LogFormat {
 pub struct Serve {
     #[command(flatten)]
     pub options: NodeOptions,
+    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
+    #[arg(long, value_name = "HOST:PORT")]
+    postgres: Option<String>,
     #[arg(long, value_name = "HOST:PORT", help = about("cluster.join"))]
     join: Vec<String>,
-    #[arg(long, value_name = "TOKEN", help = about("cluster.join.token"))]
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, help = about("cluster.join.token"))]
     join_token: Option<String>,
     /// The format of log lines on standard error.
     #[arg(long, value_enum, default_value = "text")]
@@ -40,7 +43,8 @@ pub struct NodeOptions {
     /// (log.dirs).
     #[arg(long, value_name = "FOLDER")]
     pub data_dir: Vec<PathBuf>,
-    /// The address of the Kafka listener [default: 127.0.0.1:9092].
+    /// The address of the Kafka listener [default: 127.0.0.1:9092]. Beyond localhost it uses SASL_SSL if the node has users and
+    /// ssl.keystore.location.
     #[arg(long, value_name = "HOST:PORT")]
     pub kafka: Option<String>,
     /// The address of the HTTP listener [default: 127.0.0.1:9080].
@@ -71,13 +75,18 @@ impl NodeOptions {
             let others: Vec<String> = others.iter().map(|folder| folder.display().to_string()).collect();
             set.extend((!others.is_empty()).then(|| format!("log.dirs={}", others.join(","))));
         }
-        set.extend(self.kafka.as_ref().map(|address| format!("listeners=PLAINTEXT://{address}")));
-        set.extend(self.http.as_ref().map(|address| format!("http.listener={address}")));
+        set.extend(self.http.as_ref().map(|address| format!("http.listener={}", with_port(address, 9080))));
         set.extend(self.node_id.map(|id| format!("node.id={id}")));
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_")).collect();
-        let sources = Sources { set, variables, file: self.config.clone() };
+        let kafka = self.kafka.as_ref().map(|address| with_port(address, 9092));
+        let sources = Sources { kafka, set, variables, file: self.config.clone() };
         Settings::load(&sources).map_err(|error| Error::Usage(error.to_string()))
     }
+}
+
+/// Adds the default port to a bare IP address.
+fn with_port(address: &str, port: u16) -> String {
+    address.parse().map_or_else(|_| address.to_owned(), |ip| std::net::SocketAddr::new(ip, port).to_string())
 }
 
 /// Returns the description of an option from its definition.
@@ -100,7 +109,8 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         .map_err(|error| Error::Usage(error.to_string()))?;
     let join = (!command.join.is_empty()).then(|| format!("cluster.join={}", command.join.join(",")));
     let token = command.join_token.map(|token| format!("cluster.join.token={token}"));
-    let settings = command.options.settings_with(join.into_iter().chain(token).collect())?;
+    let postgres = command.postgres.map(|address| format!("postgres.listener={address}"));
+    let settings = command.options.settings_with(join.into_iter().chain(token).chain(postgres).collect())?;
     raise_file_limit();
     let data_dir = settings.data_dir.clone();
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
@@ -109,6 +119,9 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         writeln!(out, "kafka {address}")?;
     }
     writeln!(out, "cluster {}", node.bound().cluster)?;
+    if let Some(address) = node.bound().postgres {
+        writeln!(out, "postgres {address}")?;
+    }
     // Scripts wait for this line, so it comes last.
     writeln!(out, "http {}", node.bound().http)?;
     out.flush()?;

@@ -26,6 +26,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
     )
     .falls_back(),
     ConfigDef::new(
+        "broker.session.timeout.ms",
+        Int,
+        "2000",
+        "Milliseconds without a heartbeat after which the controller fences a node and moves its partitions. A higher value tolerates longer pauses and delays the failover from a lost machine; an ended process is noticed earlier. Set it on all nodes.",
+    )
+    .min(1000),
+    ConfigDef::new(
         "cluster.advertised.listener",
         Text,
         "",
@@ -35,7 +42,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.join",
         List,
         "",
-        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it.",
+        "HOST:PORT of the cluster.listener of a member, or of several, separated by commas. A node without data joins their cluster at its first start. Later starts do not need it. If all nodes start empty with the same list, the first one in it forms the cluster.",
     ),
     ConfigDef::new(
         "cluster.join.token",
@@ -77,7 +84,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "http.listener",
         Text,
         "127.0.0.1:9080",
-        "HOST:PORT of the HTTP listener: API, schema registry, metrics and health.",
+        "HOST:PORT of the HTTP listener: console, API, schema registry, metrics and health. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix listener.name.http.ssl. apply to it alone, also on localhost.",
     ),
     ConfigDef::new(
         "listener.security.protocol.map",
@@ -184,7 +191,12 @@ const NODE_CONFIGS: &[ConfigDef] = &[
 
 /// All options of a node that are not broker options.
 pub fn of_node() -> impl Iterator<Item = &'static ConfigDef> {
-    NODE_CONFIGS.iter().chain(TLS_CONFIGS).chain(super::access::ACCESS_CONFIGS)
+    NODE_CONFIGS
+        .iter()
+        .chain(TLS_CONFIGS)
+        .chain(super::access::ACCESS_CONFIGS)
+        .chain(super::http::CONFIGS)
+        .chain(super::postgres::CONFIGS)
 }
 
 /// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options under their broker

@@ -4,6 +4,8 @@ use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::groups::CoordinatorGroups;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
+use crate::kinds::sql::queries::Queries;
+use crate::kinds::sql::saved_views::QuorumViews;
 use crate::kinds::sql::segments;
 use crate::kinds::tier::Cold;
 use async_trait::async_trait;
@@ -15,7 +17,7 @@ use millstream_sql::system_rows::{
 };
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error, Host, secret};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -30,6 +32,7 @@ pub struct System {
     /// Source of the remote segments.
     pub cold: Cold,
     pub connectors: Arc<Connectors>,
+    pub queries: Arc<Queries>,
 }
 
 type Row = Map<String, Value>;
@@ -51,6 +54,8 @@ impl SystemTables for System {
                 let row = |one| super::materialized_views::system_row(&self.host, &one).map(Row::from);
                 Ok(self.host.deployments().into_iter().filter_map(row).collect())
             }
+            SystemTable::Views => Ok(QuorumViews(self.log.quorum.clone()).rows().map(Row::from).collect()),
+            SystemTable::Queries => Ok(self.queries.rows().into_iter().map(Row::from).collect()),
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule)),
         }
     }
@@ -95,6 +100,7 @@ impl System {
                     leader_epoch: detail.leader_epoch,
                     replicas: ids(&state.replicas),
                     isr: ids(&state.isr),
+                    elr: ids(&state.elr),
                     log_start: detail.log_start,
                     high_watermark: detail.high_watermark,
                     local_bytes: detail.bytes,
@@ -110,7 +116,10 @@ impl System {
         let mut rows = Vec::new();
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
+                let handle = self.log.partitions.get(TopicPartition::new(topic.id, index));
+                let followers = handle.map(|handle| handle.followers()).unwrap_or_default();
                 rows.extend(partition.replicas.iter().map(|node| {
+                    let follower = followers.iter().find(|one| one.broker == *node && one.log_end != Offset::NONE);
                     Row::from(ReplicaRow {
                         topic: topic.name.to_string(),
                         partition: index.0,
@@ -118,6 +127,9 @@ impl System {
                         is_leader: partition.leader == *node,
                         in_sync: partition.isr.contains(node),
                         alive: image.is_alive(*node),
+                        lag_records: follower.map(|follower| follower.lag_records),
+                        lag_bytes: follower.map(|follower| follower.lag_bytes),
+                        lag_seconds: follower.and_then(|follower| follower.lag).map(|lag| lag.as_secs_f64()),
                     })
                 }));
             }
