@@ -139,6 +139,10 @@ impl Testbed {
 
     fn inject(&mut self, fault: &Fault, meanwhile: impl FnOnce(&Self)) {
         eprintln!("{fault:?}");
+        for workload in &mut self.workloads {
+            workload.observe();
+            workload.history.is_outage = matches!(fault, Fault::Kill(victims) if victims.len() > 1);
+        }
         match fault {
             Fault::Kill(victims) => {
                 victims.iter().for_each(|victim| self.nodes[*victim].kill());

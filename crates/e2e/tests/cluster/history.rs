@@ -21,6 +21,8 @@ pub struct History {
     last_read: BTreeMap<i64, i64>,
     /// Number of rounds of each producer that has ended.
     rounds: BTreeMap<String, u64>,
+    /// Set while several nodes are down at once. The consumer of franz-go then reports refused connections and goes on.
+    pub is_outage: bool,
     /// Violations that show without the final log.
     pub violations: Vec<String>,
 }
@@ -32,7 +34,10 @@ pub fn position(line: &Value) -> Position {
 impl History {
     pub fn add(&mut self, line: &Value) {
         let text = |name: &str| line[name].as_str().map(str::to_owned);
-        self.violations.extend(text("error").map(|error| format!("error in the application: {error}")));
+        let is_expected =
+            |error: &str| self.is_outage && error.starts_with("consumer") && error.contains("unable to dial");
+        let error = text("error").filter(|error| !is_expected(error));
+        self.violations.extend(error.map(|error| format!("error in the application: {error}")));
         self.acked.extend(text("acked").map(|value| (position(line), value)));
         self.committed.extend(text("committed"));
         self.rounds.extend(text("done").zip(line["rounds"].as_u64()));
