@@ -19,7 +19,7 @@ use futures::{Stream, stream};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Runtime;
 use millstream_schema::{Decoder, SchemaType};
-use millstream_task::{Output, Topics};
+use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -108,7 +108,8 @@ impl Follower {
             self.add_partitions().await?;
             let (partition, records) = match next_records(&mut self.current) {
                 Some(records) => (0, records),
-                None => self.read().await?,
+                // The partitions of a deleted topic report only that they are closed.
+                None => self.read().await.map_err(|error| self.current_topic().err().unwrap_or(error))?,
             };
             let outcome = self.program.run(&mut self.maker, &records, partition);
             let mut outcome = outcome.map_err(|error| Error::Invalid { reason: error.message })?;
@@ -120,11 +121,14 @@ impl Follower {
         }
     }
 
+    fn current_topic(&self) -> Result<TopicView, Error> {
+        let deleted = || Error::Log { kind: ErrorKind::NotFound, message: format!("{:?} was deleted", self.topic()) };
+        self.topics.topic(self.topic()).filter(|topic| Some(topic.id) == self.topic_id).ok_or_else(deleted)
+    }
+
     /// Starts a view with its snapshot, and any other partition at its first record.
     async fn add_partitions(&mut self) -> Result<(), Error> {
-        let Some(topic) = self.topics.topic(self.topic()).filter(|topic| Some(topic.id) == self.topic_id) else {
-            return Err(Error::Log { kind: ErrorKind::NotFound, message: format!("{:?} was deleted", self.topic()) });
-        };
+        let topic = self.current_topic()?;
         if self.positions.is_empty() && self.delivered.is_some() {
             let Snapshot { entries, next } =
                 self.context.materialized.read(&self.context, &topic, &[], usize::MAX).await?;

@@ -13,6 +13,7 @@ mod functions;
 mod harness;
 mod json;
 mod limits;
+mod materialized;
 mod memory;
 mod outputs;
 mod postgres;

@@ -7,7 +7,7 @@ use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 
-fn deployment(spec: &StreamSpec) -> Deployment {
+pub fn deployment(spec: &StreamSpec) -> Deployment {
     Deployment {
         key: DeploymentKey { kind: DeploymentKind::Stream, name: spec.name.clone() },
         generation: 1,

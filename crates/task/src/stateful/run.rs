@@ -86,6 +86,10 @@ impl Runner {
     ) -> Result<Infallible, Halt> {
         let topics = self.context.topics.as_ref();
         let names: Vec<String> = plan.inputs.iter().map(|input| input.topic.clone()).collect();
+        if let Some(name) = names.iter().find(|name| store.is_some() && topics.topic(name).is_none()) {
+            let message = format!("the input topic {name:?} was deleted while it was read: create it, then reset");
+            return Err(Error::new(ErrorKind::NotFound, message).into());
+        }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
         let store = tokio::select! {
             biased;

@@ -144,7 +144,6 @@ impl StatefulTask<'_> {
             has_moved = true;
             if let Some(error) = self.process(at, batch).await? {
                 self.commit(true).await?;
-                self.cursors[at].outlet.progress.note(|task| task.state = State::Failed);
                 return Err(Halt::Failed(error));
             }
             let cursor = &self.cursors[at];
