@@ -4,11 +4,15 @@ pub(crate) mod advertised;
 mod core;
 mod following;
 pub(crate) mod http;
+mod http_listeners;
+#[cfg(feature = "sql")]
+mod postgres;
 mod workers;
 
 use self::core::Core;
 use self::following::{DynamicListener, Following};
 use self::http::HttpServing;
+use self::http_listeners::HttpListeners;
 use self::workers::Parts;
 use crate::cluster::{HomeFinder, HomeNode, Links};
 use crate::settings::ListenerLimits;
@@ -21,7 +25,6 @@ use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 
 /// Longest time for a connection to finish its current request when the node stops.
 const CONNECTIONS_LIMIT: Duration = Duration::from_secs(5);
@@ -37,6 +40,8 @@ pub struct Bound {
     pub http: SocketAddr,
     /// Address for the other nodes of the cluster.
     pub cluster: SocketAddr,
+    /// Address for PostgreSQL's clients, unless that listener is off.
+    pub postgres: Option<SocketAddr>,
 }
 
 pub struct Node {
@@ -68,9 +73,10 @@ impl Node {
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let places = ConnectionQuota::new(settings.connection_limits(files)?);
         let (listeners, doors) = bind(&runtime, &settings, &places).await?;
-        let http = TcpListener::bind(settings.http).await;
-        let http = http.map_err(|source| Error::Http { address: settings.http, source })?;
-        let http_address = http.local_addr().map_err(|source| Error::Http { address: settings.http, source })?;
+        let http = HttpListeners::bind(&runtime, &settings).await?;
+        let http_address = http.address;
+        #[cfg(feature = "sql")]
+        let postgres = postgres::Listener::bind(&runtime, &settings, files).await?;
         let metrics = Metrics::new();
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
@@ -96,7 +102,12 @@ impl Node {
             .map(|listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone()))
             .collect();
         let finder = HomeFinder { quorum: core.quorum.clone(), client: links.client.clone(), runtime: runtime.clone() };
+        #[cfg(feature = "sql")]
+        let sessions = postgres::Sessions::new(&core, &settings, finder.clone())?;
         let parts = Parts {
+            #[cfg(feature = "sql")]
+            postgres: sessions.clone(),
+            access: core.access("http", &runtime, &settings)?,
             core: core.clone(),
             settings,
             metrics,
@@ -108,9 +119,13 @@ impl Node {
         let (home, routers) = HomeNode::start(&core.quorum, &runtime, create)?;
         let http = http::serve(&runtime, http, &routers, files);
         links.services.serve_http(Box::new(http.for_nodes(&routers)));
+        #[cfg(feature = "sql")]
+        let postgres = sessions.serve(postgres, &links);
+        #[cfg(not(feature = "sql"))]
+        let postgres = None;
         core.announce().await?;
         millstream_telemetry::loggers::node_started();
-        let bound = Bound { kafka: addresses, http: http_address, cluster: links.bound };
+        let bound = Bound { kafka: addresses, http: http_address, cluster: links.bound, postgres };
         Ok(Self { runtime, core, home, serving, http, bound })
     }
 
