@@ -5,8 +5,8 @@ use super::syntax::{array, call, cast, is_null, item_name, null, sql_type, take,
 use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
-    TableWithJoins, VisitMut, VisitorMut, visit_expressions,
+    self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
+    TableWithJoins, VisitMut, Visitor, VisitorMut,
 };
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -59,12 +59,8 @@ impl VisitorMut for Simplifier<'_> {
 
 impl Simplifier<'_> {
     fn aggregates(&self, select: &Select) -> bool {
-        let is_aggregate = |expr: &Expr| {
-            let name = syntax::expr_name(expr).filter(|_| matches!(expr, Expr::Function(_)));
-            let found = name.is_some_and(|name| self.0.aggregate_functions().contains_key(&name));
-            if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        };
-        select.having.is_some() || visit_expressions(&select.projection, is_aggregate).is_break()
+        let mut finder = AggregateFinder { state: self.0, depth: 0 };
+        select.having.is_some() || ast::Visit::visit(&select.projection, &mut finder).is_break()
     }
 
     /// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated subqueries only if they
@@ -79,6 +75,32 @@ impl Simplifier<'_> {
         {
             *expr = call("max", [take(expr)]);
         }
+    }
+}
+
+/// Stops at the first aggregate function outside of subqueries.
+struct AggregateFinder<'a> {
+    state: &'a SessionState,
+    depth: usize,
+}
+
+impl Visitor for AggregateFinder<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, _query: &Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _query: &Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        let name = syntax::expr_name(expr).filter(|_| self.depth == 0 && matches!(expr, Expr::Function(_)));
+        let found = name.is_some_and(|name| self.state.aggregate_functions().contains_key(&name));
+        if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 }
 

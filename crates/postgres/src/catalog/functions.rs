@@ -8,7 +8,7 @@ use arrow::array::{Array, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
 use datafusion::catalog::{TableFunctionArgs, TableFunctionImpl, TableProvider};
-use datafusion::common::{Result, exec_err};
+use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility, lit,
@@ -189,6 +189,7 @@ struct Series(Arc<dyn TableFunctionImpl>);
 impl TableFunctionImpl for Series {
     fn call_with_args(&self, call: TableFunctionArgs<'_, '_>) -> Result<Arc<dyn TableProvider>> {
         let widened = call.exprs().iter().map(|argument| match argument {
+            Expr::Literal(value, _) if value.data_type().is_integer() && value.is_null() => Ok(lit(ScalarValue::Null)),
             Expr::Literal(value, _) if value.data_type().is_integer() => value.cast_to(&DataType::Int64).map(lit),
             other => Ok(other.clone()),
         });

@@ -81,7 +81,11 @@ impl Session<'_> {
                 (portal.prepared.clone(), columns, portal.result_formats.clone())
             }
         };
-        let Some(columns) = columns else { return self.writer.send(&NoData::new()) };
+        let Some(mut columns) = columns else { return self.writer.send(&NoData::new()) };
+        // The scale of a result can depend on the values, and JDBC rounds all later rows to the described one.
+        if prepared.types.contains(&Type::NUMERIC) {
+            columns.iter_mut().for_each(|column| column.modifier = -1);
+        }
         *prepared.described.lock() = Some(fingerprint(&columns));
         self.writer.send(&description(&columns, &formats)?)
     }

@@ -104,8 +104,19 @@ fn plain(data_type: &Type, text: &str) -> Option<String> {
         }
         Type::TIMESTAMPTZ if !text.contains(':') => Some(text.replacen(' ', " 00:00:00", 1)),
         Type::NUMERIC => without_exponent(text),
+        Type::INTERVAL => Some(text.split_whitespace().map(with_units).collect::<Vec<_>>().join(" ")),
         _ => Some(text.to_owned()),
     }
+}
+
+/// Rewrites the word `-1:30:00` of an interval as `-1 hours -30 minutes -00 seconds`.
+fn with_units(word: &str) -> String {
+    let (sign, unsigned) = (if word.starts_with('-') { "-" } else { "" }, word.trim_start_matches(['-', '+']));
+    if !word.contains(':') {
+        return format!("{sign}{unsigned}");
+    }
+    let parts = unsigned.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
+    parts.map(|(count, unit)| format!("{sign}{count} {unit}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Rewrites `1.5E-7` as `0.00000015`.

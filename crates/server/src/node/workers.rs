@@ -90,9 +90,9 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     #[cfg(feature = "sql")]
     let sql = {
         let (cluster, groups, cold) = (cluster.clone(), groups.clone(), core.cold.clone());
-        let (log, connectors) = (log.clone(), connectors.clone());
+        let (log, connectors, running) = (log.clone(), connectors.clone(), Arc::default());
         let system =
-            kinds::sql::System { cluster, groups, host: host.clone(), log, cold, connectors, queries: Arc::default() };
+            kinds::sql::System { cluster, groups, host: host.clone(), log, cold, connectors, queries: running };
         let (topics, schemas, metrics, queries) = (topics.clone(), schemas.clone(), metrics.clone(), queries.clone());
         let sql = kinds::sql::Parts { topics, schemas, system, host: host.clone(), metrics, queries };
         Some(parts.start_sql(runtime, sql)?)

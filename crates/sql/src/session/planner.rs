@@ -119,6 +119,14 @@ impl Planner {
                 right = Right::Describe;
             }
         }
+        // The planner would remove the ORDER BY of a view.
+        if state
+            .resolve_table_references(&statement)?
+            .iter()
+            .any(|name| self.session.views.query(name.table()).is_some())
+        {
+            state.config_mut().options_mut().sql_parser.enable_subquery_sort_elimination = false;
+        }
         let plan = logical(state, statement).await?;
         self.context.log.require_named(right)?;
         Ok(plan)

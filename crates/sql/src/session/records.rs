@@ -267,7 +267,11 @@ fn stored(text: &str) -> Vec<u8> {
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
-    Encoder::new().texts(field, column.as_ref()).map_err(|error| error.to_string())
+    let texts = Encoder::new().texts(field, column.as_ref()).map_err(|error| error.to_string())?;
+    if column.data_type().is_floating() && texts.iter().any(|text| text == Some("null")) {
+        return Err("NaN and infinity can't be written; replace them with a number or null".to_owned());
+    }
+    Ok(texts)
 }
 
 fn bytes(column: Option<&ArrayRef>, row: usize) -> Option<&[u8]> {

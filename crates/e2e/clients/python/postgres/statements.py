@@ -36,6 +36,7 @@ db.gives("SELECT id, t.x FROM items i CROSS JOIN LATERAL unnest(i.tags) AS t(x) 
 db.gives("SELECT id, count(tag) FROM items LEFT JOIN LATERAL unnest(tags) AS tag ON true GROUP BY 1 ORDER BY 1", [(1, 2), (2, 0), (3, 0)])
 
 db.fails("CREATE TABLE copy AS SELECT 1 / (id - 3) AS q FROM items", "22012")
+db.fails("CREATE TABLE copy AS SELECT 'NaN'::float8 AS q", "22000", "NaN")
 same(db.run("CREATE TABLE copy AS SELECT * FROM items").rowcount, 3)
 db.fails("CREATE TABLE copy AS SELECT 1 AS n", "42P07")
 db.run("CREATE TABLE IF NOT EXISTS copy AS SELECT 1 AS n")
@@ -46,7 +47,7 @@ db.lists("SELECT _key FROM latest(copy)", ["bob"])
 same(db.run("INSERT INTO copy (id) VALUES " + ", ".join(["(-1)"] * 1001)).rowcount, 1001)
 
 db.run("CREATE TABLE raw (_value text)")
-record = {"key": {"base64": "/wA="}, "value": {"lines": [{"n": 1}, {"n": 2}]}, "headers": {"from": "web"}, "timestamp": 1800000000000}
+record = {"key": {"base64": "/wA="}, "value": {"lines": [{"n": 1}, {"n": 2}]}, "headers": {"from": "web"}, "timestamp": 1700000000000}
 http("/v1/topics/raw/records", {"records": [record]})
 db.gives("SELECT line->>'n', h.name FROM raw, json_array_elements(_value->'lines') AS line, unnest(_headers) AS h ORDER BY 1", [("1", "from"), ("2", "from")])
 db.run("INSERT INTO raw SELECT * FROM raw")
@@ -64,7 +65,8 @@ db.fails("INSERT INTO raw (note) VALUES ('x')", "22000", "price")
 db.gives("SELECT price, blob, at, day, note FROM raw", [row])
 same(db.notices, ['records of "raw" that do not match its schema were left out: 2; they are in "raw$quarantine"'])
 
-db.run("CREATE VIEW named AS SELECT id, name FROM items WHERE name IS NOT NULL; CREATE VIEW top AS SELECT max(id) AS id FROM named")
+db.run("CREATE VIEW named AS SELECT id, name FROM items WHERE name IS NOT NULL ORDER BY id DESC; CREATE VIEW top AS SELECT max(id) AS id FROM named")
+db.lists("SELECT * FROM named", [3, 1])
 db.lists("WITH items AS (SELECT 7 AS id) SELECT id FROM top", [3])
 db.fails("CREATE OR REPLACE VIEW named AS SELECT id FROM top", "22000", "reads itself")
 for taken in ["VIEW named AS SELECT 1", "VIEW items AS SELECT 1", "TABLE named (a int)", "STREAM named AS SELECT id FROM items"]:

@@ -54,7 +54,8 @@ impl Statements {
 
     /// Creates a stream or a materialized view.
     pub(super) async fn deploy(&self, client: &Client, sql: &str) -> Result<Created, Error> {
-        let created = self.streams.create(client, sql).await?;
+        let spec = client.session.create_stream_spec(sql).await?;
+        let created = self.streams.create(client, sql, spec).await?;
         if !created.existed {
             client.caller.changed(&stream_tag("CREATE", created.is_view), &format!("stream:{}", created.name));
         }

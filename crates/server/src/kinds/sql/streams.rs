@@ -62,8 +62,7 @@ pub(super) fn schemas_failed(error: SchemasError) -> TaskError {
 
 impl Streams {
     /// Runs one `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
-    pub async fn create(&self, client: &Client, sql: &str) -> Result<Created, TaskError> {
-        let spec = client.session.create_stream_spec(sql).await?;
+    pub async fn create(&self, client: &Client, sql: &str, spec: StreamSpec) -> Result<Created, TaskError> {
         let _alone = self.changing.lock().await;
         client.require_new_stream(&spec, self.host.deployment(&key_of(&spec.name)).as_ref())?;
         if spec.view.is_some() {
