@@ -1,11 +1,19 @@
 //! Names for columns that repeat in a SELECT list. PostgreSQL accepts `SELECT at, at::date`; DataFusion refuses it, because
 //! both columns have the name `at`.
 
+use crate::functions::LABEL;
+use crate::rows_of_arrays::call_with;
 use crate::statement::identifier;
+use crate::syntax::normalized;
 use datafusion::error::DataFusionError;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor, Value, VisitMut,
+    VisitorMut,
+};
 use std::collections::HashSet;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
 
 /// Returns whether a statement was refused because names repeat.
 pub(crate) fn is_repeated_name(error: &DataFusionError) -> bool {
@@ -89,5 +97,67 @@ fn name(expr: &Expr) -> (String, bool) {
     match column {
         Some(column) => (identifier(&column.value, column.quote_style.is_some()), true),
         None => (expr.to_string(), false),
+    }
+}
+
+/// Returns whether a statement was refused because groups, aggregates or window functions have equal names.
+pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
+    let message = error.strip_backtrace();
+    ["duplicate unqualified field name", "Windows require unique"].iter().any(|words| message.contains(words))
+}
+
+/// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table of a JSON operator.
+/// Without that, `max(id)` and `max(id::text)` have one name.
+pub(crate) fn label_expressions(statement: &mut Statement) {
+    match statement {
+        Statement::Explain(explain) => label_expressions(&mut explain.statement),
+        Statement::Statement(sql) => {
+            let ControlFlow::Continue(()) = sql.visit(&mut Labeler);
+        }
+        _ => {}
+    }
+}
+
+struct Labeler;
+
+impl VisitorMut for Labeler {
+    type Break = Infallible;
+
+    /// Keeps the labels out of the names of the result.
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr) = item
+                && !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+            {
+                *item =
+                    SelectItem::ExprWithAlias { alias: Ident::with_quote('"', expr.to_string()), expr: expr.clone() };
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
+        let label = match &*expr {
+            Expr::Cast { expr, data_type, .. } if !matches!(**expr, Expr::Value(_)) => {
+                Some(format!("{} {data_type}", json_table(expr, false).unwrap_or_default()))
+            }
+            Expr::BinaryOp { left, op: BinaryOperator::LongArrow, .. } => json_table(left, true),
+            _ => None,
+        };
+        if let Some(label) = label {
+            let value = std::mem::replace(expr, Expr::value(Value::Null));
+            *expr = call_with(LABEL, [value, Expr::value(Value::SingleQuotedString(label))]);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Returns the table of the column at the start of a chain of JSON operators.
+fn json_table(expr: &Expr, is_in_chain: bool) -> Option<String> {
+    match expr {
+        Expr::Nested(inner) => json_table(inner, is_in_chain),
+        Expr::BinaryOp { left, op: BinaryOperator::Arrow, .. } => json_table(left, true),
+        Expr::CompoundIdentifier(path) if is_in_chain => path.iter().nth_back(1).map(normalized),
+        _ => None,
     }
 }

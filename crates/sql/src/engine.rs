@@ -3,7 +3,7 @@
 use crate::admission::Admission;
 use crate::bounded::{Bounds, bounded, constant_bytes_max, watch_joins};
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
-use crate::column_names::{is_repeated_name, number_columns};
+use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
 use crate::counters::Counters;
 use crate::guarded::{ROWS_OF_ENDS, guarded, reads_ends};
 use crate::limits::{CONSTANTS_BYTES_MAX, ROWS_TOGETHER_MAX, SMALL_ROWS_TOGETHER_MAX, THREADS_MAX};
@@ -255,14 +255,17 @@ async fn start(state: SessionState, sql: &str, context: &Arc<Context>) -> Result
 }
 
 pub(crate) async fn logical(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan, DataFusionError> {
-    let logical = match state.statement_to_plan(statement.clone()).await {
-        Err(error) if is_repeated_name(&error) => {
-            number_columns(&mut statement);
-            state.statement_to_plan(statement).await?
-        }
-        planned => planned?,
-    };
-    crate::lateral::rewrite(logical)
+    crate::syntax::rewrite(&mut statement)?;
+    let mut planned = state.statement_to_plan(statement.clone()).await;
+    if planned.as_ref().is_err_and(is_repeated_name) {
+        number_columns(&mut statement);
+        planned = state.statement_to_plan(statement.clone()).await;
+    }
+    if planned.as_ref().is_err_and(needs_labels) {
+        label_expressions(&mut statement);
+        planned = state.statement_to_plan(statement).await.or(planned);
+    }
+    crate::subqueries::rewrite(crate::lateral::rewrite(planned?)?)
 }
 
 pub(crate) async fn physical(

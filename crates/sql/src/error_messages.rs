@@ -51,6 +51,14 @@ fn of_ref(error: &DataFusionError, around: &ErrorContext<'_>) -> Error {
             let reason = reason.lines().next().unwrap_or_default().to_owned();
             Error::Memory { limit: around.memory_bytes_max, reason }
         }
+        DataFusionError::NotImplemented(reason)
+            if ["Subquery(", "Exists(", "OuterReferenceColumn("].iter().any(|node| reason.contains(node)) =>
+        {
+            crate::statement::refused(
+                "this form of subquery",
+                "write it as a join; DISTINCT ON selects one row per key",
+            )
+        }
         DataFusionError::NotImplemented(reason) => {
             let mut what = reason.trim_end_matches('.');
             while let Some(rest) = [" supported", " yet", " not", " is"].iter().find_map(|word| what.strip_suffix(word))

@@ -3,20 +3,25 @@
 mod age;
 mod arithmetic;
 mod comparison;
+mod decimal_text;
 mod difference;
+mod interval_product;
 mod json_members;
 mod json_order;
 mod json_path;
 mod json_values;
+mod label;
 mod modulo;
 mod percentile_disc;
 mod postgres_semantics;
 mod sum;
 mod template;
+mod time_zone;
 mod to_char;
 mod widened;
 
 pub(crate) use json_members::parse_json_once;
+pub(crate) use label::LABEL;
 
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
@@ -43,6 +48,9 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(age::Age::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(modulo::Mod::new())))?;
+    state.register_udf(Arc::new(ScalarUDF::new_from_impl(label::Label::new())))?;
+    state.register_udf(Arc::new(ScalarUDF::new_from_impl(time_zone::AtTimeZone::new())))?;
+    state.register_expr_planner(Arc::new(interval_product::IntervalProduct::new()))?;
     for function in json_values::JsonValues::all() {
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }

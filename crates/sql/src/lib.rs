@@ -30,6 +30,8 @@ mod rows_of_arrays;
 mod session;
 mod statement;
 mod stream;
+mod subqueries;
+mod syntax;
 mod system;
 mod topic;
 mod view;

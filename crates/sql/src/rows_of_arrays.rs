@@ -115,7 +115,11 @@ fn known(name: &ObjectName) -> Option<String> {
 }
 
 fn unnest(list: Expr) -> Expr {
-    call("unnest", vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(list))])
+    call_with("unnest", [list])
+}
+
+pub(crate) fn call_with(name: &str, args: impl IntoIterator<Item = Expr>) -> Expr {
+    call(name, args.into_iter().map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg))).collect())
 }
 
 fn call(name: &str, args: Vec<FunctionArg>) -> Expr {

@@ -123,7 +123,7 @@ pub(crate) fn parse_query(sql: &str) -> Result<Statement, Error> {
 }
 
 /// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many copies of a row.
-fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
+pub(crate) fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
     let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
     let keywords: Vec<Keyword> =
         solid.map(|token| if let Token::Word(word) = token { word.keyword } else { Keyword::NoKeyword }).collect();

@@ -33,11 +33,15 @@ fn aligned<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> 
     let sides: Vec<&Expr> = sides.into_iter().collect();
     let types = sides.iter().map(|side| side.get_type(schema).ok()).collect::<Option<Vec<_>>>()?;
     let has = |is: fn(&DataType) -> bool| types.iter().any(is);
+    let is_exact = sides.iter().zip(&types).any(|(side, of_side)| needs_exact_number(side, of_side));
     let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(is_json) && has(DataType::is_numeric) {
-        match sides.iter().zip(&types).any(|(side, of_side)| needs_exact_number(side, of_side)) {
+        match is_exact {
             true => |side, of_side| is_json(of_side).then(|| exact_number(side)),
             false => |side, of_side| is_json(of_side).then(|| float(side)).or_else(|| decimal_to_float(side, of_side)),
         }
+    } else if has(DataType::is_integer) && !is_exact && sides.iter().any(|side| is_json_text(side)) {
+        // DataFusion casts the text to the integer's type, which fails for 2.5.
+        |side, _| is_json_text(side).then(|| cast(side.clone(), DataType::Float64))
     } else if has(DataType::is_floating) && has(DataType::is_decimal) {
         decimal_to_float
     } else if has(|side| matches!(side, DataType::Timestamp(..))) {
@@ -54,6 +58,15 @@ fn aligned<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> 
         .iter()
         .any(Option::is_some)
         .then(|| converted.into_iter().zip(sides).map(|(new, old)| new.unwrap_or_else(|| old.clone())).collect())
+}
+
+fn is_json_text(side: &Expr) -> bool {
+    match side {
+        Expr::Alias(alias) => is_json_text(&alias.expr),
+        Expr::ScalarFunction(call) if call.name() == super::LABEL => call.args.first().is_some_and(is_json_text),
+        Expr::ScalarFunction(call) => call.name() == "json_as_text",
+        _ => false,
+    }
 }
 
 /// DataFusion casts the other side to a decimal with 15 places, in which 385379.58 is 385379.580000000016298.

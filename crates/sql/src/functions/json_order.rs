@@ -29,9 +29,14 @@ pub(super) fn float(json: &Expr) -> Expr {
     read(&json_get_float_udf(), json)
 }
 
+/// Reads a JSON number without a fraction as BIGINT.
+pub(super) fn integer(json: &Expr) -> Expr {
+    read(&json_get_int_udf(), json)
+}
+
 /// Reads a JSON number as a decimal, which holds every BIGINT.
 pub(super) fn exact_number(json: &Expr) -> Expr {
-    let numbers = [read(&json_get_int_udf(), json), float(json)];
+    let numbers = [integer(json), float(json)];
     coalesce(numbers.map(|number| cast(number, DataType::Decimal128(38, 12))).to_vec())
 }
 

@@ -1,8 +1,9 @@
 //! Rewrites expressions whose semantics differ between DataFusion and PostgreSQL. Runs before type coercion.
 
 use super::comparison::{comparison, with_seconds};
+use super::decimal_text::decimal_text;
 use super::difference::part_of_difference;
-use super::json_order::{exact_number, float, is_json};
+use super::json_order::{exact_number, float, integer, is_json};
 use super::template::Template;
 use super::{json_values, modulo};
 use crate::Error;
@@ -158,6 +159,15 @@ fn rounded(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
         // The cast of a column with results of `->` would read only its integers, or only its other numbers.
         let number = if to.is_floating() { float(expr) } else { exact_number(expr) };
         return rounded(&number, to, schema).or(Some(number));
+    }
+    if matches!(to, DataType::Decimal128(_, 0..)) {
+        return match expr.get_type(schema).ok()? {
+            DataType::Float64 => Some(decimal_text(expr.clone())),
+            json if is_json(&json) => {
+                Some(coalesce(vec![cast(integer(expr), DataType::Utf8), decimal_text(float(expr))]))
+            }
+            _ => None,
+        };
     }
     if !to.is_integer() {
         return None;

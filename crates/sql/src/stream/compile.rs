@@ -5,7 +5,7 @@ use super::spec::StreamSpec;
 use super::wildcard;
 use crate::guard::{check_depth, tokens};
 use crate::query::Context;
-use crate::statement::{parse, refused};
+use crate::statement::{check_set_operations, parse, refused};
 use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
 use crate::view::compile::Census;
@@ -78,7 +78,9 @@ pub(crate) async fn logical(
     context: &Context,
     is_view: bool,
 ) -> Result<LogicalPlan, Error> {
-    check_depth(&tokens(query)?)?;
+    let tokens = tokens(query)?;
+    check_depth(&tokens)?;
+    check_set_operations(&tokens)?;
     let mut statement = parse(query)?;
     rows_of_arrays::rewrite(&mut statement)?;
     wildcard::narrow(&mut statement, context, is_view);
@@ -88,7 +90,7 @@ pub(crate) async fn logical(
             "write AS SELECT ... FROM topic",
         ));
     }
-    state.statement_to_plan(statement).await.map_err(|error| context.explain(error))
+    crate::engine::logical(state, statement).await.map_err(|error| context.explain(error))
 }
 
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {

@@ -6,6 +6,7 @@
     reason = "a test that fails panics, and a table is as wide as what it shows"
 )]
 
+mod analysis;
 mod busy;
 mod conditions;
 mod ends;

@@ -5,22 +5,22 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
-use datafusion::optimizer::{Optimizer, OptimizerContext};
-use std::sync::Arc;
+use datafusion::optimizer::Optimizer;
 
 /// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
 const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
 
 pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    let mut options = state.config_options().as_ref().clone();
+    let mut state = state.clone();
     // All subqueries must become joins.
-    options.optimizer.enable_physical_uncorrelated_scalar_subquery = false;
-    let analyzed = state.analyzer().execute_and_check(plan.clone(), &options, |_, _| {})?;
+    state.config_mut().options_mut().optimizer.enable_physical_uncorrelated_scalar_subquery = false;
+    let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;
     let rules = state.optimizers().iter().filter(|rule| rule.name() != SKIPPED_RULE).cloned().collect();
-    let context = OptimizerContext::new_with_config_options(Arc::new(options));
-    let optimized = Optimizer::with_rules(rules).optimize(analyzed, &context, |_, _| {})?;
+    // Generated names must not depend on other queries, because they can be part of the fingerprint.
+    state.mark_start_execution();
+    let optimized = Optimizer::with_rules(rules).optimize(analyzed, &state, |_, _| {})?;
     check(&optimized, check_no_subquery)?;
     Ok(optimized)
 }

@@ -156,6 +156,10 @@ impl Compiler<'_> {
     }
 
     fn set_event_time(&mut self, source: usize, time: &Expr) -> Result<()> {
+        if time.exists(|inner| Ok(changes_zone(inner)))? {
+            let instead = "leave out lateness, or use windows in UTC and convert them in a query over the view";
+            return Err(self.refuse("a local time as event time", instead));
+        }
         let first = self.event_times.entry(source).or_insert_with(|| time.clone());
         if first == time {
             return Ok(());
@@ -163,6 +167,13 @@ impl Compiler<'_> {
         let what = format!("a second event time for {:?} ({time} beside {first})", self.sources[source].topic);
         Err(self.refuse(&what, "use one time for all windows and joins of a topic, or leave out lateness"))
     }
+}
+
+/// A local time is ahead of the clock or behind it, and goes back when summer time ends.
+fn changes_zone(expr: &Expr) -> bool {
+    let Expr::ScalarFunction(call) = expr else { return false };
+    let zone = call.args.first().and_then(|zone| zone.as_literal()?.try_as_str()?);
+    call.name() == "timezone" && !zone.is_some_and(|zone| zone.eq_ignore_ascii_case("utc"))
 }
 
 /// Splits off the outermost function of a time, if its effect is bounded.

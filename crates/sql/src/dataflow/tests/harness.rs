@@ -79,7 +79,7 @@ impl Database {
         let context = self.engine.context();
         let (state, sql) = (self.engine.session(&context)?, sql.to_owned());
         let compiled = self.engine.runtime().compute.run(async move {
-            let plan = state.statement_to_plan(crate::statement::parse(&sql)?).await;
+            let plan = crate::engine::logical(&state, crate::statement::parse(&sql)?).await;
             plan.and_then(|plan| compile(&state, &plan, options)).map_err(|error| context.explain(error))
         });
         let program: Arc<Program> = Arc::new(compiled.await.unwrap()?);
