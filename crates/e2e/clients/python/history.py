@@ -6,6 +6,7 @@
 import itertools
 import sys
 import threading
+import time
 
 import lines
 
@@ -92,8 +93,13 @@ class KafkaPython:
         consumer = self.library.KafkaConsumer(bootstrap_servers=self.bootstrap, group_id=self.topic,
                                               auto_offset_reset="earliest", isolation_level="read_committed")
         consumer.subscribe([self.topic], listener=Listener())
-        for record in consumer:
-            write(read=record.value.decode(), partition=record.partition, offset=record.offset)
+        while True:
+            try:
+                for record in itertools.chain(*consumer.poll(1000).values()):
+                    write(read=record.value.decode(), partition=record.partition, offset=record.offset)
+            except self.library.errors.KafkaConnectionError as error:
+                write(error=f"consumer: unable to dial: {error!r}")
+                time.sleep(0.1)
 
 
 def produce(client, mode, ended, pause_s):
@@ -125,7 +131,7 @@ def workload(client, pause_ms):
     for mode in ("plain", "idempotent", "transactional"):
         threading.Thread(target=produce, name=mode, args=(client, mode, ended, int(pause_ms) / 1000), daemon=True).start()
     ended.wait()
-    threading.Event().wait(300)
+    time.sleep(300)
 
 
 def log(bootstrap, *topics):
