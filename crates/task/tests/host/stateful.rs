@@ -131,7 +131,8 @@ async fn start() -> (Node, Host, Arc<Counters>) {
 }
 
 async fn expect(node: &Node, expected: Value) {
-    until(&expected.to_string(), || {
+    // Each look reads the whole topic, so the steps are longer than those of `until`.
+    for _ in 0..2000 {
         let (records, mut counts) = (node.topics.records("out", 0), Counts::new());
         for (key, value) in records.keys.iter().zip(records.values.iter()) {
             match value {
@@ -139,9 +140,12 @@ async fn expect(node: &Node, expected: Value) {
                 None => counts.remove(&text(key)),
             };
         }
-        json!(counts) == expected
-    })
-    .await;
+        if json!(counts) == expected {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("the counts are not {expected} after 200 s");
 }
 
 async fn fails_with(host: &Host, words: &str) {
