@@ -25,7 +25,7 @@ impl Compiler<'_> {
         }
         let (grouping, windows) = self.grouping(&keys, input)?;
         let accumulators =
-            plan.aggr_expr.iter().map(|call| self.accumulator(call, input)).collect::<Result<Vec<_>>>()?;
+            plan.aggr_expr.iter().map(|call| self.accumulator(call, plan, input)).collect::<Result<Vec<_>>>()?;
         let below = self.inherit(input);
         let properties = Properties {
             is_append_only: grouping.is_final || (below.is_append_only && accumulators.is_empty()),
@@ -37,12 +37,12 @@ impl Compiler<'_> {
         Ok((Operator::Aggregate(aggregate::Aggregate { table: self.new_table(), grouping, accumulators }), properties))
     }
 
-    fn accumulator(&mut self, call: &Expr, input: usize) -> Result<Accumulator> {
+    fn accumulator(&mut self, call: &Expr, plan: &Aggregate, input: usize) -> Result<Accumulator> {
         let Expr::AggregateFunction(call) = unaliased(call) else {
             return Err(self.refuse(&call.to_string(), SUPPORTED));
         };
         let (schema, params) = (self.schema(input), &call.params);
-        let (function, arguments) = self.function(call, schema)?;
+        let (function, arguments) = self.function(call, plan)?;
         let is_distinct = params.distinct && !matches!(function, Function::First(_));
         Ok(Accumulator {
             function,
@@ -56,7 +56,8 @@ impl Compiler<'_> {
     }
 
     /// Returns the function of a call, and its sort keys followed by its value.
-    fn function(&self, call: &AggregateFunction, schema: &DFSchema) -> Result<(Function, Vec<Expr>)> {
+    fn function(&self, call: &AggregateFunction, plan: &Aggregate) -> Result<(Function, Vec<Expr>)> {
+        let schema: &DFSchema = plan.input.schema();
         let (name, order) = (call.func.name(), &call.params.order_by);
         let value = match call.params.args.as_slice() {
             [] => lit(true),
@@ -74,8 +75,10 @@ impl Compiler<'_> {
                     self.refuse(&format!("{name} without an order"), &format!("write {name}(x ORDER BY _offset)"))
                 );
             }
-            "first_value" => order.iter().cloned().chain([ascending]).collect(),
-            "last_value" => order.iter().map(SortExpr::reverse).chain([ascending]).collect(),
+            "first_value" => order.iter().cloned().chain(tie_breakers(call, plan)).chain([ascending]).collect(),
+            "last_value" => {
+                order.iter().map(SortExpr::reverse).chain(tie_breakers(call, plan)).chain([ascending]).collect()
+            }
             _ => return Err(self.refuse(&format!("the aggregate {name}"), SUPPORTED)),
         };
         Ok((Function::First(ordered_codec(&order, schema)?), order.into_iter().map(|sort| sort.expr).collect()))
@@ -96,6 +99,23 @@ impl Compiler<'_> {
 pub(super) fn ordered_codec(order: &[SortExpr], schema: &DFSchema) -> Result<Codec> {
     let field = |sort: &SortExpr| Ok((sort.expr.get_type(schema)?, SortOptions::new(!sort.asc, sort.nulls_first)));
     Codec::ordered(order.iter().map(field).collect::<Result<_>>()?)
+}
+
+/// Returns the values of the earlier calls with the same function and order, so that all of them choose the same row among
+/// rows that tie. DISTINCT ON depends on this.
+fn tie_breakers(call: &AggregateFunction, plan: &Aggregate) -> Vec<SortExpr> {
+    let mut values = Vec::new();
+    for other in &plan.aggr_expr {
+        let Expr::AggregateFunction(other) = unaliased(other) else { continue };
+        if other == call {
+            break;
+        }
+        let (ours, theirs) = (&call.params, &other.params);
+        if other.func.name() == call.func.name() && ours.order_by == theirs.order_by && ours.filter == theirs.filter {
+            values.extend(theirs.args.iter().map(|value| value.clone().sort(true, false)));
+        }
+    }
+    values
 }
 
 /// The group keys are unique, also without one of the two edges of a hopping window.

@@ -110,6 +110,13 @@ async fn join_that_multiplies_rows_fails_instead_of_exhausting_memory() {
 }
 
 #[tokio::test]
+async fn first_values_come_from_one_row_when_rows_tie() {
+    let mut view =
+        view("", "SELECT first_value(k ORDER BY _timestamp), first_value(n ORDER BY _timestamp) FROM a").await;
+    assert_eq!(after(&mut view, &[row("a", 1, 2), row("a", 2, 1)]), ["1 2"]);
+}
+
+#[tokio::test]
 async fn ratio_of_counts_waits_for_the_first_row() {
     let mut view = view("", "SELECT count(n) / count(*) FROM a").await;
     view.commit();
