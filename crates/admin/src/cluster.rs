@@ -1,7 +1,6 @@
 //! `/v1/cluster`: the nodes of the cluster.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::authorization::Need;
@@ -29,13 +28,8 @@ pub fn routes() -> Api {
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 
-async fn status(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<BrokerRow>> {
-    let mut rows = node.cluster.brokers();
-    // Every Kafka client learns the nodes too. The text about risks can name topics.
-    if !caller.may(Right::DescribeCluster) {
-        rows.iter_mut().filter(|row| !row.at_risk.is_empty()).for_each(|row| "yes".clone_into(&mut row.at_risk));
-    }
-    Json(rows)
+async fn status(State(node): State<Arc<Node>>) -> Json<Vec<BrokerRow>> {
+    Json(node.cluster.brokers())
 }
 
 async fn join_token(State(node): State<Arc<Node>>) -> Answer<Json<Value>> {

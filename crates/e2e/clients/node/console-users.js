@@ -97,6 +97,7 @@ async function walk(user) {
     loading.clear()
     await open(path)
     await page.locator('main').getByText(text).first().waitFor()
+    await page.locator('.mantine-Skeleton-root').first().waitFor({ state: 'detached' })
     // Buttons appear when the rights have loaded.
     do await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))))
     while (loading.size > 0)

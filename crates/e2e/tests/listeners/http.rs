@@ -99,6 +99,7 @@ fn all_requests(root: &Curl) -> Vec<String> {
     for (path, methods) in root.json(200, "GET /openapi.json")["paths"].as_object().unwrap() {
         let parts = path.split('/').map(|part| match part {
             "{verb}" => "pause",
+            "rights" => "rights?name=open",
             "{id}" | "{version}" | "{node}" => "1",
             _ if part.starts_with('{') => "secret",
             _ => part,
@@ -106,7 +107,8 @@ fn all_requests(root: &Curl) -> Vec<String> {
         let path = parts.collect::<Vec<_>>().join("/");
         for (method, operation) in methods.as_object().unwrap() {
             let media = operation["requestBody"]["content"].as_object().and_then(|content| content.values().next());
-            let body = media.map(|media| format!(" {}", media["example"]).replace("orders", "secret"));
+            let body = media
+                .map(|media| format!(" {}", media["example"]).replace("orders", "secret").replace("totals", "secret"));
             requests.push(format!("{} {path}{}", method.to_uppercase(), body.unwrap_or_default()));
         }
     }
@@ -227,8 +229,8 @@ fn a_thousand_wrong_passwords_are_throttled_and_lock_nobody_out() {
 
 #[test]
 fn a_forwarded_request_keeps_its_identity() {
-    let cluster = Cluster::start(2, &[USERS]);
-    let other = &cluster.nodes[1 - cluster.home(0)];
+    let cluster = Cluster::start(3, &[USERS]);
+    let other = &cluster.nodes[(cluster.home(0) + 1) % 3];
     Curl::user(other, "root").create_user("ann", "read-only");
     let forged = STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "password"}"#);
     let forged = format!("millstream-identity: {forged}");
