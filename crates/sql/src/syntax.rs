@@ -1,5 +1,7 @@
 //! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands differently.
 
+mod using;
+
 use crate::Error;
 use crate::rows_of_arrays::call_with;
 use crate::statement::{identifier, refused};
@@ -53,6 +55,10 @@ impl VisitorMut for Rewriter {
             *limit = query.fetch.take().map(|fetch| fetch.quantity.unwrap_or_else(one));
         }
         ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        using::rewrite(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {

@@ -113,3 +113,18 @@ async fn views_accept_and_refuse_what_queries_do() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn using_merges_the_columns_of_both_sides() {
+    check(&[
+        ("id v FROM t a JOIN t b USING (id) WHERE id = 1", "1"),
+        ("* FROM (SELECT id v FROM t) z LEFT JOIN (SELECT n v FROM t) a USING (v) ORDER BY v", "1 2 10"),
+        ("* FROM (SELECT id v FROM t) a FULL JOIN (SELECT n v FROM t) b USING (v) ORDER BY v", "1 2 3 10 null"),
+        ("id v FROM (SELECT 1 id) a RIGHT JOIN t USING (id) ORDER BY id DESC", "10 2 1"),
+        ("id v FROM (SELECT 7 id) a FULL JOIN t USING (id) WHERE id > 2 GROUP BY id ORDER BY id", "7 10"),
+        ("c.n v FROM (SELECT 7 id) a FULL JOIN t USING (id) JOIN t c USING (id) WHERE id = 10", "3"),
+    ])
+    .await;
+    let error = raw().await.fails("SELECT * FROM raw a NATURAL FULL JOIN raw b").await;
+    assert!(error.to_string().contains("with ON"), "{error}");
+}
