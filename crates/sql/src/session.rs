@@ -9,6 +9,7 @@ mod planner;
 mod records;
 mod saved_views;
 mod show;
+mod typed_values;
 mod words;
 
 pub use access::{Access, Right};
@@ -83,14 +84,22 @@ impl Session {
         let inferred = self.start(Request { sql, ..request }, Goal::ParameterTypes).await?.schema();
         let mut types: Vec<DataType> = inferred.fields().iter().map(|field| field.data_type().clone()).collect();
         if let Some(insert) = insert.filter(|insert| self.access.may(Right::Write, &insert.topic)) {
-            let columns = records::column_types(&insert, self.engine.schemas().as_ref())?;
+            let columns = records::target_columns(&insert, self.engine.schemas().as_ref())?;
             for (parameter, column) in parameters::in_values(&insert.query)? {
                 if let (Some(inferred), Some(column)) = (types.get_mut(parameter), columns.get(column)) {
-                    inferred.clone_from(column);
+                    inferred.clone_from(column.data_type());
                 }
             }
         }
         Ok(types)
+    }
+
+    /// Returns the query that gives the rows of an `INSERT`.
+    ///
+    /// # Errors
+    /// A column does not exist, or the rows are malformed.
+    pub fn insert_query(&self, insert: &Insert) -> Result<String, Error> {
+        typed_values::rewrite(&insert.query, &records::target_columns(insert, self.engine.schemas().as_ref())?)
     }
 
     /// Checks that the query of a new view can be planned, and that the view does not read itself.

@@ -64,8 +64,7 @@ impl Parts {
 /// Creates the task host and the API. The deployed tasks do not run yet.
 pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let Parts { access, core, settings, metrics, environment, peers, home, .. } = parts;
-    let tasks = runtime.tasks.child();
-    let runtime = &Runtime { tasks: tasks.clone(), ..runtime.clone() };
+    let runtime = &Runtime { tasks: runtime.tasks.child(), ..runtime.clone() };
     let log = core.topics(runtime);
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
     let store: Arc<dyn DeploymentStore> = Arc::new(QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks));
@@ -121,5 +120,5 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         home: home.clone(),
         hosts: super::http::hosts(settings),
     };
-    Ok(Workers { host, routers: Routers::new(&Arc::new(api)), tasks, queries })
+    Ok(Workers { host, routers: Routers::new(&Arc::new(api)), tasks: runtime.tasks.clone(), queries })
 }

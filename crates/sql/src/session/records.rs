@@ -29,11 +29,11 @@ pub fn table_schema(topic: &str, columns: &Schema) -> Result<Option<String>, Err
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| json_schema(topic, &Schema::new(fields))))
 }
 
-/// Returns the types of the columns to which the values of a row go.
-pub(super) fn column_types(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec<DataType>, Error> {
+/// Returns the columns to which the values of a row go.
+pub(super) fn target_columns(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec<FieldRef>, Error> {
     let layout = Layout::of(&insert.topic, Rows::Good, schemas)?;
     let targets = if insert.columns.is_empty() { value_columns(&layout) } else { named(&layout, &insert.columns)? };
-    Ok(targets.into_iter().map(|index| layout.schema.field(index).data_type().clone()).collect())
+    Ok(targets.into_iter().map(|index| layout.schema.fields()[index].clone()).collect())
 }
 
 /// Converter of the rows of one statement.

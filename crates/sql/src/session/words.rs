@@ -132,6 +132,11 @@ impl<'a> Words<'a> {
         Ok(self.text[first.at..].to_owned())
     }
 
+    /// Returns the byte offset of the next token.
+    pub(super) fn offset(&self) -> usize {
+        self.tokens.get(self.next).map_or(self.text.len(), |placed| placed.at)
+    }
+
     fn peek(&self) -> Option<&Token> {
         self.tokens.get(self.next).map(|placed| &placed.token)
     }

@@ -93,3 +93,7 @@ db.lists("SHOW TOPICS", ["copy", "items", "odd", "raw"])
 asked = {"query": "SELECT id FROM items WHERE name = $1 AND id > $2 AND id = ANY($3) LIMIT $4", "parameters": ["it's", -1.5, [1, 3], 5]}
 same(json.loads(http("/v1/sql", asked)), {"id": 3})
 db.fails("SELECT $1", "22000", "$1 has no value")
+
+db.run("CREATE TABLE typed (code text, n bigint, price numeric(30, 10), at timestamptz)")
+db.run("INSERT INTO typed VALUES ('007', 9007199254740993, 19999999.99, '2026-01-02 00:00:00'), (8, -1.0, 1 + 1, now())")
+db.gives("SELECT code, n, price FROM typed ORDER BY code", [("007", 9007199254740993, Decimal("19999999.99")), ("8", -1, 2)])

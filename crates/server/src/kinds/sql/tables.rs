@@ -17,7 +17,8 @@ impl Statements {
     pub(super) async fn insert(&self, client: &Client, request: &Request, insert: &Insert) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(&insert.topic))?;
         let topic = self.writable(&insert.topic)?;
-        let mut rows = self.rows(client, request, &insert.query).await?;
+        let query = client.session.insert_query(insert)?;
+        let mut rows = self.rows(client, request, &query).await?;
         let writer = RecordWriter::new(insert, &rows.schema, self.streams.schemas.as_ref())?;
         let records = self.writes.collect(&mut rows, writer, topic.partitions, &topic.configs).await?;
         let count = self.writes.commit(&topic, records).await?;
