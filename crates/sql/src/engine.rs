@@ -153,6 +153,11 @@ impl Engine {
         self.materialized.deployments.get_or_init(|| deployments);
     }
 
+    /// Makes queries refuse the views that have failed on `host`.
+    pub fn watch_failures(&self, host: millstream_task::Host) {
+        self.materialized.host.get_or_init(|| host);
+    }
+
     pub(crate) fn topics(&self) -> Arc<dyn Topics> {
         self.config.topics.clone()
     }

@@ -6,6 +6,7 @@
 pub(crate) mod compile;
 mod encoding;
 mod follow;
+mod health;
 pub(crate) mod index;
 mod late;
 mod operator;

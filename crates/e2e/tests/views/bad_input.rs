@@ -47,14 +47,20 @@ fn a_view_keeps_its_schema_and_needs_a_reset_for_a_new_topic() {
     node.ok(&["stream", "restart", "v"]);
     shop.produce("raw", "k|{\"city\":\"Oslo\"}\n");
     shop.expect("SELECT * FROM v", &[",2", "Oslo,2"]);
+    shop.sql("CREATE MATERIALIZED VIEW above AS SELECT sum(n) AS n FROM v");
     node.ok(&["topic", "delete", "raw"]);
     shop.expect_failure("v", "\"raw\"");
+    shop.refuses("SELECT * FROM v", "out of date, because it has failed");
+    shop.refuses("SELECT * FROM above", "its input \"v\" has failed");
+    assert!(node.fails(&["sql", "--follow", "-c", "SELECT * FROM v"]).contains("out of date"));
+    node.ok(&["stream", "pause", "v"]);
     assert_eq!(shop.rows("SELECT * FROM v"), [",2", "Oslo,2"]);
     node.ok(&["topic", "create", "raw"]);
     shop.produce("raw", "k|{\"city\":\"Rome\"}\n");
     node.ok(&["stream", "resume", "v"]);
     shop.expect_failure("v", "created again");
     node.ok(&["stream", "reset", "v", "--to", "earliest"]);
+    shop.expect("SELECT DISTINCT state FROM system.materialized_views", &["running"]);
     shop.expect("SELECT * FROM v", &["Rome,1"]);
 }
 
@@ -66,7 +72,7 @@ fn a_view_continues_after_poison_rows_and_its_state_limit() {
     assert!(produce(&node.http, &["orders", "--raw"], &lines));
     let query = "AS SELECT sum(10 / amount::int) AS n FROM orders";
     shop.refuses(&format!("CREATE MATERIALIZED VIEW v {query}"), "the record at offset 1 of orders-");
-    assert_eq!(shop.rows("SELECT * FROM v"), ["5"]);
+    assert_eq!(shop.rows("SELECT n FROM latest(v)"), ["5"]);
     shop.sql(&format!("CREATE OR REPLACE MATERIALIZED VIEW v WITH (on_error = 'dead-letter') {query}"));
     assert_eq!(shop.rows("SELECT n, (SELECT count(*) FROM \"v-dead-letters\") FROM v"), ["7,2"]);
 

@@ -64,6 +64,7 @@ pub fn start(runtime: &Runtime, settings: &Settings, parts: Parts) -> Result<Arc
     };
     let engine = Arc::new(Engine::new(config).map_err(|error| Error::Part { what: "SQL", reason: error.to_string() })?);
     engine.watch_views(host.watch());
+    engine.watch_failures(host.clone());
     host.register(Arc::new(StreamKind::new(engine.clone())));
     let (clock, results_wait) = (runtime.clock.clone(), settings.sql_time);
     let streams = Streams { topics, schemas, host, clock, results_wait, changing: Default::default() };

@@ -111,6 +111,9 @@ impl Follower {
                 // The partitions of a deleted topic report only that they are closed.
                 None => self.read().await.map_err(|error| self.current_topic().err().unwrap_or(error))?,
             };
+            if records.is_empty() {
+                self.context.materialized.check_current(self.topic())?;
+            }
             let outcome = self.program.run(&mut self.maker, &records, partition);
             let mut outcome = outcome.map_err(|error| Error::Invalid { reason: error.message })?;
             let lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;

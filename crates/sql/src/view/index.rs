@@ -7,7 +7,7 @@ use crate::query::Context;
 use crate::{Error, StreamSpec};
 use millstream_record::{Columns, Limits, split};
 use millstream_runtime::Clock;
-use millstream_task::{Deployment, Fetched, TopicView};
+use millstream_task::{Deployment, Fetched, Host, TopicView};
 use millstream_types::{ErrorKind, Offset, TopicId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -29,6 +29,8 @@ pub(super) type Entry = (Arc<[u8]>, Arc<[u8]>);
 /// The materialized views of an engine.
 pub(crate) struct MaterializedViews {
     pub(crate) deployments: OnceLock<watch::Receiver<Vec<Deployment>>>,
+    /// Source of the status of the views.
+    pub(crate) host: OnceLock<Host>,
     pub(super) followers: Arc<Semaphore>,
     indexes: Mutex<HashMap<TopicId, Cached>>,
     clock: Arc<dyn Clock>,
@@ -50,7 +52,7 @@ pub(super) struct Snapshot {
 impl MaterializedViews {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let followers = Arc::new(Semaphore::new(FOLLOWERS_MAX));
-        Self { deployments: OnceLock::new(), followers, indexes: Mutex::default(), clock }
+        Self { deployments: OnceLock::new(), host: OnceLock::new(), followers, indexes: Mutex::default(), clock }
     }
 
     /// Returns the spec of the view with this name.

@@ -116,6 +116,7 @@ impl TableProvider for ViewTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        self.table.context.materialized.check_current(&self.spec.name)?;
         let projection = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
         if !self.has_key() {
             return self.table.scan(state, Some(&projection), &[], limit).await;

@@ -1,0 +1,42 @@
+//! Refuses reads of a view whose rows no longer follow its inputs because of a failure.
+
+use super::index::MaterializedViews;
+use crate::{Error, StreamSpec};
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State};
+use std::collections::BTreeSet;
+
+impl MaterializedViews {
+    /// Checks that neither the view `name` nor a view below it has failed. A paused view is out of date on purpose.
+    pub(super) fn check_current(&self, name: &str) -> Result<(), Error> {
+        let Some(failed) = self.host.get().and_then(|host| find_failed(host, name)) else { return Ok(()) };
+        let cause = if failed == name { "it".to_owned() } else { format!("its input {failed:?}") };
+        // The error itself can quote records that the reader of the view may not read.
+        let reason = format!(
+            "the materialized view {name:?} is out of date, because {cause} has failed; system.materialized_views has the error. \
+             Correct it, or run `millstream stream pause {failed}` to read the last rows"
+        );
+        Err(Error::Invalid { reason })
+    }
+}
+
+fn find_failed(host: &Host, name: &str) -> Option<String> {
+    let (mut seen, mut open) = (BTreeSet::new(), vec![name.to_owned()]);
+    while let Some(name) = open.pop() {
+        if seen.insert(name.clone())
+            && let Some(stored) = host.deployment(&DeploymentKey { kind: DeploymentKind::Stream, name })
+            && stored.state == DeploymentState::Running
+            && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
+        {
+            if has_failed(host, &stored) {
+                return Some(spec.name);
+            }
+            open.extend_from_slice(spec.inputs());
+        }
+    }
+    None
+}
+
+fn has_failed(host: &Host, stored: &Deployment) -> bool {
+    let status = host.status_one(&stored.key);
+    status.is_some_and(|status| status.generation == stored.generation && status.state == State::Failed)
+}
