@@ -37,7 +37,10 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
     let delete = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
-        node.host.delete(&key).await?;
+        match kind {
+            DeploymentKind::Stream => node.sql.delete_stream(&key.name).await?,
+            _ => node.host.delete(&key).await?,
+        }
         audit(&caller, "delete", &key);
         Answer::Ok(StatusCode::NO_CONTENT)
     };

@@ -29,6 +29,7 @@ fn wrong_statements_name_the_way_out() {
     shop.refuses("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT count(*) AS n FROM w", "its own results");
     shop.refuses("CREATE OR REPLACE STREAM v AS SELECT amount FROM orders", "is a materialized view");
     shop.refuses("CREATE STREAM s WITH (topic = 'v') AS SELECT customer_id AS n FROM orders", "only the materialized");
+    assert!(node.fails(&["stream", "delete", "v"]).contains("read by the materialized view \"w\""));
     shop.refuses("DROP STREAM w", "write DROP MATERIALIZED VIEW");
     shop.refuses("DROP MATERIALIZED VIEW x", "does not exist");
     shop.refuses("SELECT * FROM latest(order_s)", "\"order_s\" does not exist");

@@ -110,6 +110,10 @@ impl Sql for Statements {
         Ok((created.name, created.generation))
     }
 
+    async fn delete_stream(&self, name: &str) -> Result<(), TaskError> {
+        self.streams.delete(name).await
+    }
+
     async fn follow(&self, caller: &Caller, query: &str) -> Result<Rows, TaskError> {
         let follower = self.client(caller.clone()).session.follow(query).await?;
         let (caller, topic) = (caller.clone(), follower.topic().to_owned());

@@ -31,8 +31,17 @@ impl Streams {
         Ok(created)
     }
 
-    /// Deletes a view with its state, results and late rows. Its dead letters remain.
-    pub(super) async fn drop_view(&self, view: &StreamSpec) -> Result<(), Error> {
+    /// Deletes a stream or a view, but not its topics.
+    pub(super) async fn delete(&self, name: &str) -> Result<(), Error> {
+        let _alone = self.changing.lock().await;
+        let spec = self.host.deployment(&key_of(name)).as_ref().and_then(StreamSpec::of);
+        if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
+            self.check_no_readers(&view)?;
+        }
+        self.host.delete(&key_of(name)).await
+    }
+
+    fn check_no_readers(&self, view: &StreamSpec) -> Result<(), Error> {
         let topics: Vec<&String> = std::iter::once(&view.output).chain(&view.late_topic).collect();
         let reader = |deployment: &Deployment| {
             let (noun, inputs) = match StreamSpec::of(deployment) {
@@ -42,8 +51,14 @@ impl Streams {
             inputs.iter().any(|input| topics.contains(&input)).then(|| format!("{noun} {:?}", deployment.key.name))
         };
         check_unread(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
+        Ok(())
+    }
+
+    /// Deletes a view with its state, results and late rows. Its dead letters remain.
+    pub(super) async fn drop_view(&self, view: &StreamSpec) -> Result<(), Error> {
+        self.check_no_readers(view)?;
         self.host.delete(&key_of(&view.name)).await?;
-        for topic in topics {
+        for topic in std::iter::once(&view.output).chain(&view.late_topic) {
             self.delete_topic(topic).await?;
         }
         Ok(())
