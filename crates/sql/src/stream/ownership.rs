@@ -147,6 +147,9 @@ fn with_earlier_columns(
     let earlier = columns(latest, &spec.output, schemas)?;
     let mut all = columns(&written(spec), &spec.output, schemas)?;
     for column in earlier {
+        if let Some(now) = all.iter_mut().find(|one| one.name == column.name) {
+            keep_floats(&mut now.shape, &column.shape);
+        }
         match all.iter().find(|one| one.name == column.name) {
             None => all.push(column),
             Some(now) if reads(&now.shape, &column.shape) => {}
@@ -164,6 +167,22 @@ fn with_earlier_columns(
     }
     let fields: Vec<FieldRef> = all.iter().map(FieldShape::arrow).collect();
     Ok(json_schema(&spec.output, &Schema::new(fields)))
+}
+
+/// Keeps a float column that now gets decimals, because it reads both. Older versions registered decimals as floats.
+fn keep_floats(now: &mut Shape, earlier: &Shape) {
+    match (now, earlier) {
+        (now @ Shape::Decimal(..), Shape::Float64) => *now = Shape::Float64,
+        (Shape::List(now), Shape::List(earlier)) | (Shape::Map(now), Shape::Map(earlier)) => keep_floats(now, earlier),
+        (Shape::Struct(now), Shape::Struct(earlier)) => {
+            for field in now {
+                if let Some(same) = earlier.iter().find(|other| other.name == field.name) {
+                    keep_floats(&mut field.shape, &same.shape);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn changed(column: &FieldShape, was: &Shape, is: &Shape) -> String {
@@ -313,6 +332,13 @@ mod tests {
         assert!(kept.schema.contains("\"price\""), "{}", kept.schema);
         let text = replaced(TEXT, &found).expect_err("another type").to_string();
         assert!(text.contains("\"price\" is a number there and would be a string"), "{text}");
+        let decimal = arrow::datatypes::Field::new("price", arrow::datatypes::DataType::Decimal128(10, 2), true);
+        let schema = json_schema("prices", &Schema::new(vec![decimal]));
+        let exact = StreamSpec { schema, ..spec("prices", "prices", PRICE) };
+        let Ok(Creation::Deploy { spec: kept }) = decide(sql, exact, &found, &schemas("prices")) else {
+            panic!("a float column reads decimals")
+        };
+        assert_eq!(columns(&written(&kept), "prices", &schemas("prices")).expect("columns")[0].shape, Shape::Float64);
         let unused = ExistingNames { topic: Some(ExistingTopic::default()), ..found };
         assert!(replaced(TEXT, &unused).is_ok(), "nothing was written yet");
     }
