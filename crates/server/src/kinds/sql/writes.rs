@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
 
-const TRANSACTIONAL_ID: &str = "millstream-sql-insert";
+/// Kafka clients cannot use an id with the prefix of streams, and no stream has a `$` in its name.
+const TRANSACTIONAL_ID: &str = "millstream-stream-$insert";
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Upper bound for the bytes that a record or header needs besides its content.
