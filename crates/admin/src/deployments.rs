@@ -37,8 +37,8 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
     let delete = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
-        match kind {
-            DeploymentKind::Stream => node.sql.delete_stream(&key.name).await?,
+        match &node.sql {
+            Some(sql) if kind == DeploymentKind::Stream => sql.delete_stream(&key.name).await?,
             _ => node.host.delete(&key).await?,
         }
         audit(&caller, "delete", &key);
