@@ -144,7 +144,7 @@ pub fn connectors(shell: &Shell<'_>) {
         "people",
         "--partitions",
         "2",
-        "--errors",
+        "--on-error",
         "dead-letter",
         "--dead-letter-topic",
         "broken",
