@@ -20,8 +20,7 @@ const CLOSED: &str = "requests are not decoded before the client is authenticate
 const ALWAYS_ON: &str = "eligible leader replicas and changes of voters are always on";
 pub const ELR: &str =
     "Kafka sets it for the cluster when it turns eligible leader replicas on; here they are always on";
-const NO_NUMBER: &str =
-    "without an authorizer every such request is refused; Kafka closes the connection if an enum value is unknown";
+const NO_NUMBER: &str = "Kafka closes the connection if an enum value is unknown";
 const MADE: &str = "Kafka responds before the topic exists, and the client has to repeat the request";
 
 /// Differences in APIs that both serve, except for configuration options.
@@ -539,24 +538,31 @@ pub const DIFFERENCES: &[Difference] = &[
         why: "Kafka can return deleted records, or nothing if the first matching segment has only deleted ones",
     },
     Difference {
+        api: "AlterShareGroupOffsets",
+        versions: "all",
+        field: "(with ACLs) Responses[].TopicId",
+        what: "no id for a topic that the user may not read",
+        why: "the id would reveal that the topic exists",
+    },
+    Difference {
         api: "CreateAcls",
         versions: "all",
         field: "(answered, and there closed)",
-        what: "is refused like every other",
+        what: "is refused with an error code",
         why: NO_NUMBER,
     },
     Difference {
         api: "DeleteAcls",
         versions: "all",
         field: "(answered, and there closed)",
-        what: "is refused like every other",
+        what: "is refused with an error code",
         why: NO_NUMBER,
     },
     Difference {
         api: "DescribeAcls",
         versions: "all",
         field: "(answered, and there closed)",
-        what: "is refused like every other",
+        what: "is refused with an error code",
         why: NO_NUMBER,
     },
     Difference {

@@ -12,7 +12,7 @@ pub const NOT_SERVED: &[(&str, &str)] = &[
     ("StreamsGroupDescribe", STREAMS),
 ];
 
-const ACLS: &str = "refused, as by a Kafka cluster without an authorizer; a later issue adds one";
+const ACLS: &str = "as with Kafka's StandardAuthorizer once [permissions](security.md#permissions) are enforced";
 const TOKENS: &str =
     "refused, as by a Kafka cluster without `delegation.token.secret.key`; a later issue adds delegation tokens";
 
