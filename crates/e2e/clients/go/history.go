@@ -3,8 +3,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"strings"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -49,15 +53,46 @@ func produceRounds(running context.Context, client *kgo.Client, mode string, pau
 		}
 		if mode == "transactional" {
 			check(client.Flush(ctx))
-			commits := number%3 != 2
-			if succeeded(value, client.EndTransaction(ctx, kgo.TransactionEndTry(commits))) && commits {
-				write(map[string]any{"committed": value})
-			}
+			endTransaction(client, value, number%3 != 2)
 		}
 		time.Sleep(pause)
 	}
 	check(client.Flush(ctx))
 	write(map[string]any{"done": mode, "rounds": number})
+}
+
+// isRefused notes a refused connection. franz-go passes it on if it asks a dead node for the coordinator twice in a row,
+// which no broker can prevent.
+func isRefused(what string, err error) bool {
+	refused := errors.Is(err, syscall.ECONNREFUSED)
+	if refused {
+		fmt.Fprintf(os.Stderr, "tolerated in franz-go: %s: %v\n", what, err)
+	}
+	return refused
+}
+
+// A commit without an answer counts as done if the consumer reads one of its records.
+var unconfirmed, consumed sync.Map
+
+func note(value string, own, other *sync.Map) {
+	own.Store(value, true)
+	if _, isInBoth := other.Load(value); isInBoth {
+		write(map[string]any{"committed": value})
+	}
+}
+
+func endTransaction(client *kgo.Client, value string, commits bool) {
+	err := client.EndTransaction(context.Background(), kgo.TransactionEndTry(commits))
+	if commits && err == nil {
+		write(map[string]any{"committed": value})
+	} else if commits {
+		note(value, &unconfirmed, &consumed)
+	}
+	for isRefused(value, err) {
+		time.Sleep(100 * time.Millisecond)
+		err = client.EndTransaction(context.Background(), kgo.TryAbort)
+	}
+	succeeded(value, err)
 }
 
 func consumeRounds(seeds kgo.Opt, topic string) {
@@ -66,8 +101,13 @@ func consumeRounds(seeds kgo.Opt, topic string) {
 	check(err)
 	for {
 		fetches := client.PollFetches(context.Background())
-		fetches.EachError(func(_ string, _ int32, err error) { succeeded("consumer", err) })
+		fetches.EachError(func(_ string, _ int32, err error) {
+			if !isRefused("consumer", err) {
+				succeeded("consumer", err)
+			}
+		})
 		fetches.EachRecord(func(one *kgo.Record) {
+			note(string(one.Value), &consumed, &unconfirmed)
 			write(map[string]any{"read": string(one.Value), "partition": one.Partition, "offset": one.Offset})
 		})
 	}

@@ -21,7 +21,7 @@ pub struct History {
     last_read: BTreeMap<i64, i64>,
     /// Number of rounds of each producer that has ended.
     rounds: BTreeMap<String, u64>,
-    /// Set while several nodes are down at once. Consumers of franz-go and kafka-python then report refused connections.
+    /// Set while several nodes are down at once. The consumer of kafka-python then reports refused connections.
     pub is_outage: bool,
     /// Violations that show without the final log.
     pub violations: Vec<String>,

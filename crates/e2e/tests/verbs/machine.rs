@@ -64,6 +64,8 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     let shell = Shell::new(line, folder, &first.after("http"));
     let token = shell.ok(&["cluster", "join-token"]);
     assert_eq!(shell.ok(&["cluster", "join-token", "--data-dir", &member]), token);
+    let new = shell.ok(&["cluster", "join-token", "--new"]);
+    assert!(new != token && new.len() == token.len());
     let join = ["--join", &first.after("cluster"), "--join-token", token.trim()];
     let args = [&ports[..], &[&newcomer], &join].concat();
     let second = Running::start(line, &args, &[], &folder.join("newcomer.log"), "http");
