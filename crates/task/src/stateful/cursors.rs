@@ -101,6 +101,15 @@ impl Cursor {
     }
 }
 
+/// Restarts the idle timeout of all partitions if the first record after a silence has arrived. Records that are written
+/// together become readable one partition after another, and the first partition alone would make the others late.
+pub(super) fn wake_together(cursors: &mut [Cursor], timeout: Duration) {
+    let streams = || cursors.iter().filter(|cursor| !cursor.is_table);
+    if streams().all(|cursor| cursor.is_idle == Some(true)) && streams().any(|cursor| !cursor.is_quiet(timeout)) {
+        cursors.iter_mut().for_each(|cursor| cursor.active_at = cursor.read_at);
+    }
+}
+
 /// Takes the oldest buffered records and returns them with the index of their cursor. With equal timestamps a table is
 /// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise tables are always
 /// first, so that a window does not close before its rows have found their partners.

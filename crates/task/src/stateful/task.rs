@@ -2,7 +2,7 @@
 
 use super::bisect::{Applied, apply};
 use super::changelog::Checkpoint;
-use super::cursors::{Cursor, take_oldest};
+use super::cursors::{Cursor, take_oldest, wake_together};
 use super::outputs::check_results;
 use super::store::Store;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt};
@@ -122,6 +122,7 @@ impl StatefulTask<'_> {
     }
 
     async fn report_idleness(&mut self) -> Result<(), Error> {
+        wake_together(&mut self.cursors, self.plan.idle_timeout);
         let mut changed = Vec::new();
         for cursor in &mut self.cursors {
             let is_idle = cursor.is_quiet(self.plan.idle_timeout);

@@ -28,6 +28,7 @@ struct Counter {
     step: u32,
     counts: Counts,
     committed: Counts,
+    idle: Arc<AtomicU32>,
 }
 
 impl StatefulOperator for Counter {
@@ -37,7 +38,11 @@ impl StatefulOperator for Counter {
         Ok(())
     }
 
-    fn set_idle(&mut self, _: InputPartition, _: bool) {}
+    fn set_idle(&mut self, from: InputPartition, is_idle: bool) {
+        let bit = (1_u32 << (2 * from.input)) << from.partition;
+        let others = self.idle.load(Ordering::SeqCst) & !bit;
+        self.idle.store(if is_idle { others | bit } else { others }, Ordering::SeqCst);
+    }
 
     fn process(&mut self, _: InputPartition, records: &Columns, _: TimestampMs) -> Result<Vec<Output>, Rejection> {
         let values: Vec<String> = records.values.iter().map(text).collect();
@@ -76,6 +81,8 @@ impl StatefulOperator for Counter {
 #[derive(Default)]
 struct Counters {
     operators: Arc<AtomicU32>,
+    /// One bit for each idle partition.
+    idle: Arc<AtomicU32>,
     /// Part of the fingerprint that is not part of the definition.
     version: AtomicU32,
 }
@@ -97,7 +104,7 @@ impl Kind for Counters {
     async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
         let (step, policy): (u32, _) = serde_json::from_value(deployment.spec.clone()).unwrap();
         let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
-        let operators = self.operators.clone();
+        let (operators, idle) = (self.operators.clone(), self.idle.clone());
         Ok(Work::Stateful(StatefulPlan {
             inputs: ["in", "more"].map(|topic| StatefulInput { topic: topic.into(), is_table: false }).into(),
             outputs: vec![StatefulOutput { topic: "out".into(), partitions: 1, configs }],
@@ -110,7 +117,7 @@ impl Kind for Counters {
             definition: step.to_string(),
             operator: Box::new(move || {
                 operators.fetch_add(1, Ordering::SeqCst);
-                Ok(Box::new(Counter { step, ..Counter::default() }))
+                Ok(Box::new(Counter { step, idle: idle.clone(), ..Counter::default() }))
             }),
         }))
     }
@@ -182,6 +189,21 @@ async fn state_survives_a_restart_without_its_input_and_group() {
     node.topics.grow("in", 3);
     node.produce("in", 2, &["a"]).await;
     expect(&node, json!({"a": 4})).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_record_after_a_silence_wakes_all_partitions() {
+    let (node, _host, kind) = start().await;
+    let idle = || kind.idle.load(Ordering::SeqCst);
+    until("all partitions are idle", || idle() == 0b111).await;
+    node.produce("in", 0, &["a"]).await;
+    expect(&node, json!({"a": 1})).await;
+    assert_eq!(idle(), 0);
+    for _ in 0..10 {
+        node.produce("in", 0, &["a"]).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(idle(), 0b110, "a busy partition does not keep the others awake");
 }
 
 #[tokio::test(start_paused = true)]
