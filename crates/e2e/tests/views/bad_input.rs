@@ -31,6 +31,10 @@ fn wrong_statements_name_the_way_out() {
     shop.refuses("CREATE STREAM s WITH (topic = 'v') AS SELECT customer_id AS n FROM orders", "only the materialized");
     assert!(node.fails(&["stream", "delete", "v"]).contains("read by the materialized view \"w\""));
     shop.refuses("DROP STREAM w", "write DROP MATERIALIZED VIEW");
+    let floats = "AS SELECT (CASE _key WHEN '1' THEN 'NaN' ELSE 'inf' END)::double AS f FROM customers GROUP BY 1";
+    shop.refuses(&format!("CREATE MATERIALIZED VIEW f {floats}"), "the key column \"f\" has NaN");
+    shop.sql(&format!("CREATE OR REPLACE MATERIALIZED VIEW f WITH (format = 'avro') {floats}"));
+    assert_eq!(shop.rows("SELECT * FROM f"), ["NaN", "inf"]);
     shop.refuses("DROP MATERIALIZED VIEW x", "does not exist");
     shop.refuses("SELECT * FROM latest(order_s)", "\"order_s\" does not exist");
 }

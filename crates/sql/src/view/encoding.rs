@@ -3,9 +3,9 @@
 use super::options::RecordFormat;
 use crate::dataflow::{Changes, Key};
 use crate::{Error, StreamSpec};
-use arrow::array::{Int64Array, RecordBatch, RecordBatchOptions};
+use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
+use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema, TimeUnit};
 use arrow::error::ArrowError;
 use millstream_record::BinaryColumn;
 use millstream_schema::{Encoder, UTC, avro_schema, encode_avro, json_schema};
@@ -36,6 +36,19 @@ impl RowEncoder {
         Ok(values)
     }
 
+    /// Encodes keys. JSON writes NaN and infinities as null, so their rows would overwrite each other.
+    pub(super) fn encode_keys(self, keys: &RecordBatch) -> Result<BinaryColumn, Error> {
+        if matches!(self, Self::Json)
+            && let Some(at) = keys.columns().iter().position(has_non_finite)
+        {
+            return Err(unwritable(format!(
+                "the key column {:?} has NaN or an infinity, which JSON lacks; exclude it with WHERE, or use WITH (format = 'avro')",
+                keys.schema_ref().field(at).name()
+            )));
+        }
+        self.encode(keys)
+    }
+
     /// Returns the start of all keys whose first columns have the values of `row`.
     pub(super) fn prefix(self, row: &RecordBatch, is_whole_key: bool) -> Result<Vec<u8>, Error> {
         let mut prefix = self.encode(row)?.data().to_vec();
@@ -43,6 +56,14 @@ impl RowEncoder {
             *brace = b',';
         }
         Ok(prefix)
+    }
+}
+
+fn has_non_finite(column: &ArrayRef) -> bool {
+    match column.data_type() {
+        DataType::Float32 => column.as_primitive::<Float32Type>().iter().flatten().any(|value| !value.is_finite()),
+        DataType::Float64 => column.as_primitive::<Float64Type>().iter().flatten().any(|value| !value.is_finite()),
+        _ => false,
     }
 }
 

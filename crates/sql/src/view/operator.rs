@@ -41,7 +41,7 @@ impl DataflowOperator {
     fn changed(&self, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
         let values = RowEncoder::of(&self.spec, &self.spec.subject()).encode(&changes.rows)?;
         let keys = match key_rows(&self.program.key, changes)? {
-            Some(rows) => Some(RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode(&rows)?),
+            Some(rows) => Some(RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?),
             None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
         };
         let mut records = Columns::default();
