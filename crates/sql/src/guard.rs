@@ -2,10 +2,45 @@
 //! deeply nested statement must be rejected before it overflows the stack, which would end the process.
 
 use crate::Error;
-use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX};
+use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TABLES_MAX};
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{TableFactor, Visit, Visitor};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use std::ops::ControlFlow;
+
+/// Keywords whose repetition deepens the syntax tree without brackets.
+const OPERATORS: &[Keyword] = &[
+    Keyword::AND,
+    Keyword::AT,
+    Keyword::COLLATE,
+    Keyword::DIV,
+    Keyword::EXCEPT,
+    Keyword::EXPLAIN,
+    Keyword::ILIKE,
+    Keyword::IN,
+    Keyword::INTERSECT,
+    Keyword::INTERVAL,
+    Keyword::IS,
+    Keyword::JOIN,
+    Keyword::LIKE,
+    Keyword::MATCH,
+    Keyword::MEMBER,
+    Keyword::MINUS,
+    Keyword::NOT,
+    Keyword::NOTNULL,
+    Keyword::OPERATOR,
+    Keyword::OR,
+    Keyword::OVERLAPS,
+    Keyword::PIVOT,
+    Keyword::REGEXP,
+    Keyword::RLIKE,
+    Keyword::SIMILAR,
+    Keyword::UNION,
+    Keyword::UNPIVOT,
+    Keyword::XOR,
+];
 
 /// A token with the byte offset of its start.
 pub(crate) struct Placed {
@@ -76,6 +111,29 @@ pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
     Ok(())
 }
 
+/// Checks the number of tables. The lists after `FROM` and `WITH` are flat in the syntax tree, but deep in the plan.
+pub(crate) fn check_tables(statement: &Statement) -> Result<(), Error> {
+    let mut tables = TableCount(0);
+    match statement {
+        Statement::Explain(explain) => check_tables(&explain.statement),
+        Statement::Statement(sql) if sql.visit(&mut tables).is_break() => {
+            Err(Error::TooComplex { what: "a table count of at least", value: tables.0, limit: TABLES_MAX })
+        }
+        _ => Ok(()),
+    }
+}
+
+struct TableCount(usize);
+
+impl Visitor for TableCount {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, _table: &TableFactor) -> ControlFlow<()> {
+        self.0 += 1;
+        if self.0 > TABLES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+}
+
 /// Nesting depth of a statement, updated with every token.
 #[derive(Default)]
 struct Depth {
@@ -89,6 +147,8 @@ struct Depth {
     /// Number of operators before the outermost `VALUES`, while its rows follow.
     before_rows: Option<usize>,
     row_operators_max: usize,
+    /// Number of operators at the last period, unless a comma followed it.
+    at_period: Option<usize>,
 }
 
 impl Depth {
@@ -105,7 +165,13 @@ impl Depth {
             }
             Token::RParen | Token::RBracket | Token::RBrace => self.close(),
             Token::Word(word) => self.word(word.keyword, after_open),
-            Token::Comma | Token::Period | Token::Number(..) | Token::SingleQuotedString(_) | Token::SemiColon => {}
+            // The first period of a name qualifies it. Each further one can access a field.
+            Token::Period => {
+                self.operators += usize::from(self.at_period == Some(self.operators));
+                self.at_period = Some(self.operators);
+            }
+            Token::Comma => self.at_period = None,
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::SemiColon => {}
             Token::Placeholder(_) => {}
             // Any other token can be an operator between expressions or before one, and can therefore make the syntax
             // tree deeper.
@@ -137,17 +203,7 @@ impl Depth {
                     self.queries_deepest = self.queries_deepest.max(self.queries);
                 }
             }
-            Keyword::AND
-            | Keyword::OR
-            | Keyword::NOT
-            | Keyword::UNION
-            | Keyword::EXCEPT
-            | Keyword::INTERSECT
-            | Keyword::JOIN
-            | Keyword::EXPLAIN
-            | Keyword::IS
-            | Keyword::AT
-            | Keyword::COLLATE => self.operators += 1,
+            _ if OPERATORS.contains(&keyword) => self.operators += 1,
             _ => {}
         }
     }
@@ -193,6 +249,10 @@ mod tests {
         assert!(check(&queries(8)).is_ok());
         assert!(check(&queries(9)).expect_err("deep").to_string().contains("queries in queries of 9"));
         assert!(check(&format!("SELECT 1{}", ", (SELECT 1)".repeat(100))).is_ok());
+        for link in [" IN (1)", " LIKE 'a'", " NOTNULL", " INTERVAL", ".a", " MINUS SELECT 1"] {
+            assert!(check(&format!("SELECT (1){}", link.repeat(2_000))).is_err(), "{link}");
+        }
+        assert!(check(&format!("SELECT {}1", "t.a, ".repeat(2_000))).is_ok());
         assert!(check(&"CASE WHEN ".repeat(10_000)).is_err());
         assert!(check(&"SELECT 1 UNION ".repeat(10_000)).is_err());
         assert!(check(&format!("SELECT a IN ({}1)", "1,".repeat(10_000))).is_ok());

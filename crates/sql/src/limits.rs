@@ -41,6 +41,8 @@ pub(crate) const NESTING_MAX: usize = 64;
 pub(crate) const SUBQUERIES_DEEP_MAX: usize = 8;
 /// Maximum number of operators in a statement. A chain of operators becomes an equally deep tree.
 pub(crate) const OPERATORS_MAX: usize = 1000;
+/// Maximum number of tables and subqueries after `FROM` or `JOIN` in a statement.
+pub(crate) const TABLES_MAX: usize = 256;
 /// Recursion limit of the parser. It exceeds [`NESTING_MAX`], because the parser can need several calls per level.
 pub(crate) const PARSER_DEPTH_MAX: usize = 300;
 /// Number of batches buffered between a plan and its reader.

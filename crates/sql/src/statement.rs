@@ -2,7 +2,7 @@
 //! statements are rejected with an explanation.
 
 use crate::dialect::Postgres;
-use crate::guard::{Placed, check_depth, split_statements, tokens};
+use crate::guard::{Placed, check_depth, check_tables, split_statements, tokens};
 use crate::limits::PARSER_DEPTH_MAX;
 use crate::{Error, rows_of_arrays};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -147,6 +147,7 @@ pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
         .and_then(|mut parser| parser.parse_statements());
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
+    check_tables(&statement)?;
     crate::windows::syntax::rewrite(&mut statement);
     crate::topic::latest::syntax::rewrite(&mut statement)?;
     Ok(statement)
@@ -254,6 +255,13 @@ mod tests {
             assert!(error.to_string().contains(words), "{sql}: {error}");
             assert!(matches!(error, Error::Unsupported { .. }), "{sql}: {error:?}");
         }
+    }
+
+    #[test]
+    fn lists_of_tables_are_bounded() {
+        let joined = |count: usize| parse_query(&format!("EXPLAIN SELECT 1 FROM t{}", ", t".repeat(count - 1)));
+        assert!(joined(256).is_ok());
+        assert!(matches!(joined(257), Err(Error::TooComplex { .. })));
     }
 
     #[test]
