@@ -118,6 +118,7 @@ pub(crate) fn parse_query(sql: &str) -> Result<Statement, Error> {
     check_set_operations(&tokens)?;
     let mut statement = parse(statement)?;
     check(&statement)?;
+    check_show(&statement, &tokens)?;
     rows_of_arrays::rewrite(&mut statement)?;
     Ok(statement)
 }
@@ -151,6 +152,23 @@ pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
     crate::windows::syntax::rewrite(&mut statement);
     crate::topic::latest::syntax::rewrite(&mut statement)?;
     Ok(statement)
+}
+
+/// DataFusion pastes the names and patterns of `SHOW` into a query without escaping them. SQL after a quote would run
+/// without the checks of `guard`.
+fn check_show(statement: &Statement, tokens: &[Placed]) -> Result<(), Error> {
+    let is_plain = |placed: &Placed| match &placed.token {
+        Token::Whitespace(_) => true,
+        Token::SingleQuotedString(text) => !text.contains('\''),
+        other => !other.to_string().contains('\''),
+    };
+    match statement {
+        Statement::Explain(explain) => check_show(&explain.statement, tokens),
+        Statement::Statement(sql) if !matches!(sql.as_ref(), Sql::Query(_)) && !tokens.iter().all(is_plain) => {
+            Err(refused("a quote within a name or pattern of SHOW or DESCRIBE", "query information_schema"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check(statement: &Statement) -> Result<(), Error> {
@@ -245,6 +263,9 @@ mod tests {
             ("COPY t TO 'file.csv'", "--output csv"),
             ("CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '/etc/passwd'", "file connector"),
             ("EXPLAIN INSERT INTO t VALUES (1)", "produce"),
+            ("SHOW FUNCTIONS LIKE 'a'' OR ''a'' = ''a'", "a quote within"),
+            ("SHOW COLUMNS FROM \"a' OR 'a' = 'a\".information_schema.tables", "a quote within"),
+            ("SHOW datafusion.runtime.\"a' OR 'a' = 'a\"", "a quote within"),
             ("SET a = 1", "settings are the node's"),
             ("GRANT SELECT ON t TO u", "GRANT"),
             ("SELECT 1 EXCEPT ALL SELECT 1", "use EXCEPT for distinct rows"),
@@ -272,6 +293,8 @@ mod tests {
             "EXPLAIN SELECT 1",
             "EXPLAIN ANALYZE SELECT 1",
             "SHOW TABLES",
+            "SHOW FUNCTIONS LIKE 'a%'",
+            "EXPLAIN SELECT 'it''s'",
             "DESCRIBE t",
             "VALUES (1)",
         ] {
