@@ -56,6 +56,10 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     }
     state.register_udaf(Arc::new(AggregateUDF::new_from_impl(sum::Sum::new())))?;
     state.register_udaf(Arc::new(AggregateUDF::new_from_impl(percentile_disc::PercentileDisc::new())))?;
+    // These parse a type from a string without a limit of depth, so that one call could overflow the stack.
+    for name in ["arrow_cast", "arrow_try_cast"] {
+        state.deregister_udf(name)?;
+    }
     for (name, aliases) in SCALAR_NAMES {
         let function = state.udf(name)?.as_ref().clone();
         state.register_udf(Arc::new(function.with_aliases(aliases.iter().copied())))?;

@@ -239,6 +239,7 @@ async fn what_is_refused_says_what_to_write() {
         ("SELECT to_char(amount, '999') FROM t", "to_char writes dates and times; write a number by"),
         ("SELECT to_char('2024', 'YYYY')", "cast the first argument"),
         ("SELECT sum(at) FROM t", "sum takes numbers"),
+        ("SELECT arrow_cast(1, 'Int8')", "function \"arrow_cast\" does not exist"),
         ("SELECT nope(1)", "function \"nope\" does not exist; SHOW FUNCTIONS"),
         ("SELECT 'a' SIMILAR TO id::text FROM t", "use ~ with a regular expression"),
         ("SELECT to_date('3', 'Q')", "can't read the field Q"),
