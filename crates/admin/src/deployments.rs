@@ -269,7 +269,7 @@ pub async fn deploy(
 
 /// Checks the rights to change the deployment, if it exists.
 pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<()> {
-    Ok(node.host.deployment(key).map_or(Ok(()), |stored| caller.require_deployment(key, &stored.spec))?)
+    Ok(node.host.deployment(key).map_or(Ok(()), |stored| caller.require_stored(&stored))?)
 }
 
 fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {

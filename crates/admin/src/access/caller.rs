@@ -108,10 +108,30 @@ impl Caller {
         permissions.check(operation, resource).map_err(|denied| Error::new(ErrorKind::Unauthorized, denied.to_string()))
     }
 
-    /// Returns whether the caller may see a deployment with its errors and logs, which can quote records.
+    /// Returns whether the caller may see a deployment with its errors and logs, which can quote the records of
+    /// earlier generations too.
     #[must_use]
     pub fn sees(&self, deployment: &Deployment) -> bool {
-        Footprint::of(&deployment.key, &deployment.spec).to_see().into_iter().all(|right| self.may(right))
+        let mut specs = deployment.history.iter().map(|(_, spec)| spec).chain([&deployment.spec]);
+        specs.all(|spec| Footprint::of(&deployment.key, spec).to_see().into_iter().all(|right| self.may(right)))
+    }
+
+    /// Checks the rights to change or delete a stored deployment. They include reading its earlier inputs, because new
+    /// generations displace the old ones that [`Self::sees`] checks.
+    ///
+    /// # Errors
+    /// `Unauthorized`. It names a topic only if the caller may see the deployment.
+    pub fn require_stored(&self, stored: &Deployment) -> Result<(), Error> {
+        let mut checked = self.require_deployment(&stored.key, &stored.spec);
+        for topic in stored.history.iter().flat_map(|(_, spec)| Footprint::of(&stored.key, spec).reads) {
+            checked = checked.and_then(|()| self.require(Right::Read(&topic)));
+        }
+        if checked.is_ok() || self.sees(stored) {
+            return checked;
+        }
+        let (user, kind, name) = (self.name(), stored.key.kind.word(), &stored.key.name);
+        let message = format!("user {user:?} lacks the permission to change {kind} {name:?}: ask an administrator");
+        Err(Error::new(ErrorKind::Unauthorized, message))
     }
 
     /// Checks the rights to deploy, change or delete a deployment with this spec.

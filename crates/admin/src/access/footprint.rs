@@ -10,7 +10,7 @@ use serde_json::Value;
 /// Resources that a deployment uses.
 #[derive(Default)]
 pub struct Footprint {
-    reads: Vec<String>,
+    pub reads: Vec<String>,
     writes: Vec<String>,
     group: String,
     /// Set if it uses nothing but topics: no files, no network and no secrets of the node.

@@ -171,7 +171,10 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     root.expect(201, &own("own", "secret"));
     root.expect(201, &own("own", "open"));
     one.expect(403, "POST /v1/rules/own/rollback {}");
-    one.expect(201, &own("own", "open"));
+    one.expect(404, "GET /v1/rules/own/logs");
+    assert!(!one.expect(403, &own("own", "open")).contains("secret"));
+    one.expect(201, &own("mine", "open"));
+    one.expect(201, &own("mine", "open"));
 }
 
 fn changes_and_refusals_are_audited(root: &Curl) {

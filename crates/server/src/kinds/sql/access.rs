@@ -28,7 +28,7 @@ impl Client {
 
     /// Checks that the caller may replace or drop a stream. That deletes the topics of a materialized view.
     pub fn require_stored_stream(&self, stored: &Deployment) -> Result<(), Error> {
-        self.caller.require_deployment(&stored.key, &stored.spec)?;
+        self.caller.require_stored(stored)?;
         let Some(view) = StreamSpec::of(stored).filter(|spec| spec.view.is_some()) else { return Ok(()) };
         Ok(view
             .late_topic
