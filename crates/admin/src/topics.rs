@@ -105,7 +105,8 @@ async fn alter(
         caller.require(Right::AlterConfigs(&name))?;
         check_cold_storage(&caller, change.configs.contains_key(COLD_STORAGE))?;
     }
-    let action = format!("alter {}", json!({"configs": change.configs, "partitions": change.partitions}));
+    let action =
+        format!("alter {}", json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions}));
     let altered = node.cluster.alter_topic(&name, change).await?;
     caller.changed(&action, &format!("topic:{name}"));
     Ok(Json(visible(&caller, altered)))

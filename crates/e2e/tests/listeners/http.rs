@@ -178,6 +178,7 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
 }
 
 fn changes_and_refusals_are_audited(root: &Curl) {
+    root.expect(200, r#"PATCH /v1/topics/open {"configs": {"retention.ms": "987654321987"}}"#);
     root.expect(204, "DELETE /v1/topics/open");
     let log = eventually("the deletion is audited", PATIENCE, || {
         Some(root.send("GET /v1/topics/__millstream_audit/records").1).filter(|log| log.contains("/v1/topics/open"))
@@ -187,6 +188,7 @@ fn changes_and_refusals_are_audited(root: &Curl) {
     {
         assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {log}");
     }
+    assert!(log.contains("retention.ms") && !log.contains("987654321987"), "{log}");
     assert!(!log.contains("-password") && !log.contains("mst_"), "{log}");
 }
 
