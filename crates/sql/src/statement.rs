@@ -2,7 +2,7 @@
 //! statements are rejected with an explanation.
 
 use crate::dialect::Postgres;
-use crate::guard::{Placed, check_depth, split_statements, tokens};
+use crate::guard::{Placed, check_depth, check_tables, split_statements, tokens};
 use crate::limits::PARSER_DEPTH_MAX;
 use crate::{Error, rows_of_arrays};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -118,6 +118,7 @@ pub(crate) fn parse_query(sql: &str) -> Result<Statement, Error> {
     check_set_operations(&tokens)?;
     let mut statement = parse(statement)?;
     check(&statement)?;
+    check_show(&statement, &tokens)?;
     rows_of_arrays::rewrite(&mut statement)?;
     Ok(statement)
 }
@@ -147,9 +148,27 @@ pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
         .and_then(|mut parser| parser.parse_statements());
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
+    check_tables(&statement)?;
     crate::windows::syntax::rewrite(&mut statement);
     crate::topic::latest::syntax::rewrite(&mut statement)?;
     Ok(statement)
+}
+
+/// DataFusion pastes the names and patterns of `SHOW` into a query without escaping them. SQL after a quote would run
+/// without the checks of `guard`.
+fn check_show(statement: &Statement, tokens: &[Placed]) -> Result<(), Error> {
+    let is_plain = |placed: &Placed| match &placed.token {
+        Token::Whitespace(_) => true,
+        Token::SingleQuotedString(text) => !text.contains('\''),
+        other => !other.to_string().contains('\''),
+    };
+    match statement {
+        Statement::Explain(explain) => check_show(&explain.statement, tokens),
+        Statement::Statement(sql) if !matches!(sql.as_ref(), Sql::Query(_)) && !tokens.iter().all(is_plain) => {
+            Err(refused("a quote within a name or pattern of SHOW or DESCRIBE", "query information_schema"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check(statement: &Statement) -> Result<(), Error> {
@@ -244,6 +263,9 @@ mod tests {
             ("COPY t TO 'file.csv'", "--output csv"),
             ("CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '/etc/passwd'", "file connector"),
             ("EXPLAIN INSERT INTO t VALUES (1)", "produce"),
+            ("SHOW FUNCTIONS LIKE 'a'' OR ''a'' = ''a'", "a quote within"),
+            ("SHOW COLUMNS FROM \"a' OR 'a' = 'a\".information_schema.tables", "a quote within"),
+            ("SHOW datafusion.runtime.\"a' OR 'a' = 'a\"", "a quote within"),
             ("SET a = 1", "settings are the node's"),
             ("GRANT SELECT ON t TO u", "GRANT"),
             ("SELECT 1 EXCEPT ALL SELECT 1", "use EXCEPT for distinct rows"),
@@ -257,6 +279,13 @@ mod tests {
     }
 
     #[test]
+    fn lists_of_tables_are_bounded() {
+        let joined = |count: usize| parse_query(&format!("EXPLAIN SELECT 1 FROM t{}", ", t".repeat(count - 1)));
+        assert!(joined(256).is_ok());
+        assert!(matches!(joined(257), Err(Error::TooComplex { .. })));
+    }
+
+    #[test]
     fn what_reads_is_taken() {
         for sql in [
             "SELECT 1",
@@ -264,6 +293,8 @@ mod tests {
             "EXPLAIN SELECT 1",
             "EXPLAIN ANALYZE SELECT 1",
             "SHOW TABLES",
+            "SHOW FUNCTIONS LIKE 'a%'",
+            "EXPLAIN SELECT 'it''s'",
             "DESCRIBE t",
             "VALUES (1)",
         ] {
