@@ -6,7 +6,7 @@ use super::postgres_semantics::text;
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, cast, lit};
+use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, cast, lit, when};
 
 /// Rewrites the sides of a comparison, `BETWEEN` or `IN`.
 pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
@@ -15,6 +15,13 @@ pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
             let [left, right] = aligned([left.as_ref(), right.as_ref()], schema)?.try_into().ok()?;
             Some(Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op: *op, right: Box::new(right) }))
         }
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_logic_operator() => match (&**left, &**right) {
+            // The optimizer merges two lists of one operand, and replaces an empty result by a constant that is not null.
+            (Expr::InList(a), Expr::InList(b)) if a.expr == b.expr && a.expr.nullable(schema).ok()? => {
+                when(a.expr.clone().is_not_null(), expr.clone()).end().ok()
+            }
+            _ => None,
+        },
         Expr::Between(Between { expr, negated, low, high }) => {
             let [expr, low, high] = aligned([expr.as_ref(), low.as_ref(), high.as_ref()], schema)?.try_into().ok()?;
             Some(Expr::Between(Between::new(Box::new(expr), *negated, Box::new(low), Box::new(high))))

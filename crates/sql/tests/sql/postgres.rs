@@ -78,6 +78,7 @@ async fn conditions_apply_to_the_right_operands() {
     let table = [
         ("count(*) FROM t WHERE id is distinct from 1 AND id < 3", json!(1)),
         ("true is not distinct from false OR 1 + 1 is distinct from 1 + 2", json!(true)),
+        ("count(*) FROM t WHERE nullif(id, 2) NOT IN (1, 2, 3, 4) OR nullif(id, 2) NOT IN (7, 0, 8, 9)", json!(2)),
         ("false is not distinct from true AND false", json!(false)),
         (
             "max(b.id) FROM t a RIGHT JOIN t b ON a.id = b.id + 1 WHERE a.amount IS NULL AND b.amount IS NOT NULL",
