@@ -2,7 +2,7 @@
 //! deeply nested statement must be rejected before it overflows the stack, which would end the process.
 
 use crate::Error;
-use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TABLES_MAX};
+use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TABLES_MAX, TYPE_DEPTH_MAX};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{TableFactor, Visit, Visitor};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
@@ -21,7 +21,6 @@ const OPERATORS: &[Keyword] = &[
     Keyword::ILIKE,
     Keyword::IN,
     Keyword::INTERSECT,
-    Keyword::INTERVAL,
     Keyword::IS,
     Keyword::JOIN,
     Keyword::LIKE,
@@ -98,11 +97,18 @@ pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
 pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
     let mut depth = Depth::default();
     let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
-    solid.for_each(|token| depth.see(token));
+    let mut previous = None;
+    for token in solid {
+        depth.see(token);
+        if let Some(previous) = previous.replace(token) {
+            depth.see_type(previous, token);
+        }
+    }
     for (what, value, limit) in [
         ("a nesting depth of", depth.deepest, NESTING_MAX),
         ("a depth of queries in queries of", depth.queries_deepest, SUBQUERIES_DEEP_MAX),
         ("an operator count of", depth.operators + depth.row_operators_max, OPERATORS_MAX),
+        ("a depth of types of", depth.types_deepest, TYPE_DEPTH_MAX),
     ] {
         if value > limit {
             return Err(Error::TooComplex { what, value, limit });
@@ -134,11 +140,22 @@ impl Visitor for TableCount {
     }
 }
 
+/// A level of nesting.
+#[derive(PartialEq)]
+enum Level {
+    Bracket,
+    /// A bracket that contains a query.
+    Query,
+    Case,
+}
+
 /// Nesting depth of a statement, updated with every token.
 #[derive(Default)]
 struct Depth {
-    /// Open brackets; true if a bracket contains a query.
-    open: Vec<bool>,
+    open: Vec<Level>,
+    /// Levels of types since the last comma outside of brackets.
+    types: usize,
+    types_deepest: usize,
     queries: usize,
     deepest: usize,
     queries_deepest: usize,
@@ -159,7 +176,7 @@ impl Depth {
         let after_open = std::mem::take(&mut self.after_open);
         match token {
             Token::LParen | Token::LBracket | Token::LBrace => {
-                self.open();
+                self.open(Level::Bracket);
                 self.operators += usize::from(*token == Token::LBracket);
                 self.after_open = true;
             }
@@ -179,6 +196,18 @@ impl Depth {
         }
     }
 
+    /// Counts the levels of `int[][]`, `ARRAY<ARRAY<int>>` and `INTERVAL INTERVAL`, which need more stack than operators.
+    fn see_type(&mut self, previous: &Token, token: &Token) {
+        match (previous, token) {
+            (_, Token::Comma) if self.open.is_empty() => self.types = 0,
+            (Token::RBracket, Token::LBracket) => self.types += 1,
+            (Token::Word(word), Token::Lt) if word.keyword == Keyword::ARRAY => self.types += 1,
+            (Token::Word(word), Token::Word(_)) if word.keyword == Keyword::INTERVAL => self.types += 1,
+            _ => {}
+        }
+        self.types_deepest = self.types_deepest.max(self.types);
+    }
+
     /// The rows of `VALUES` are siblings in the syntax tree, so only the largest one counts.
     fn between_rows(&mut self, token: &Token) {
         match (token, self.before_rows) {
@@ -194,11 +223,12 @@ impl Depth {
 
     fn word(&mut self, keyword: Keyword, after_open: bool) {
         match keyword {
-            Keyword::CASE => self.open(),
-            Keyword::END => self.close(),
+            Keyword::CASE => self.open(Level::Case),
+            // END is also a valid name, so it must not close a bracket.
+            Keyword::END if self.open.last() == Some(&Level::Case) => self.close(),
             Keyword::SELECT | Keyword::WITH | Keyword::VALUES if after_open => {
                 if let Some(query) = self.open.last_mut() {
-                    *query = true;
+                    *query = Level::Query;
                     self.queries += 1;
                     self.queries_deepest = self.queries_deepest.max(self.queries);
                 }
@@ -208,13 +238,13 @@ impl Depth {
         }
     }
 
-    fn open(&mut self) {
-        self.open.push(false);
+    fn open(&mut self, level: Level) {
+        self.open.push(level);
         self.deepest = self.deepest.max(self.open.len());
     }
 
     fn close(&mut self) {
-        if self.open.pop() == Some(true) {
+        if self.open.pop() == Some(Level::Query) {
             self.queries -= 1;
         }
     }
@@ -253,6 +283,10 @@ mod tests {
             assert!(check(&format!("SELECT (1){}", link.repeat(2_000))).is_err(), "{link}");
         }
         assert!(check(&format!("SELECT {}1", "t.a, ".repeat(2_000))).is_ok());
+        for link in ["[]", " ARRAY<", " INTERVAL", " TABLE(end "] {
+            assert!(check(&format!("SELECT 1::int{}", link.repeat(100))).is_err(), "{link}");
+        }
+        assert!(check(&format!("SELECT {}1", "a[1][2], CASE WHEN a THEN b END, ".repeat(100))).is_ok());
         assert!(check(&"CASE WHEN ".repeat(10_000)).is_err());
         assert!(check(&"SELECT 1 UNION ".repeat(10_000)).is_err());
         assert!(check(&format!("SELECT a IN ({}1)", "1,".repeat(10_000))).is_ok());

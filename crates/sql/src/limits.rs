@@ -44,7 +44,10 @@ pub(crate) const OPERATORS_MAX: usize = 1000;
 /// Maximum number of tables and subqueries after `FROM` or `JOIN` in a statement.
 pub(crate) const TABLES_MAX: usize = 256;
 /// Recursion limit of the parser. It exceeds [`NESTING_MAX`], because the parser can need several calls per level.
-pub(crate) const PARSER_DEPTH_MAX: usize = 300;
+/// Statements within statements overflow the stack of a debug build before 300 levels.
+pub(crate) const PARSER_DEPTH_MAX: usize = 150;
+/// Maximum nesting depth of a written type.
+pub(crate) const TYPE_DEPTH_MAX: usize = 32;
 /// Number of batches buffered between a plan and its reader.
 pub(crate) const BATCHES_AHEAD: usize = 2;
 /// Maximum number of threads of one query.

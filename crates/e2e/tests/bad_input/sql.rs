@@ -89,6 +89,9 @@ fn a_statement_nested_ten_thousand_deep_is_refused_and_costs_no_stack() {
         format!("SELECT _value{} FROM raw", "->'a'".repeat(n)),
         format!("SELECT {}a FROM raw", "a.".repeat(n)),
         format!("{}SELECT 1", "EXPLAIN ".repeat(n)),
+        format!("SELECT {}1", "INTERVAL ".repeat(900)),
+        format!("SELECT 1::int{}", "[]".repeat(900)),
+        "IF 1 THEN ".repeat(900),
         format!("SELECT {}", "(".repeat(n)),
     ];
     for (place, statement) in statements.iter().enumerate() {
