@@ -9,7 +9,7 @@ mod throttle;
 pub use self::caller::{Caller, Right};
 pub(crate) use self::caller::{Identity, Proof};
 
-use self::passwords::Passwords;
+use self::passwords::{Passwords, stored_salt};
 use self::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -87,16 +87,6 @@ impl Access {
         self.caller(principal.strip_prefix("User:").unwrap_or(principal), from, Proof::Certificate)
     }
 
-    /// Returns a caller that another node of the cluster has authenticated.
-    #[must_use]
-    pub fn forwarded(self: &Arc<Self>, user: &str, from: IpAddr) -> Caller {
-        let has_password = self.passwords.has_user(&self.image(), user);
-        match user {
-            ANONYMOUS => self.anonymous(from),
-            _ => self.caller(user, from, if has_password { Proof::Password } else { Proof::Certificate }),
-        }
-    }
-
     /// Authenticates a user by password.
     ///
     /// # Errors
@@ -147,7 +137,7 @@ impl Access {
     pub fn end_login(self: &Arc<Self>, user: &str, from: IpAddr, is_proven: bool) -> Result<Caller, Error> {
         self.begin_login(user, from)?;
         if is_proven {
-            return Ok(self.caller(user, from, Proof::Password));
+            return Ok(self.caller(user, from, Proof::Password { stored_salt: stored_salt(&self.image(), user) }));
         }
         self.throttle.lock().fail(user, from, self.config.runtime.clock.elapsed());
         // An unknown name may be a password that was typed into the wrong field.

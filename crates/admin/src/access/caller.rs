@@ -1,7 +1,7 @@
 //! An authenticated client, and the checks of its rights against the current roles and ACLs.
 
 use super::footprint::Footprint;
-use super::{Access, expired};
+use super::{Access, expired, passwords};
 use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
 use millstream_task::{Deployment, DeploymentKey, Error};
 use millstream_types::ErrorKind;
@@ -66,7 +66,7 @@ pub(crate) struct Identity {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Proof {
     None,
-    Password,
+    Password { stored_salt: Option<Vec<u8>> },
     Certificate,
     Jwt { expires_ms: i64 },
     Token { sha256: String, is_session: bool },
@@ -167,11 +167,15 @@ impl Caller {
     /// Checks that the credentials are still valid, for connections and responses that last.
     ///
     /// # Errors
-    /// `Unauthorized` if the user or token was deleted, or the token has expired.
+    /// `Unauthorized` if the user or token was deleted, the password was changed, or the token has expired.
     pub fn require_current(&self) -> Result<(), Error> {
         let is_current = match &self.identity.proof {
             Proof::None | Proof::Certificate => return self.require_login(),
-            Proof::Password => self.access.passwords.has_user(&self.access.image(), self.name()),
+            Proof::Password { stored_salt } => {
+                let image = self.access.image();
+                self.access.passwords.has_user(&image, self.name())
+                    && *stored_salt == passwords::stored_salt(&image, self.name())
+            }
             Proof::Jwt { expires_ms } => self.access.now_ms() < *expires_ms,
             Proof::Token { sha256, .. } => self.access.token(sha256).is_some(),
         };

@@ -79,6 +79,11 @@ impl Passwords {
     }
 }
 
+/// Returns the salt of the user's credential in the metadata. Every new password has another one.
+pub fn stored_salt(image: &Image, user: &str) -> Option<Vec<u8>> {
+    image.scram_credential(user, stored_mechanism(image, user)?).map(|credential| credential.salt.clone())
+}
+
 fn stored_mechanism(image: &Image, user: &str) -> Option<Scram> {
     Scram::ALL.into_iter().find(|scram| image.scram_credential(user, *scram).is_some())
 }

@@ -99,6 +99,10 @@ async fn create(
             "user {name:?} would have all rights, because the cluster has no role or ACL yet: give the user a role, or create the user's ACLs first"
         )));
     }
+    if change.password.is_some() {
+        // A user who was removed from the node's options leaves tokens, which the password would make valid again.
+        access.ask(DeleteUser { user: name.clone() }).await?;
+    }
     apply(access, &caller, &name, Change { role, ..change }).await?;
     Ok((StatusCode::CREATED, Json(row(access, &name))))
 }

@@ -223,6 +223,31 @@ fn sessions_survive_a_restart_and_end_with_their_credentials() {
 }
 
 #[test]
+fn a_new_user_inherits_no_login_of_an_earlier_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let users = folder.path().join("users");
+    std::fs::write(&users, "ann:ann-password").unwrap();
+    let mut node = Node::start(&[USERS, &format!("sasl.users.file={}", users.display())]);
+    let [root, ann] = ["root", "ann"].map(|name| Curl::user(&node, name));
+    let token = ann.json(201, r#"POST /v1/tokens {"name": "old"}"#);
+    std::fs::write(&users, "").unwrap();
+    node.kill_and_restart();
+    root.create_user("ann", "write");
+    Curl::new(&node, &["--oauth2-bearer", token["token"].as_str().unwrap()]).expect(401, "GET /v1/topics");
+
+    root.expect(201, r#"POST /v1/topics {"name": "t"}"#);
+    root.expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "before"}]}"#);
+    let mut tail = ann.command("GET /v1/topics/t/records?follow=true").stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("before"));
+    root.expect(204, "DELETE /v1/users/ann");
+    root.create_user("ann", "admin");
+    root.expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "after"}]}"#);
+    assert!(lines.next().unwrap().contains("log in again"));
+    tail.wait().unwrap();
+}
+
+#[test]
 fn a_thousand_wrong_passwords_are_throttled_and_lock_nobody_out() {
     let node = Node::start(&[USERS]);
     let (_, answers) = Curl::new(&node, &["-u", "root:guess"]).send("GET /v1/topics?attempt=[0-1000]");
@@ -237,7 +262,7 @@ fn a_forwarded_request_keeps_its_identity() {
     let cluster = Cluster::start(3, &[USERS]);
     let other = &cluster.nodes[(cluster.home(0) + 1) % 3];
     Curl::user(other, "root").create_user("ann", "read-only");
-    let forged = STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "password"}"#);
+    let forged = STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "certificate"}"#);
     let forged = format!("millstream-identity: {forged}");
     Curl::new(other, &["-H", &forged]).expect(401, "GET /v1/topics");
     let ann = Curl::new(other, &["-H", &forged, "-u", "ann:ann-password"]);
