@@ -70,14 +70,23 @@ struct Lookup<'a> {
     image: Arc<Image>,
 }
 
+impl Lookup<'_> {
+    /// Returns whether the metadata has a credential of the user. It replaces the initial password for all mechanisms.
+    fn is_stored(&self, user: &str) -> bool {
+        Scram::ALL.into_iter().any(|scram| self.image.scram_credential(user, scram).is_some())
+    }
+}
+
 impl Users for Lookup<'_> {
     fn credential(&self, scram: Scram, user: &str) -> Credential {
         let stored = self.image.scram_credential(user, scram).map(|credential| (**credential).clone());
-        stored.unwrap_or_else(|| self.known.credential(scram, user))
+        stored.unwrap_or_else(|| {
+            if self.is_stored(user) { self.known.unmatched(scram, user) } else { self.known.credential(scram, user) }
+        })
     }
 
     fn has_password(&self, user: &str, password: &str) -> bool {
-        self.known.has_password(user, password)
+        self.known.has_password(user, password) && !self.is_stored(user)
     }
 
     fn bearer(&self, token: &str) -> Result<Bearer, jwt::Error> {

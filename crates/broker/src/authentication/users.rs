@@ -44,7 +44,12 @@ impl StaticUsers {
     pub fn credential(&self, scram: Scram, user: &str) -> Credential {
         let known = self.users.get(user).into_iter().flat_map(|user| &user.credentials);
         let found = known.clone().find(|(other, _)| *other == scram).map(|(_, credential)| credential.clone());
-        found.unwrap_or_else(|| Credential::of_nobody(scram, user, &self.secret))
+        found.unwrap_or_else(|| self.unmatched(scram, user))
+    }
+
+    /// Returns a credential that no password matches.
+    pub(super) fn unmatched(&self, scram: Scram, user: &str) -> Credential {
+        Credential::of_nobody(scram, user, &self.secret)
     }
 
     /// Returns whether the user has this password. The duration reveals neither the user's existence nor the password.

@@ -138,6 +138,19 @@ fn upsertion(user: &'static str, mechanism: i8, iterations: i32) -> ScramCredent
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stored_credential_replaces_the_initial_password() {
+    let node = node(Some(60_000)).await;
+    node.ask(1, &handshake("PLAIN")).await;
+    node.ask(2, &token(PASSED)).await;
+    let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion("alice", 1, 4_096)]);
+    assert_eq!(node.ask(0, &request).await.results[0].error_code, 0);
+    tokio::time::advance(Duration::from_secs(50)).await;
+    node.ask(1, &handshake("PLAIN")).await;
+    let answer = last(node.send(2, &token(PASSED)).await, 2).await;
+    assert_eq!(answer.error_code, ResponseError::SaslAuthenticationFailed.code());
+}
+
+#[tokio::test(start_paused = true)]
 async fn credentials_are_altered_and_described_by_kafkas_codes() {
     let node = Node::start().await;
     let alter = async |upsertions: Vec<ScramCredentialUpsertion>, deletions: Vec<ScramCredentialDeletion>| {

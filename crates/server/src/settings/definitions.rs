@@ -110,7 +110,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sasl.users",
         Text,
         "",
-        "Initial users: NAME:PASSWORD, separated by commas. Prefer the variable MILLSTREAM_SASL_USERS. They can log in with PLAIN, and with SCRAM until credentials are stored for them (kafka-configs --entity-type users). Never logged.",
+        "Initial users: NAME:PASSWORD, separated by commas. Prefer the variable MILLSTREAM_SASL_USERS. They can log in with PLAIN and SCRAM until credentials are stored for them (kafka-configs --entity-type users). Never logged.",
     )
     .secret(),
     ConfigDef::new(
