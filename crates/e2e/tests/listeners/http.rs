@@ -155,6 +155,10 @@ fn every_route_needs_a_login_and_a_right() {
     reader.expect(200, "GET /metrics");
     deployments_need_their_topics(&node, &root);
     changes_and_refusals_are_audited(&root);
+    for (topic, status) in [("*", 403), ("__millstream_audit", 200)] {
+        node.ok(&["acl", "create", "one", "--operation", "read", "--topic", topic]);
+        one.expect(status, "GET /v1/topics/__millstream_audit/records");
+    }
 }
 
 fn deployments_need_their_topics(node: &Node, root: &Curl) {

@@ -63,16 +63,18 @@ impl Permissions {
         if self.is_unlimited {
             return true;
         }
+        // The node's own topics hold copies of records, which a wildcard or the default would reveal despite a denial.
+        let is_own = resource.kind == ResourceType::Topic && resource.name.starts_with("__millstream_");
         let (mut has_acls, mut is_allowed) = (false, false);
         for acl in self.state.acls_of(resource) {
             has_acls = true;
             match acl.permission {
                 _ if !acl.applies(&self.caller, operation) => {}
                 Permission::Deny => return false,
-                Permission::Allow => is_allowed = true,
+                Permission::Allow => is_allowed |= !is_own || acl.name != WILDCARD,
             }
         }
-        let is_open = !has_acls && self.authorizer.policy.allows_without_acl;
+        let is_open = !has_acls && !is_own && self.authorizer.policy.allows_without_acl;
         is_allowed || self.role.map_or(is_open, |role| role.allows(operation, resource))
     }
 
