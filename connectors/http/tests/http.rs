@@ -239,8 +239,8 @@ struct Receiver {
     requests: Arc<Mutex<u32>>,
     /// Number of accepted requests after which all others get status 503.
     capacity: Arc<Mutex<Option<usize>>>,
-    /// Stores each request immediately, but responds to the first one of each key after the client's timeout and to
-    /// retries with 409.
+    /// Stores each request immediately, but delays the first response for each key beyond the client's timeout. Retries
+    /// get status 409.
     slow: Arc<Mutex<bool>>,
     /// Responds to known keys with 409.
     strict: Arc<Mutex<bool>>,

@@ -84,7 +84,7 @@ struct ObjectWriter {
     recovering: bool,
     /// The last object found from a previous worker.
     written: Written,
-    /// Offsets that did not fit, with the reasons, until their batch is complete.
+    /// Encoding errors by record offset. They are kept until their batch is complete.
     bad: BTreeMap<i64, String>,
 }
 
@@ -184,8 +184,8 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// Skips records that are in an existing object, and reports those that did not fit. The previous worker may have
-    /// stopped before it could report them.
+    /// Skips records that are in an existing object, and reports those that could not be encoded. The previous worker
+    /// may have stopped before it could report them.
     fn pass_over(&mut self, folder: &str, run: &Columns, at: usize) -> Result<usize, OperatorError> {
         let mut encoding = Encoding::begin(&self.settings, &self.context.topic, self.context.partition, &self.lookup)?;
         let bad = encoding.add(run, false)?;
@@ -217,7 +217,7 @@ impl ObjectWriter {
     }
 
     /// Adds records to the open object and returns their number. With policy `fail`, it stops before the first one that
-    /// does not fit.
+    /// cannot be encoded.
     fn gather(&mut self, folder: String, run: &Columns) -> Result<usize, OperatorError> {
         let (Some(first), Some(mut last)) = (run.offsets.first().copied(), run.offsets.last().copied()) else {
             return Ok(0);
@@ -262,8 +262,8 @@ impl ObjectWriter {
             let name = range.name(self.settings.format.suffix());
             let there = self.destination().await?.create(&folder, &name, content.clone()).await?;
             if let Some(there) = there.filter(|there| *there != content) {
-                // An earlier attempt may have created the object without receiving the response, from the same records
-                // in different batches.
+                // An earlier attempt may have created the object and lost the response. That object has the same records,
+                // possibly in different batches.
                 let read = |object| Content::read(self.settings.format, object);
                 let is_same = read(there).and_then(|mut there| Ok(there.take(&read(content)?)));
                 if !is_same.as_ref().is_ok_and(|same| *same) {

@@ -1,5 +1,5 @@
-//! Authentication for the HTTP and PostgreSQL listeners: passwords, tokens and client certificates of the users that
-//! Kafka's listeners have.
+//! Authentication for the HTTP and PostgreSQL listeners, by password, token or client certificate. They share their
+//! users with the Kafka listeners.
 
 mod caller;
 mod footprint;

@@ -1,6 +1,6 @@
 //! `/v1/sql`: queries and the creation of streams.
 //!
-//! Two header fields report what the rows cannot. `millstream-quarantined: orders=6` counts the records that a query
+//! Two HTTP fields report the result's problems. `millstream-quarantined: orders=6` counts the records that a query
 //! skipped because they do not match the schema of their topic. It is a header if the query ends within
 //! [`HELD_BYTES_MAX`] and [`HELD_TIME_MAX`] of its first rows, as aggregates usually do. Otherwise it is a trailer,
 //! which HTTP sends only to clients with `te: trailers`. `millstream-error` is always a trailer and contains the kind
@@ -236,8 +236,8 @@ mod tests {
         }
     }
 
-    /// Result over a stream that, like those of queries, must not be polled after its end. Each chunk adds one skipped
-    /// record.
+    /// Builds a query result in which each chunk adds one skipped record. As with a real query, its stream must not be
+    /// polled after its end.
     fn answer(pieces: Vec<Result<Bytes, Error>>) -> QueryAnswer {
         let count = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let counted = count.clone();

@@ -22,7 +22,7 @@ struct LedPartition<S: Shard> {
 
 pub(crate) type SlotAndLog<S> = (Arc<Slot<S>>, Arc<dyn OffsetsLog>);
 
-/// Dependencies that all boards share.
+/// Dependencies that the shards of all internal topics share.
 #[derive(Clone)]
 pub(crate) struct ShardPorts {
     pub(crate) runtime: Runtime,
@@ -40,7 +40,7 @@ pub(crate) struct LedPartitions<S: Shard> {
 }
 
 impl<S: Shard> LedPartitions<S> {
-    /// Creates a board without partitions.
+    /// Creates an empty set of partitions.
     pub(crate) fn new(around: ShardPorts, config: S::Config, jobs: Arc<dyn JobRunner<S>>) -> Self {
         Self { around, config, jobs, led: RwLock::new(BTreeMap::new()) }
     }

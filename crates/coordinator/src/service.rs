@@ -1,4 +1,4 @@
-//! The coordinator of one node, with a board for each internal topic.
+//! The coordinator of one node. It tracks the partitions of each internal topic that the node leads.
 
 use crate::config::Config;
 use crate::handle::Handle;

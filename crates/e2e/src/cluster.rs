@@ -4,7 +4,7 @@ use crate::{Node, eventually};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Limit for everything that a cluster does by itself. Generous because the machine is shared.
+/// Deadline for joins, elections and replication. Generous because the machine is shared.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Several nodes that form one cluster.
@@ -38,7 +38,7 @@ impl Cluster {
         self.nodes.iter().map(|node| node.kafka.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// Waits until `size` nodes run, all their replicas are in sync, and each could be lost.
+    /// Waits until `size` nodes run, all their replicas are in sync, and the cluster can survive the loss of any one.
     pub fn until_in_sync(&self, size: usize) {
         eventually(&format!("{size} nodes are in sync"), PATIENCE, || {
             let rows =

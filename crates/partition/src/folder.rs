@@ -97,7 +97,8 @@ impl Folder {
     }
 
     /// Opens another data folder: locks it, checks that it belongs to `owner`, and reads how the last process left it.
-    /// A missing or empty folder is created, unless replicas `are_there`: in that case its disk is missing.
+    /// Initializes a missing or empty folder. If the folder should hold replicas (`are_there`), its disk is missing, and
+    /// the call fails instead.
     pub(crate) async fn open(
         &self,
         runtime: &Runtime,

@@ -1,4 +1,4 @@
-//! Replicas that move between data folders while they are served (KIP-113): requests and progress.
+//! Log-directory moves (KIP-113): requests and progress. A replica stays online while it moves to another data folder.
 //!
 //! ```text
 //!   from/<t-p>/                            to/<t-p>.<id of to>-future/    copy, closed segments first
@@ -48,7 +48,7 @@ pub(crate) struct Moves {
     turn: tokio::sync::Mutex<()>,
     /// Replicas whose copy is now the replica but still has its temporary folder name.
     arrived: Mutex<BTreeSet<TopicPartition>>,
-    /// Folders left by earlier moves, until their fate is decided.
+    /// Folders left by earlier moves, until the node decides whether to keep them.
     traces: Mutex<Traces>,
     /// Unfinished moves of the last process.
     anew: Mutex<Vec<(TopicPartition, Arc<Folder>)>>,

@@ -122,7 +122,7 @@ async fn end(cluster: &Cluster, leader: BrokerId, producer: i64, epoch: i16, out
     cluster.on(leader, T).end_transaction(&marker, Version::Bumping).await.unwrap();
 }
 
-/// Values that a reader of committed records gets, and the aborted transactions that it is told.
+/// Returns the values and the list of aborted transactions that a `read_committed` consumer gets.
 async fn committed(cluster: &Cluster, leader: BrokerId) -> (Vec<String>, Vec<(i64, i64)>) {
     let replica = cluster.on(leader, T);
     let (batches, _) = replica.read_committed(Offset(0), 1 << 20).await.unwrap();

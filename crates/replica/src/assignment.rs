@@ -15,8 +15,8 @@ pub struct Assignment {
     pub replicas: Vec<BrokerId>,
     /// In-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Set while the controller may elect replicas that are not in sync any more, because they have all committed records
-    /// (KIP-966). The high watermark must not move then.
+    /// Set while there are eligible leader replicas (KIP-966): they are out of sync, but have all committed
+    /// records. The high watermark must not move then.
     pub has_eligible: bool,
 }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Number of brokers. They have the first places in the network.
+/// Number of brokers. They have the lowest indexes in the network.
 pub const BROKERS: usize = 3;
 pub const CONTROLLER: usize = BROKERS;
 pub const CLIENTS: usize = BROKERS + 1;

@@ -1,8 +1,9 @@
-//! The records of the consumer protocol (KIP-848), as Kafka 4.3 writes them. Stored: never renumber.
+//! The records of the consumer protocol (KIP-848), as Kafka 4.3 writes them. The key numbers are stored on
+//! disk and must never change.
 //!
 //! ```text
 //! key  3 group                 epoch i32 | tag 0: hash of the topics' metadata i64
-//!      4 group                 (Kafka 4.0: partitions of the topics; only its presence is read, and it is only removed)
+//!      4 group                 (Kafka 4.0: partitions of the topics; the node ignores the value and writes only tombstones)
 //!      5 group, member         instance | rack | client id | client host | [topic] | regex | rebalance timeout i32 | assignor
 //!                              | tag 0: classic member: session timeout i32, [(protocol, metadata)]
 //!      6 group                 epoch i32 | tag 0: time i64
@@ -185,7 +186,7 @@ pub(super) fn topic_id(value: &mut StoredReader<'_>) -> Result<TopicId, Malforme
     Ok(TopicId(Uuid::from_bytes(value.array("topic id")?)))
 }
 
-/// Encodes a change. Returns `None` for strings that are too long for the layout and for changes that are only read.
+/// Encodes a change. Returns `None` if a string is too long for the layout, or if the node never writes such a record.
 pub(super) fn write(group: &str, change: &ConsumerChange) -> Option<StoredRecord> {
     let key = |kind, names: &[&str]| {
         let mut key = StoredWriter::plain(kind);

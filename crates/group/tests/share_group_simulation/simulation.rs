@@ -1,4 +1,4 @@
-//! World of the share group simulation: members, the node, and the events that affect them.
+//! State of the share group simulation: members, the node, and the events that affect them.
 
 use crate::coordinator::ShareCoordinator;
 use crate::harness::{GROUP, Harness};

@@ -100,7 +100,7 @@ impl Event {
 }
 
 impl Simulation {
-    /// Creates a world in which the controller and the brokers have these values of `min.insync.replicas`. They differ
+    /// Creates a simulation where the controller and the brokers have these values of `min.insync.replicas`. They differ
     /// while a change of the option spreads, and if nodes were started with different options.
     pub fn new((controllers, min_isr): (i32, i32), left: Faults) -> Self {
         let mut world = Self {

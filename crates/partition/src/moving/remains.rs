@@ -82,7 +82,7 @@ async fn of(
     Ok((!is_another).then(|| TopicPartition::new(topic.id, index)))
 }
 
-/// Decides the fate of all recorded remains, after every available data folder was scanned. At startup, moves of
+/// Resolves the folders left by earlier moves, after every available data folder was scanned. At startup, moves of
 /// replicas that are still in their old folder are queued for [`begin_anew`]. Returns the replicas to open from their
 /// copies.
 pub(crate) async fn resolve(shared: &Arc<Shared>, is_start: bool) -> Vec<TopicPartition> {

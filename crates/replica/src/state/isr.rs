@@ -85,8 +85,8 @@ impl Replica {
         (self.is_leader() && next != *isr).then_some(next)
     }
 
-    /// Begins a change of the in-sync replicas if they should change. The caller sends it to the quorum until that has
-    /// decided. A change ends with the next assignment or with [`Replica::forget_isr_request`].
+    /// Begins a change of the in-sync replicas if they should change. The caller retries until the quorum
+    /// decides. A change ends with the next assignment or with [`Replica::forget_isr_request`].
     pub fn request_isr(&mut self) -> Option<IsrRequest> {
         if self.requested_isr.is_some() {
             return None;
@@ -106,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// Lowest log start offset of the replicas on running brokers: what was deleted everywhere. `NONE` while it is unknown.
+    /// Lowest log start offset of the replicas on running brokers (Kafka's low watermark). `NONE` while it is unknown.
     #[must_use]
     pub fn low_watermark(&self, is_running: impl Fn(BrokerId) -> bool) -> Offset {
         let running = self.followers.0.iter().filter(|(broker, _)| is_running(**broker));

@@ -1,4 +1,4 @@
-//! Group sync: makes many logs durable at once. Each log has several files, and each fsync costs a disk access. For
+//! Group commit: makes many logs durable at once. Each log has several files, and each fsync costs a disk access. For
 //! hundreds of logs a single sync of the whole file system is much cheaper.
 //!
 //! ```text

@@ -184,7 +184,7 @@ impl Segment {
         Ok(Cut { next, bytes: size - checked.valid, problem: checked.problem })
     }
 
-    /// Returns whether only the zeros of a fast-growing file (see `ahead`) follow the records, and no synced record is
+    /// Returns whether only the zeros of a preallocated file follow the records, and no synced record is
     /// missing.
     async fn is_ahead(&self, valid: u64, size: u64, trust: Trust) -> Result<bool, Error> {
         if size - valid > LARGE_PIECE_BYTES || !(trust.same_boot || self.has_synced(trust)) {

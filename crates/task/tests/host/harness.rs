@@ -1,4 +1,4 @@
-//! Test kit: a host over in-memory topics, a kind whose spec determines its behavior, and waits with a deadline.
+//! Test harness: a host over in-memory topics, a kind whose spec determines its behavior, and waits with a deadline.
 
 use async_trait::async_trait;
 use millstream_record::Columns;

@@ -1,4 +1,4 @@
-//! World of the simulation: network, coordinator with its log, partitions, and the responses that clients got.
+//! State of the simulation: network, coordinator with its log, partitions, and the responses that clients got.
 
 use crate::client::{Client, ClientStep, ObservedOutcome};
 use millstream_txn::{

@@ -39,7 +39,8 @@ fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
     Err(refused(&format!("{}() in a continuous query", call.func.name()), instead).into())
 }
 
-/// The optimizer turns a scalar subquery into a join, which would repeat rows where a query fails.
+/// Refuses a scalar subquery that can return several rows. SQL requires an error then, but the optimizer turns the
+/// subquery into a join, which would duplicate the outer row.
 fn check_single_row(expr: &Expr) -> Result<TreeNodeRecursion> {
     if matches!(expr, Expr::ScalarSubquery(scalar) if scalar.subquery.max_rows().is_none_or(|rows| rows > 1)) {
         let what = "a scalar subquery that can have several rows in a continuous query";
