@@ -113,7 +113,7 @@ fn differences(reader: Family, topics: &[(Family, String)], written: &[Record], 
     lines
 }
 
-/// Runs `work` for every family, two at a time. Each family is a separate process that mostly starts up at first.
+/// Runs `work` for every family, two at a time. Each family is a separate process with a slow startup.
 fn for_every_family<T: Send>(work: impl Fn(Family) -> T + Sync) -> Vec<T> {
     let next = std::sync::atomic::AtomicUsize::new(0);
     let run = || {

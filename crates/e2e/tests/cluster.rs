@@ -1,4 +1,4 @@
-//! Three nodes: the one that does the work is killed under load, and another one takes over.
+//! Three nodes: the home node is killed under load, and another node takes over.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, dead_code, reason = "a test")]
 

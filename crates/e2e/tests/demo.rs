@@ -60,7 +60,7 @@ fn seconds_of_others() -> f64 {
     ticks / TICKS_PER_SECOND / f64::from(u32::try_from(cores).unwrap())
 }
 
-/// Runs the demo, which must succeed. Returns its output, and the seconds for which other programs had the machine.
+/// Runs the demo, which must succeed. Returns its output, and the CPU seconds per core that other programs used meanwhile.
 fn demo(args: &[&str], temporary: &Path) -> (String, f64) {
     let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     let before = seconds_of_others();

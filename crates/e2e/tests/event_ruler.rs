@@ -1,4 +1,4 @@
-//! Event Ruler, the matcher of EventBridge, and ours: random patterns and events, made from a seed, for which both say the same.
+//! Compares our matcher with Event Ruler, the matcher of EventBridge. Both must agree on random patterns and events generated from a seed.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -19,7 +19,7 @@ fn ours(case: &[String]) -> Result<String, String> {
     Ok(case[1..].iter().map(|event| if matches(event) { '1' } else { '0' }).collect())
 }
 
-/// Asserts that both answer the same to each case: a pattern, and events to match with it.
+/// Asserts that both matchers give the same answer for each case. A case is a pattern and the events to match against it.
 fn compare(cases: &[Vec<String>]) -> Vec<String> {
     let theirs = event_ruler(cases);
     let differs = |(case, theirs): (&Vec<String>, &String)| {
@@ -44,14 +44,14 @@ fn random_patterns_mean_what_event_ruler_says() {
     let mut generator = Generator::new(seed);
     let cases: Vec<Vec<String>> = (0..PATTERNS).map(|_| generator.case(EVENTS)).collect();
     let answers = compare(&cases);
-    // The comparison says something only where both answers come up often.
+    // The comparison is meaningful only if refused patterns, accepted patterns and matches are all frequent.
     let refused = answers.iter().filter(|answer| answer.starts_with("refused")).count();
     let matches: usize = answers.iter().map(|answer| answer.matches('1').count()).sum();
     assert!(refused > PATTERNS / 20 && refused < PATTERNS / 4 * 3, "{refused} patterns are refused");
     assert!(matches > PATTERNS * EVENTS / 20, "{matches} events match");
 }
 
-/// The differences that `docs/event-patterns.md` lists: pattern, event, and the answers of Event Ruler and of ours.
+/// The differences that `docs/event-patterns.md` lists: pattern, event, Event Ruler's answer and our answer.
 #[test]
 fn listed_differences_are_as_listed() {
     let cases = [
@@ -64,7 +64,7 @@ fn listed_differences_are_as_listed() {
     ];
     let texts: Vec<Vec<String>> =
         cases.iter().map(|(pattern, event, ..)| vec![(*pattern).to_owned(), (*event).to_owned()]).collect();
-    // These are refused by ours.
+    // Our matcher refuses these patterns.
     let refused = [r#"{"a":[5,{"anything-but":{"suffix":[]}}]}"#, r#"{"a":{"b":[1]},"a":{"c":[1]}}"#];
     for (pattern, theirs) in refused.iter().zip(event_ruler(&refused.map(|pattern| vec![pattern.to_owned()]))) {
         assert!(theirs.is_empty() && Pattern::parse(pattern.as_bytes()).is_err(), "{pattern}: {theirs}");

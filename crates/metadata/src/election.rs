@@ -96,7 +96,7 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Elects an in-sync replica, or else an eligible one. If the topic allows it, any running replica comes last.
+    /// Elects an in-sync replica, or else an eligible one. If the topic allows unclean elections, any running replica is the last resort.
     fn elect(&self, topic: &Topic, next: &mut Partition) {
         let by_preference: Vec<BrokerId> = [self.home, next.leader].into_iter().chain(next.replicas.clone()).collect();
         let first = |pool: &[BrokerId]| {

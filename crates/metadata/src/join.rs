@@ -54,7 +54,7 @@ pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
     Ok(Decision::new(records, joined(node)))
 }
 
-/// Records that precede the first one about a second node: they raise the feature level and store the home broker.
+/// Records to write before the first record about a second node: they raise the feature level and store the home broker.
 /// Until then, the log stays readable for versions that know only single nodes.
 pub(crate) fn begin_several_nodes(image: &Image) -> Vec<Record> {
     match image.cluster_id() {

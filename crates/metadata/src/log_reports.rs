@@ -1,4 +1,4 @@
-//! Replicas that have lost records, and the election after the last eligible replica has lost some.
+//! Reports of replicas that have lost records, and the election that follows if the last eligible replica is one of them.
 //!
 //! A replica that finds records missing when it opens its log reports that before it takes a role, and is not eligible any
 //! more. If it was the last eligible one, the partition has no leader until every replica has reported its log. The longest
@@ -58,7 +58,7 @@ pub(crate) fn most_complete(partition: &Partition) -> Option<BrokerId> {
     let of = |broker: &BrokerId| partition.log_reports.iter().find(|report| report.broker == *broker);
     let reports: Vec<&LogReport> = partition.replicas.iter().map(of).collect::<Option<_>>()?;
     let committed = partition.log_reports.iter().map(|report| report.high_watermark).max()?;
-    // Without an intact log, the partition goes on like one that has a single replica.
+    // If no log is intact, the partition accepts the loss and continues, like a partition with a single replica.
     let have_all_lost = reports.iter().all(|report| report.has_lost_records);
     let complete =
         reports.into_iter().filter(|report| (have_all_lost || !report.has_lost_records) && report.log_end >= committed);

@@ -24,7 +24,7 @@ pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
 
 /// High watermarks by topic id, in the same format. They show which records existed if the folder of a partition is
-/// missing: a topic of the same name may have been created since.
+/// missing. The key is the id because a topic of the same name may have been created since.
 pub(crate) const HIGH_WATERMARKS_BY_ID: &str = "millstream.high-watermarks";
 
 /// Offsets by topic name (or id) and partition.

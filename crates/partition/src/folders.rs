@@ -89,7 +89,7 @@ impl Folders {
         let mut empty = Vec::new();
         for folder in &folders.all[1..] {
             match folders.open_other(folder, true).await {
-                // Only after all folders have been read is it clear whether the disk of an empty one is missing.
+                // An empty folder may mean a missing disk. That can be decided only after all folders have been read.
                 Err(Error::FolderEmpty { .. }) => empty.push(folder),
                 outcome => folders.note_outcome(folder, outcome).await?,
             }

@@ -110,7 +110,7 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
         Slot::Open(replica) => Some(replica.0.clone()),
         Slot::Failed(_) => None,
     };
-    // The files of a log that has only moved were open all the time.
+    // A log that only moved between data folders stayed open, so it cannot have lost records.
     if !matches!(left, ShutdownState::New | ShutdownState::Known(Recovery::CLEAN)) {
         lost_records::note(&shared, &topic, id, &slot);
     }
@@ -118,7 +118,7 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
         roles::give_role(&shared, replica);
     }
     shared.partitions.write().insert(id, slot);
-    // An image that came before the insertion was not applied to this replica.
+    // An image that arrived before the replica was inserted into the map has not been applied to it.
     if let Some(replica) = &opened {
         roles::give_role(&shared, replica);
     }

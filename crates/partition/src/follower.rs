@@ -7,7 +7,7 @@
 //! ```
 //!
 //! All changes of a log happen in the writer's turn and only while the replica still follows in the epoch of the fetch. A
-//! partition whose disk is slow or broken is left out of the fetches until its disk is done.
+//! partition whose disk is slow or broken is left out of the fetches until its pending write completes.
 
 mod fetcher;
 mod replicate;
@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 
 /// Fetchers of this broker, one per leader.
 pub(crate) struct Fetchers {
-    /// `None` on a node that can have no others.
+    /// `None` on a node that cannot be part of a cluster.
     leaders: Option<Arc<dyn Leaders>>,
     runtime: Runtime,
     tasks: Tasks,

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Minimum time between two writes for each partition in the file, which bounds the cost with many partitions.
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(500);
 
-/// Reads what a killed process has left. In all other cases the checkpoints count, and the file is removed.
+/// Reads the high watermarks that a killed process left. After any other kind of stop, the checkpoints apply and the file is removed.
 pub(crate) async fn read(shared: &Shared, folder: &Folder) -> Result<Offsets, Error> {
     let (disk, path, recovery) = (&*shared.runtime.disk, folder.path.join(FILE), folder.recovery());
     if recovery.same_boot && !recovery.clean {
@@ -51,7 +51,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Arc<Folder>) {
 fn current(shared: &Shared, folder: &Arc<Folder>) -> Offsets {
     let replicated = shared.open_in(folder).into_iter().filter_map(|handle| {
         let (id, replica) = (handle.id(), handle.0.replica.lock());
-        // A replica without a role has an empty list.
+        // A replica without a role has an empty replica list, so it does not count as the only replica.
         let is_alone = replica.assignment().replicas.len() == 1;
         (!is_alone).then(|| ((id.topic.to_string(), id.partition.0), replica.high_watermark()))
     });

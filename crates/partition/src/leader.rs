@@ -1,4 +1,4 @@
-//! The leader's half of replication: reads of followers, and what follows from their positions.
+//! The leader's half of replication: serves the fetches of followers and tracks their positions.
 
 pub(crate) mod changes;
 pub(crate) mod isr_changes;
@@ -125,7 +125,7 @@ impl PartitionHandle {
 }
 
 impl Partition {
-    /// Notes what a follower has, which can complete waiting appends and change the in-sync replicas.
+    /// Records a follower's position, which can complete waiting appends and change the in-sync replicas.
     fn note_follower(&self, fetch: &FollowerFetch) -> Result<(), Error> {
         let FollowerFetch { broker, broker_epoch, position, .. } = *fetch;
         let fetched = Fetched {

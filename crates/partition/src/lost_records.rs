@@ -1,4 +1,4 @@
-//! Reports logs to the controller, so that a replica that has lost records never leads intact ones, which would delete theirs.
+//! Reports logs to the controller, so that a replica that has lost records is not elected. Intact followers would truncate their logs to match it.
 //!
 //! ```text
 //!   open log --records are missing--> no role --report--> not eligible any more --> role: copies the records again
@@ -25,7 +25,7 @@ pub(crate) fn note(shared: &Shared, topic: &Topic, id: TopicPartition, slot: &Sl
     }
 }
 
-/// Reports the noted replicas until the controller has answered, and then gives them their roles.
+/// Reports replicas with lost records until the controller has answered, and then gives them their roles.
 pub(crate) async fn report_losses(shared: &Shared) {
     let lost: Vec<TopicPartition> = shared.unreported_losses.lock().iter().copied().collect();
     let reported = async {
@@ -52,14 +52,14 @@ pub(crate) async fn report_losses(shared: &Shared) {
     }
 }
 
-/// Starts the task of a node that can have others.
+/// Starts the reporting task if the node can be part of a cluster.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
     if shared.cluster.is_some() {
         shared.tasks.spawn_until_stopped("log reports", report_for_elections(shared.clone()));
     }
 }
 
-/// Reports the logs of partitions whose election waits for them, until the node stops.
+/// Sends log reports for partitions whose election needs them, until the node stops.
 async fn report_for_elections(shared: Arc<Shared>) {
     let (mut images, mut opened) = (shared.image.clone(), shared.changes.subscribe());
     loop {

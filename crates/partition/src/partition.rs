@@ -126,7 +126,7 @@ impl Partition {
         }))
     }
 
-    /// Applies the partition's state from the quorum. This changes only memory: the caller makes the log follow. Returns
+    /// Applies the partition's state from the quorum. This changes only memory: the caller updates the log. Returns
     /// `None` if a newer state was already applied.
     pub(crate) fn assign(&self, assignment: &Assignment, config: &Arc<TopicConfig>) -> Option<Change> {
         self.log.set_config(config.clone());

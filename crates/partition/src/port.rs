@@ -9,7 +9,7 @@ use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartitio
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Ports of a node that can have others beside it.
+/// Ports of a node that can be part of a cluster.
 #[derive(Clone)]
 pub struct ClusterPorts {
     pub controller: Arc<dyn Controller>,

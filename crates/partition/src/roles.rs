@@ -188,7 +188,7 @@ async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: ShutdownSt
 async fn remove(shared: &Shared, topic: &Topic, index: PartitionIndex) {
     let id = TopicPartition::new(topic.id, index);
     if is_assigned(shared, id) {
-        // It was assigned again meanwhile.
+        // The partition was assigned to this broker again meanwhile.
         return;
     }
     if shared.image.borrow().topic(topic.id).is_none() {
@@ -270,7 +270,7 @@ fn begin_epoch(partition: &Arc<Partition>, epoch: LeaderEpoch) {
             let replica = owned.replica.lock();
             replica.is_leader() && replica.leader_epoch() == epoch
         };
-        // The first append would start the epoch too. Followers need it before that.
+        // The first append would also start the epoch, but followers need the epoch earlier.
         let begun = if is_current { owned.log.assign_epoch(epoch).await } else { Ok(()) };
         turn.drain();
         if let Err(error) = begun {

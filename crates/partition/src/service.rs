@@ -37,7 +37,7 @@ pub struct Deps {
     pub image: watch::Receiver<Arc<Image>>,
     /// Reader of records that are no longer on local disk, if tiered storage is enabled.
     pub cold: Option<Arc<dyn ColdReader>>,
-    /// Ports to the other nodes, or `None` on a node that can have no others.
+    /// Ports to the other nodes, or `None` on a node that cannot be part of a cluster.
     pub cluster: Option<ClusterPorts>,
 }
 
@@ -57,14 +57,14 @@ pub(crate) struct Shared {
     pub(crate) partitions: RwLock<BTreeMap<TopicPartition, Slot>>,
     /// High watermarks from the checkpoints of the last process. Entries are removed as logs are opened.
     pub(crate) high_watermarks: Mutex<checkpoint::Offsets>,
-    /// The same by topic id. A log never hands out an offset below.
+    /// Checkpointed high watermarks by topic id. A log never assigns an offset below its entry.
     pub(crate) known_ends: Mutex<checkpoint::Offsets>,
     /// Replicas that have lost records. They get no role until the controller knows that.
     pub(crate) unreported_losses: Mutex<BTreeSet<TopicPartition>>,
     pub(crate) cleaners: Cleaners,
     pub(crate) scrubber: Scrubber,
     pub(crate) moves: Moves,
-    /// [`Config::producer_expiry`] or its later change, in milliseconds.
+    /// Current value of [`Config::producer_expiry`] in milliseconds. It can change at runtime.
     pub(crate) producer_expiry_ms: AtomicI64,
     pub(crate) changes: watch::Sender<u64>,
     pub(crate) fetchers: Fetchers,

@@ -1,5 +1,5 @@
 //! Verified reads for internal readers: returns batches in memory after a check of each one. Coordinators, tasks and
-//! queries rely on this module. Fetches of Kafka clients are checked only for records of an earlier process, by the log.
+//! queries rely on this module. For fetches of Kafka clients, the log itself checks only the records that an earlier process wrote.
 
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;

@@ -58,11 +58,11 @@ struct Entry {
 pub struct Appending {
     partition: Arc<Partition>,
     answered: oneshot::Receiver<Answer>,
-    /// Set if no caller was draining the queue, so that this one has to.
+    /// Set if no other caller was draining the queue, so that this caller has to drain it.
     turn: Option<Turn>,
     acks: Acks,
     timeout: Duration,
-    /// By the clock's `elapsed`.
+    /// Start time of the append, by the clock's `elapsed`.
     begun: Duration,
 }
 
@@ -254,7 +254,7 @@ async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
 
 /// Appends that can be written together.
 struct Accepted {
-    /// Leader epoch in which they were accepted. If the leader changes before the write, they still belong to this one:
+    /// Leader epoch in which the appends were accepted. They keep this epoch even if the leader changes before the write:
     /// the new leader may write other batches at the same offsets in its own epoch.
     epoch: LeaderEpoch,
     new: Vec<Entry>,
@@ -284,7 +284,7 @@ fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
         match checked {
             Ok(()) if entry.batches.is_empty() => known.push(entry),
             Ok(()) => {
-                // The last entry has no successor that needs this.
+                // Only later entries are checked against the run, so the last entry need not be added.
                 if !entries.is_empty() {
                     run.note(&entry);
                 }

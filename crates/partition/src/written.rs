@@ -122,7 +122,7 @@ fn note_producers(partition: &Partition, written: &Written<'_>) -> ProducerEffec
 /// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its offset or a later one.
 fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshots) {
     let log = partition.log.clone();
-    // A truncation needs the turn, which the caller holds.
+    // No truncation can be running: it needs the writer's `Turn`, which the caller holds.
     let Ok(untruncated) = partition.producer_files.clone().try_read_owned() else { return };
     partition.runtime.tasks.spawn("producer snapshot", async move {
         let _untruncated = untruncated;

@@ -10,7 +10,7 @@ const UNREACHABLE_MS: u32 = 3_000;
 const KEEPALIVE: Duration = Duration::from_secs(1);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// Sets the options. A failure delays only the detection of a dead peer.
+/// Sets the socket options. Errors are ignored, because they only delay the detection of a dead peer.
 pub fn configure(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);

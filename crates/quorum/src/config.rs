@@ -36,7 +36,7 @@ pub struct Config {
     pub directory: Option<DirectoryId>,
     /// Boot id of the machine. After a power failure it has changed, and the newest writes may be missing.
     pub boot_id: Option<String>,
-    /// Addresses of cluster listeners. The node asks there for the controller while it knows none.
+    /// Addresses of cluster listeners. The node contacts them to find the controller while it knows no controller.
     pub seeds: Vec<String>,
     /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster adds it.
     pub form: bool,
@@ -54,8 +54,8 @@ pub struct Config {
     pub segment_bytes_max: u64,
     /// Time that a decision waits for the election of a controller.
     pub leader_wait: Duration,
-    /// Silence after which the controller fences a broker. The process of a broker that has
-    /// ended is noticed earlier.
+    /// Time without heartbeats after which the controller fences a broker. If the broker's process has
+    /// ended, the controller notices that earlier.
     pub session_timeout: Duration,
 }
 

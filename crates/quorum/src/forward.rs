@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Pause before the next attempt to reach a controller.
 const RETRY: Duration = Duration::from_millis(50);
-/// Time after which a node that knows no controller asks another member for it.
+/// Time after which a node that knows no controller sends its command through another member.
 const LOOK_AROUND: Duration = Duration::from_millis(500);
 
 /// A command from another node.
@@ -36,7 +36,7 @@ pub(crate) enum Reply {
         index: u64,
     },
     Refused(Refusal),
-    /// Certainly nothing was decided, because no controller was reached.
+    /// No controller was reached, so no decision was made.
     NoController,
     /// The decision may have been made or not.
     Unknown,
@@ -60,7 +60,7 @@ impl Handle {
     /// Asks the controller for a decision, wherever it is. Returns after this node has applied the result.
     ///
     /// If the controller changes, the command is repeated for up to [`crate::Config::leader_wait`], but only if
-    /// certainly nothing was decided.
+    /// it is certain that no decision was made.
     ///
     /// # Errors
     /// [`Error::Refused`]; [`Error::NoLeader`] if no decision was made; [`Error::Unknown`] if it may have been made;
@@ -95,11 +95,11 @@ impl Handle {
         Err(Error::NoLeader { waited: limit })
     }
 
-    /// Waits until a controller is known. While none is, or if earlier attempts failed, returns another member, which
+    /// Waits until a controller is known. If none is known or earlier attempts failed, returns another member, which
     /// passes the command on.
     async fn place(&self, attempt: usize) -> Result<ControllerLocation, Error> {
         let shared = self.shared();
-        // `as_leader` reads these metrics. The library updates the server metrics before them, so a wait for those could miss
+        // `as_leader` reads these metrics. The Raft library updates `server_metrics` earlier, so waiting on `server_metrics` could miss
         // the election.
         let mut leaders = shared.raft.metrics();
         let is_member = leaders.borrow_watched().membership_config.membership().nodes().next().is_some();
@@ -206,7 +206,7 @@ impl Handle {
     }
 
     async fn decide_for_another(&self, mut request: Request) -> Reply {
-        // A failure before this point means that nothing was decided. Afterwards, a node that stops can't tell.
+        // A failure before this point means that nothing was decided. If the node stops after this point, the outcome is unknown.
         if self.leading_term().await.is_err() {
             return Reply::NoController;
         }

@@ -211,7 +211,7 @@ impl Handle {
         }
     }
 
-    /// Returns if the other voters have not confirmed a decision in time.
+    /// Completes with an error when the other voters have not confirmed a decision in time.
     async fn no_majority(&self) -> Error {
         let waited = MAJORITY_LIMIT.min(self.0.config.leader_wait);
         loop {
@@ -265,7 +265,7 @@ impl Handle {
         self.0.raft.trigger().snapshot().await.map_err(|error| stopped(&error))
     }
 
-    /// Lets another voter lead, so that the cluster need not notice the end of this node first.
+    /// Transfers leadership to another voter, so that the cluster need not wait to detect that this node has stopped.
     pub async fn hand_over(&self) {
         let shared = &*self.0;
         let mut leaders = shared.raft.server_metrics();

@@ -40,7 +40,7 @@ struct Controller {
 pub(crate) async fn send_heartbeats(quorum: Handle) {
     let shared = quorum.shared();
     let mut leaders = shared.raft.server_metrics();
-    // A node without others needs no thread.
+    // A single-node cluster needs no heartbeat thread.
     while quorum.other_controller().is_none() {
         if leaders.changed().await.is_err() {
             return;
@@ -48,7 +48,7 @@ pub(crate) async fn send_heartbeats(quorum: Handle) {
     }
     let thread = shared.runtime.compute.prompt("heartbeats");
     let peers = shared.config.peers.separate();
-    // The work ends only with the node.
+    // The heartbeat loop ends only when the node stops.
     let _ = thread.run(send_regularly(quorum.clone(), peers)).await;
 }
 
@@ -74,8 +74,8 @@ async fn send_regularly(quorum: Handle, peers: Arc<dyn Peers>) {
     }
 }
 
-/// Makes the broker active again after the controller has fenced it, for example because this process stood still. The
-/// image of this node has the fencing by then, so the broker knows that it leads nothing.
+/// Unfences the broker after the controller has fenced it, for example because this process was paused. By then the
+/// image of this node shows the broker as fenced, so the broker knows that it leads no partition.
 pub(crate) async fn return_when_fenced(quorum: Handle) {
     let mut images = quorum.watch();
     loop {
@@ -144,7 +144,7 @@ impl Handle {
         // Another voter may have voted for itself at the same time, or may have the longer log.
         clock.sleep(STAGGER * (place + 2)).await;
         if raft.server_metrics().borrow_watched().current_leader.is_none() {
-            // A failure means that the node stops.
+            // This call fails only if the node is stopping.
             let _ = raft.trigger().elect(false).await;
         }
     }

@@ -1,4 +1,4 @@
-//! First contact of a node that has no identity yet with its cluster.
+//! Joining: a new node contacts its cluster to get a node id.
 
 use crate::forward::{Forwarded, Reply};
 use crate::{Error, Peers, wire};
@@ -14,11 +14,11 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Interval of the log lines about the nodes that a joining node waits for.
 const REPORT: Duration = Duration::from_secs(5);
 
-/// Asks a running cluster for a node id. Tries the addresses of its members in turn until one answers, and logs for
-/// whom it waits. The same request always gets the same id, so it can be repeated after a crash.
+/// Asks a running cluster for a node id. Tries the addresses of its members in turn until one answers, and logs which
+/// members it is waiting for. The same request always gets the same id, so it can be repeated after a crash.
 ///
 /// Returns `None` if this node has to form the cluster: it has the first of several addresses, and all others have
-/// answered that they belong to no cluster either. One list can thus start all nodes.
+/// answered that they belong to no cluster either. All nodes can thus be started with the same address list.
 ///
 /// # Errors
 /// [`Error::NotJoined`] if a member refuses the connection, for example because of a wrong token, or if all addresses

@@ -1,4 +1,4 @@
-//! Work of the controller beside its decisions: it fences brokers that have died, and lets the quorum's members follow
+//! Background work of the controller: it fences dead brokers, and keeps the quorum's membership in line with
 //! the registered brokers.
 
 use crate::heartbeat::BrokerHeartbeat;
@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval between two looks at the sessions, while there are other brokers.
+/// Interval between two checks of the broker sessions, while there are other brokers.
 const TICK: Duration = Duration::from_millis(100);
-/// Delay of a tick that counts as a standstill of this process.
+/// A tick that is this late means that this process was paused.
 const STANDSTILL: Duration = Duration::from_millis(100);
 /// Pause after a change of members that failed.
 const MEMBERS_RETRY: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ pub(crate) async fn keep_sessions(quorum: Handle) {
 pub(crate) async fn keep_members(quorum: Handle) {
     let shared = quorum.shared();
     let (mut images, mut metrics) = (quorum.watch(), shared.raft.metrics());
-    // Brokers for which the topics have enough replicas, and whether they run.
+    // Brokers, each with its fenced flag, as of the last time that the topics had enough replicas.
     let mut grown: Vec<(BrokerId, bool)> = Vec::new();
     loop {
         let brokers: Vec<_> = images.borrow_and_update().brokers().map(|broker| (broker.id, broker.fenced)).collect();
@@ -108,7 +108,7 @@ impl Handle {
         for (broker, reason) in dead.await.into_iter().flatten() {
             match self.decide(|image| brokers::fence(image, broker.id, broker.epoch)).await {
                 Ok(()) => tracing::warn!(broker = %broker.id, reason, "fenced a broker"),
-                // A broker that registered again is not dead. Without a majority the next controller decides.
+                // Either the broker has registered again and is alive, or this controller has no majority and its successor decides.
                 Err(error) => tracing::debug!(broker = %broker.id, %error, "a dead broker was not fenced"),
             }
         }
@@ -125,7 +125,7 @@ impl Handle {
     }
 
     /// Returns whether another process of the registering broker is alive. A process that has the same data folder *and*
-    /// the same address as its predecessor has replaced it: both are exclusive.
+    /// the same address as its predecessor has replaced it, because two processes cannot share either.
     pub(crate) fn is_predecessor_alive(&self, request: &brokers::Register) -> bool {
         let image = self.image();
         let Some(previous) = image.broker(request.broker).filter(|previous| !previous.fenced) else { return false };
@@ -138,7 +138,7 @@ impl Handle {
         !has_replaced && shared.sessions.lock().is_alive(request.broker, now, timeout)
     }
 
-    /// Adds replicas to topics that can have more of them now. Returns whether that is done.
+    /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is complete.
     async fn grow_replicas(&self, brokers: usize) -> bool {
         if brokers < 2 || self.leading_now().is_none() {
             return false;

@@ -1,7 +1,7 @@
 //! Decides the next change of the quorum's members, so that they follow the registered brokers. Pure.
 //!
 //! One member changes at a time. A new member is a learner, which receives the log without a vote, until it has caught
-//! up. The number of voters stays odd while the cluster grows: two voters would tolerate less than one, because both
+//! up. The number of voters stays odd while the cluster grows: two voters are less available than one, because both
 //! would be needed for every decision.
 
 use crate::raft_types::ReplicaId;

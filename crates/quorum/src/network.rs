@@ -79,7 +79,7 @@ pub(crate) fn address_of(image: &Image, id: ReplicaId, peer: &Peer) -> Option<St
 pub(crate) struct Network {
     pub peers: Arc<dyn Peers>,
     pub image: watch::Receiver<Arc<Image>>,
-    /// Members that do not take the log.
+    /// Members to which the log cannot be replicated at the moment.
     pub lost: Lost,
 }
 

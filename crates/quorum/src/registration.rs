@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Builder;
 
-/// Interval of the log lines about a controller that the node waits for.
+/// Interval between log messages while the node waits for a controller.
 const REPORT: Duration = Duration::from_secs(5);
 /// Pause before another attempt to register while the previous process of this broker seems to be alive.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
@@ -71,10 +71,10 @@ impl Handle {
             directory: self.directory_id(),
             listeners: shared.config.listeners.clone(),
             rack: shared.config.rack.clone(),
-            // The controller replaces this. For itself, the lock on the data folder proves that no other process of this
+            // The controller overwrites this field. For its own node, the lock on the data folder proves that no other process of this
             // node is alive.
             predecessor_alive: false,
-            // A node without others has nobody to copy the missing records from.
+            // A single node has no other replica to copy the missing records from.
             lost_writes: shared.lost_writes && (waits || self.image().brokers().nth(1).is_some()),
         };
         if waits {
@@ -82,7 +82,7 @@ impl Handle {
             let stored = shared.hard.update(|stored| stored.registering = process).await;
             stored.while_at("write", &shared.config.data_dir)?;
         }
-        // A process that was killed has sent heartbeats until then.
+        // A killed predecessor counts as alive until its session expires, so wait longer than that.
         let patience = clock.elapsed() + shared.config.session_timeout * 2;
         let limit = if waits { REPORT } else { shared.config.leader_wait };
         loop {

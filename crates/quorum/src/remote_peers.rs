@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 
-/// Maximum duration of a look at a port. A host that does not answer in time may only be busy.
+/// Timeout for probing a port. A host that does not answer in time may only be busy.
 const LOOK_LIMIT: Duration = Duration::from_millis(300);
 
 /// Peers that are reached over TCP.

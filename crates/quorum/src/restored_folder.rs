@@ -5,8 +5,8 @@
 //! therefore asks the others what they remember of it. If they remember more than the disk, the member returns under a
 //! new directory id: as a new member without a vote, whose replicas are not in sync.
 //!
-//! This finds no old copy if no other member can be reached during the start. A copy from the time before other nodes
-//! joined knows no member to ask, unless it is started with `--join`. It stops serving when their controller calls it.
+//! The check misses an old copy if no other member can be reached during the start. A node on a copy from before the others
+//! joined knows no member to ask, unless it is started with `--join`. That node stops serving when the cluster's controller calls it.
 
 use crate::error::DiskContext;
 use crate::log_store::LogStore;
@@ -25,15 +25,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Maximum duration of the question. A node whose peers are cut off starts this much later.
+/// Timeout for asking the other members. A node whose peers are unreachable starts this much later.
 const LIMIT: Duration = Duration::from_secs(1);
-/// Maximum duration of the repeated question, if no member has answered. The members may be busy.
+/// Timeout for the second attempt, if no member has answered the first. The members may be busy.
 const REPEATED_LIMIT: Duration = Duration::from_secs(5);
 
 /// Facts that one member remembers of another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Memory {
-    /// Latest term in which the member stood for election, if it is the one of the last vote.
+    /// Term of the answering member's last vote, if that vote was for the member in question.
     candidate_in: Option<u64>,
     /// Last log entry that the member acknowledged to this leader.
     acknowledged: Option<u64>,
@@ -52,7 +52,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// Returns whether `memory` contains something that this disk should have, but has not.
+    /// Returns whether `memory` contains a fact that should be on this disk but is missing.
     fn has_forgotten(&self, memory: &Memory) -> bool {
         let registration = memory.registered.filter(|(_, process)| Some(*process) != self.registering);
         memory.candidate_in > Some(self.voted_term)
@@ -74,7 +74,7 @@ pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, E
     Ok(false)
 }
 
-/// Asks the other members whether they remember more of `own` than its disk.
+/// Asks the other members whether they know newer state of the member `own` than its disk holds.
 pub(crate) async fn is_old_copy(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> bool {
     let mut brokers: BTreeMap<BrokerId, (BrokerEpoch, Option<String>)> = BTreeMap::new();
     for broker in image.brokers() {
@@ -116,14 +116,14 @@ async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit
 
 impl Handle {
     /// Checks a leader or candidate that calls. The only voter of a cluster knows every node that ever joined it, so an
-    /// unknown caller proves that this disk shows the past. The broker then gives up its partitions for good.
+    /// unknown caller proves that this data folder is an old copy. The broker then gives up its partitions permanently.
     pub(crate) async fn check_caller(&self, caller: ReplicaId) -> Result<(), Error> {
         let (shared, image) = (self.shared(), self.image());
         let is_known = image.broker(caller.node).is_some() || image.nodes().contains_key(&caller.node);
         if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
             return Ok(());
         }
-        // The image is complete only after the registration. The call is repeated.
+        // The image is complete only after the registration. Until then the check can wait, because the caller retries.
         if self.broker_epoch().is_some() && !shared.diverged.load(Ordering::Acquire) {
             let stored = shared.hard.update(|stored| stored.diverged = true).await;
             stored.while_at("write", &shared.config.data_dir)?;

@@ -124,7 +124,7 @@ pub(crate) struct Salvaged {
 
 impl Salvaged {
     /// Fills gaps after `first`, and blanks every entry that cannot be applied to `image`, the metadata before `first`.
-    /// `term` is the term of the last entry before.
+    /// `term` is the term of the entry before `first`.
     pub(crate) fn of(entries: BTreeMap<u64, Entry>, (first, mut term): (u64, u64), image: Image) -> Self {
         let mut salvaged = Self { entries: Vec::new(), image, unreadable: Vec::new(), dependent: Vec::new() };
         let mut next = first;

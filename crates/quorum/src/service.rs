@@ -143,7 +143,7 @@ async fn build(
     }))
 }
 
-/// Returns whether the node has to copy all metadata from its cluster. An empty cluster in their place would set aside
+/// Returns whether the node has to copy all metadata from its cluster. Starting with empty metadata instead would set aside
 /// all partitions.
 async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -> Result<bool, Error> {
     let path = config.data_dir.clone();
@@ -198,7 +198,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // A restarted leader needs a new term, so that it does not mistake decisions of the previous process for its
         // own.
         enable_leader_restore: Some(false),
-        // An old copy of a disk that was not noticed at its start would never get the missing entries.
+        // Without this, a member that runs on an undetected old copy of its disk would never get the missing entries.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     }

@@ -9,7 +9,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(300);
 /// Silence after which the controller checks whether the broker's process still exists.
 const SUSPICIOUS: Duration = Duration::from_millis(450);
 
-/// Heartbeats since this node became the controller. A new controller has heard nobody yet, so all timers start afresh.
+/// Heartbeats since this node became the controller. A new controller has received none yet, so all timers restart.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     term: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Sessions {
 #[derive(Debug, Clone, Copy)]
 struct Session {
     epoch: BrokerEpoch,
-    /// Time of the last heartbeat, or of the first look at the broker.
+    /// Time of the last heartbeat, or of the first check of the broker.
     last: Duration,
     has_beaten: bool,
 }
@@ -28,7 +28,7 @@ struct Session {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Liveness {
     Regular,
-    /// The broker may be dead. Only a look at its process can tell now.
+    /// The broker may be dead. Only probing its port can confirm that before the timeout.
     Suspicious,
     /// The broker was silent for the whole session timeout.
     Expired,
@@ -68,7 +68,7 @@ impl Sessions {
         self.brokers.get(&broker).is_some_and(|known| known.has_beaten && now.saturating_sub(known.last) < timeout)
     }
 
-    /// Extends all sessions after this process itself stood still for a time, in which it could hear nobody.
+    /// Extends all sessions by the time for which this process was paused and could not receive heartbeats.
     pub(crate) fn stood_still(&mut self, time: Duration) {
         for session in self.brokers.values_mut() {
             session.last += time;

@@ -33,9 +33,9 @@ pub struct Follower {
     pub log_start: Offset,
     /// Log end offset, or `NONE` before the first fetch from this leader.
     pub log_end: Offset,
-    /// Latest known time at which the follower had all records that the leader had at that time.
+    /// Latest time at which the follower is known to have been caught up with the leader.
     caught_up_at: Option<Duration>,
-    /// Log end offset of the leader at a time. Once the follower reaches the offset, it has caught up to that time.
+    /// The leader's log end offset and the time of that reading. Once the follower reaches the offset, it counts as caught up at that time.
     target: Option<(Offset, Duration)>,
     /// Set if the last check found that the follower lags by more than `replica.lag.time.max.ms`.
     pub(crate) is_late: bool,
@@ -55,7 +55,7 @@ impl Follower {
         may_join: false,
     };
 
-    /// Time since the follower had all records of the leader: zero if it has them now, `None` if it never had.
+    /// Time since the follower was last caught up: zero if it is caught up now, `None` if it never was.
     #[must_use]
     pub fn lag(&self, leader_end: Offset, now: Duration) -> Option<Duration> {
         if self.log_end >= leader_end { Some(Duration::ZERO) } else { Some(now.saturating_sub(self.caught_up_at?)) }
@@ -110,7 +110,7 @@ impl Followers {
         true
     }
 
-    /// Finds out which followers are late. An in-sync follower gets the whole time for its first fetch from this leader.
+    /// Finds out which followers are late. An in-sync follower gets the full `replica.lag.time.max.ms` for its first fetch from this leader.
     pub(crate) fn check(
         &mut self,
         lag_max: Duration,

@@ -192,7 +192,7 @@ impl Replica {
         self.advance(min_isr)
     }
 
-    /// Updates the log end after a local truncation. A replica that copies its lost first records again ends below its
+    /// Updates the log end after a local truncation. If a replica lost its oldest records and fetches them again, the new end is below its
     /// former log start.
     pub fn truncated(&mut self, log_end: Offset) {
         self.log_start = self.log_start.min(log_end);

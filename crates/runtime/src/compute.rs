@@ -101,7 +101,7 @@ impl Compute {
     }
 }
 
-/// Lowers the priority of the calling thread, which begins with that of the thread that started it.
+/// Lowers the priority of the calling thread. A new thread inherits the priority of the thread that started it.
 fn lower_priority(niceness: i32) {
     // Without the required permission the thread keeps its priority.
     let _ = rustix::process::nice(niceness);

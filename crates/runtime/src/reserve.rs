@@ -1,4 +1,4 @@
-//! Disk space that a file in the data folder holds. A full disk gets it back for the writes that make room: a lower
+//! Disk space reserved by a file in the data folder. On a full disk it is released for the writes that make room: a lower
 //! retention, the deletion of a topic, the start of the node.
 
 use crate::disk::{Disk, OpenMode};
@@ -10,7 +10,7 @@ use std::path::Path;
 const FILE: &str = "millstream.reserve";
 /// Number of pieces in a full reserve.
 const PIECES: u64 = 16;
-/// Bytes that are released at once. Producers can take the rest of a piece, so the whole reserve is never released.
+/// Bytes that are released at once. Producers can use up released space, so the reserve is released one piece at a time.
 const PIECE: u64 = 256 << 10;
 
 /// Fills the reserve of a data folder. A disk with little free space keeps the reserve that it has.

@@ -234,7 +234,7 @@ impl<E: Entry> Index<E> {
     }
 
     async fn store_all(&self) -> Result<(), Error> {
-        // Reset the flag before reading the memory, so that later changes set it again.
+        // Reset the flag before reading the entries in memory, so that later changes set it again.
         self.is_stale.store(false, Ordering::Release);
         self.rewrite().await.inspect_err(|_| self.is_stale.store(true, Ordering::Release))
     }

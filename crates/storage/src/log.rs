@@ -96,7 +96,7 @@ struct Shared {
     swapping: tokio::sync::RwLock<()>,
     /// Never held during I/O. Taken after `state` if both are needed.
     txn_indexes: Mutex<aborted::TxnIndexes>,
-    /// Producer state that was stored when the log was opened, until it is taken.
+    /// Producer state that was on disk when the log was opened. `None` after it has been taken.
     kept: Mutex<Option<(Offset, Bytes)>>,
     /// Newest producer snapshot when the log was opened, until it is taken or the snapshots change.
     newest_snapshot: Mutex<Option<snapshots::Newest>>,
@@ -113,7 +113,7 @@ struct State {
     stored: Checkpoint,
     /// Offsets whose records are missing, in order: see [`Log::missing`].
     missing: Vec<Range<Offset>>,
-    /// Offset of the stored producer state, or zero if there is none that can be used.
+    /// Offset of the stored producer state, or zero if no usable state is stored.
     kept_to: Offset,
     /// Below this offset every key has only its last record.
     cleaned_to: Option<Offset>,
@@ -311,7 +311,7 @@ impl State {
         self.active().map_or(self.log_start, |segment| segment.extent().next.max(self.log_start))
     }
 
-    /// Returns whether a power failure can remove names from the folder.
+    /// Returns whether the folder has unsynced directory entries, which a power failure can remove.
     const fn folder_is_unsynced(&self) -> bool {
         self.folder_changes != self.folder_synced
     }
@@ -446,7 +446,7 @@ impl Shared {
     }
 }
 
-/// Returns a random time by which a segment is closed early.
+/// Returns the random jitter of a segment: the number of milliseconds by which it rolls early.
 fn jitter_ms(runtime: &Runtime, config: &TopicConfig) -> i64 {
     match u64::try_from(config.segment_jitter_ms.min(config.segment_ms)) {
         Ok(bound) if bound > 0 => i64::try_from(runtime.random.below(bound)).unwrap_or(0),

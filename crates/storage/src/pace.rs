@@ -4,7 +4,7 @@ use millstream_runtime::{Runtime, Shutdown};
 use parking_lot::Mutex;
 use std::time::Duration;
 
-/// Limit of the credit for idle time.
+/// Maximum idle time that counts as credit for a later burst of I/O.
 const CREDIT: Duration = Duration::from_millis(300);
 
 /// Rate limit that all tasks of one kind share.
@@ -12,7 +12,7 @@ pub struct Pace {
     runtime: Runtime,
     shutdown: Shutdown,
     bytes_per_second: Mutex<f64>,
-    /// Time at which the I/O so far is within the rate.
+    /// Time until which callers must wait for the I/O so far to stay within the rate.
     paid: Mutex<Duration>,
 }
 

@@ -116,13 +116,13 @@ impl<'a> ClosedPartition<'a> {
         Ok(damages)
     }
 
-    /// Returns the offsets whose files are missing, including the last ones, which the recovery point shows.
+    /// Returns the offset ranges whose files are missing. The recovery point reveals a missing range at the end of the log.
     async fn missing(&self, damages: &[Damage]) -> Result<Vec<Range<Offset>>, Error> {
         let mut missing = self.missing.clone();
-        // A start of the node continues a log without segments.
+        // If the log has no segments, the node creates one at its next start.
         let Some(last) = self.bases.last() else { return Ok(missing) };
         let segment = Segment::open_closed(self.runtime, self.folder, *last, Offset(i64::MAX)).await?;
-        // If the last segment has damage, that ends where the log ends.
+        // If the last segment is damaged, the damaged range already reaches the end of the log.
         if damages.last().is_none_or(|damage| damage.offsets.start < *last) {
             let end = segment.scanned_end().await?.max(self.checkpoint.log_start);
             add_missing(&mut missing, end..self.checkpoint.recovery_point);

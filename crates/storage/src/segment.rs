@@ -40,7 +40,7 @@ pub struct Segment {
     tail: Mutex<Tail>,
     /// Known damage in file order.
     damages: Mutex<Vec<Damage>>,
-    /// Start of the file that has not been checked since the segment was opened.
+    /// Prefix of the file that has not been checked since the segment was opened.
     unchecked: Mutex<Extent>,
     /// Parts of `unchecked` that reads have checked since: disjoint ranges of about a megabyte or more.
     verified: Mutex<Vec<std::ops::Range<u64>>>,

@@ -102,7 +102,7 @@ async fn a_recovery_point_where_no_batch_ends_is_not_trusted() {
         node.background_ends().await;
         assert!(node.disk.flip(Path::new(FIRST), 500, 1));
         let refused = node.try_open(Recovery::KILLED).await.map(|log| log.log_end());
-        // The recovery point after the log end offset was lowered to it, where it is valid again.
+        // The recovery point was beyond the log end offset. Lowering it to that offset made it valid again.
         assert!(beyond || matches!(refused, Err(Error::Corrupt { .. })), "{point}: {refused:?}");
     }
 }

@@ -7,12 +7,12 @@ use tracing_subscriber::EnvFilter;
 
 /// Default levels for targets that the filter does not name. The Raft library logs every heartbeat at `info`.
 const QUIET: &str = "openraft=warn";
-/// Also applies unless the filter names the Raft library, which repeats warnings about a node as long as it is down. The
+/// Additional filter, unless the user's filter names the Raft library. The library repeats its warnings while a node is down. The
 /// quorum logs once that a node is lost, and once that it is back.
 const QUIET_REPETITIONS: &str =
     "openraft::replication=error,openraft::core::heartbeat=error,openraft::engine::handler::replication_handler=error";
-/// Also applies until the node has started, unless the filter names the Raft library: its core warns about messages that
-/// cross the first election, which is harmless. Later warnings matter.
+/// Additional filter during startup, unless the user's filter names the Raft library. The library warns about messages that
+/// overlap with the first election, which is harmless. Later warnings matter.
 const QUIET_ELECTIONS: &str = "openraft::core::raft_core=error";
 const DEFAULT_FILTER: &str = "info";
 

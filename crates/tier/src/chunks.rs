@@ -74,7 +74,7 @@ impl ChunkIndex {
         &self.0
     }
 
-    /// Index of the chunk that contains `from`. If no chunk does, the next record may also be in the following chunk.
+    /// Index of the chunk that contains `from`. If `from` is in a gap, this is the chunk before the gap, and the next record may be in the following chunk.
     pub fn place_of(&self, from: Offset) -> usize {
         self.0.partition_point(|chunk| chunk.first <= from).saturating_sub(1)
     }

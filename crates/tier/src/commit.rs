@@ -103,7 +103,7 @@ impl Shared {
             Ok(Created::Yes) => {}
             // The manifest exists but may not survive a power failure, so nothing may be deleted because of it.
             Err(error @ Error::Disk { .. }) => return Err(error),
-            // After a lost response the store knows whether the manifest was written.
+            // After a lost response, only a read from the store shows whether the manifest was written.
             outcome => {
                 let found = self.store.get(&object).await.and_then(|bytes| Manifest::decode(object.as_ref(), &bytes));
                 match (outcome, found) {

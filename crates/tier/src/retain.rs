@@ -121,7 +121,7 @@ impl Shared {
         }
     }
 
-    /// Order: log start, manifest, objects. So a reader finds a missing object only for a short time.
+    /// Updates the log start offset, then the manifest, and then deletes objects, so a reader can hit a missing object only briefly.
     async fn retain_remote(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<usize, Error> {
         let manifest = self.manifest(partition).await?;
         if manifest.segments.is_empty() {

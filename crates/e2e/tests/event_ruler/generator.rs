@@ -1,4 +1,4 @@
-//! Patterns and events as JSON texts, made from a seed. Names and values are few, so that they meet.
+//! Generates patterns and events as JSON from a seed. There are few names and values, so that patterns often match events.
 
 const NAMES: [&str; 7] = ["a", "a", "b", "b", "c", "a.b", "é"];
 const STRINGS: [&str; 20] = [
@@ -29,7 +29,7 @@ const WILDCARDS: [&str; 12] =
     ["*", "x*", "*x", "x*x", "a\\\\*b", "a\\\\\\\\b", "*é*", "", "a*b", "**", "a\\\\b", "x\\\\"];
 const BLOCKS: [&str; 8] =
     ["10.0.0.0/24", "10.0.0.0/8", "::1/64", "10.0.1.7/31", "10.0.0.0/33", "10.0.0.0", "x/8", "10.0.0.0/-1"];
-/// Tests that are none, and lists that can't be there.
+/// Invalid match expressions and misplaced lists.
 const WRONG: [&str; 21] = [
     r#"{"prefix":1}"#,
     r#"{"suffix":null}"#,
@@ -61,7 +61,7 @@ impl Generator {
         Self(seed)
     }
 
-    /// A pattern, and events.
+    /// Generates a pattern followed by `events` events.
     pub fn case(&mut self, events: usize) -> Vec<String> {
         let pattern = self.pattern(0);
         std::iter::once(pattern).chain((0..events).map(|_| self.object(0))).collect()
@@ -95,7 +95,7 @@ impl Generator {
         }
     }
 
-    /// An object of an event. Fields may stand in it twice.
+    /// Generates a JSON object for an event. It may contain duplicate fields.
     fn object(&mut self, depth: usize) -> String {
         let fields: Vec<String> =
             (0..1 + self.below(5)).map(|_| format!("\"{}\":{}", self.one_of(&NAMES), self.value(depth + 1))).collect();
@@ -124,7 +124,7 @@ impl Generator {
         let mut fields = Vec::new();
         for _ in 0..count {
             let name = self.one_of(&NAMES);
-            // Most patterns name a field once: both refuse two lists for one.
+            // Most patterns name each field once, because both matchers refuse two lists for one field.
             let is_again = lists.contains(&name);
             if objects.contains(&name) || is_again && self.below(20) > 0 {
                 continue;
@@ -188,7 +188,7 @@ impl Generator {
         }
     }
 
-    /// A text within the characters that Event Ruler knows the cases of.
+    /// Generates a string with only those characters whose upper and lower case Event Ruler knows.
     fn letters(&mut self) -> String {
         format!("\"{}\"", self.one_of(&STRINGS[..STRINGS.len() - 1]))
     }

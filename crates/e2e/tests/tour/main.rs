@@ -21,7 +21,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-/// Reason for the commands that need the jobs of one shell.
+/// Reason for skipping the commands that use the background jobs of a single shell.
 const THREE_NODES: &str = "tests/cluster.rs runs the whole block in one shell";
 
 /// README commands that this test does not run, with the reason. A command that is no longer in the README fails the

@@ -13,7 +13,7 @@ fn lines(shell: &Shell<'_>, args: &[&str]) -> Vec<String> {
 
 pub fn reading(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "sales", "--partitions", "3", "--config", "retention.ms=-1"]);
-    // Ten records, a minute apart, in turn in three partitions.
+    // Ten records, a minute apart, spread round-robin over three partitions.
     let records: Vec<String> = (0..10)
         .map(|n| {
             let time = 1_700_000_000_000_i64 + n * 60_000;
@@ -52,7 +52,7 @@ pub fn reading(shell: &Shell<'_>) {
         let error = shell.fails(&[&["topic", "consume", "sales"], args].concat());
         assert!(error.contains(words), "{args:?}: {error}");
     }
-    // A reader that follows ends with the reader of its output, though no record comes.
+    // `consume --follow` exits when its output pipe is closed, even if no further record arrives.
     let mut follower = Command::new(binary())
         .args(["topic", "consume", "sales", "--follow", "--from", "-1"])
         .env("MILLSTREAM_HTTP", shell.http())
@@ -68,7 +68,7 @@ pub fn reading(shell: &Shell<'_>) {
 
 pub fn writing(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "typed", "--partitions", "1"]);
-    // A line is there while the next one is still awaited.
+    // `produce` writes each line to the topic without waiting for the next line of input.
     let mut producer = Command::new(binary())
         .args(["topic", "produce", "typed"])
         .env("MILLSTREAM_HTTP", shell.http())
@@ -128,7 +128,7 @@ pub fn schemas(shell: &Shell<'_>) {
     assert_eq!(lines(shell, &["paid", "--where", "amount > 100"]), read[..1]);
     let stored = lines(shell, &["paid", "--raw", "-f", "%v{hex}"]);
     assert!(stored[0].starts_with("00") && stored[0].ends_with("066164610000000000205e40"), "{stored:?}");
-    // --raw writes a value that does not fit. It is printed as it is, and no condition is true for it.
+    // --raw writes a value that does not match the schema. The value is printed unchanged and matches no condition.
     shell.typed(&["topic", "produce", "paid", "--raw"], "{\"amount\":0}\n");
     assert_eq!(lines(shell, &["paid", "-n", "1"]), ["{\"amount\":0}"]);
     assert_eq!(lines(shell, &["paid", "--where", "amount < 100"]), read[1..]);

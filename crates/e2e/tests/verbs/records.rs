@@ -77,7 +77,7 @@ pub fn groups(shell: &Shell<'_>) {
             offsets.iter().filter(|one| one["partition"] == 1).map(|one| one["lag"].as_u64().unwrap()).sum();
         assert_eq!(lags, expected, "{group}");
     };
-    // The topic exists since the member has committed.
+    // The offsets topic exists, because the member has committed an offset.
     let refused = shell.try_typed(&["topic", "produce", "__consumer_offsets"], "x\n");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("only the node can"), "{refused:?}");
     lag(0);

@@ -111,7 +111,7 @@ pub(crate) fn delete_user(image: &Image, DeleteUser { user }: &DeleteUser) -> De
     deletion(credentials.chain(role).chain(tokens).collect())
 }
 
-/// Removes the tokens that end with a change of a credential: the user's sessions, and all its tokens when its last
+/// Removes the tokens that a credential change revokes: the user's sessions, and all its tokens when its last
 /// credential is deleted.
 pub(crate) fn revocations(image: &Image, change: &Record) -> Vec<Record> {
     let (user, is_last) = match change {

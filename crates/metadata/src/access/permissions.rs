@@ -100,7 +100,7 @@ impl Permissions {
         let applies = |acl: &Acl, permission| acl.permission == permission && acl.applies(&self.caller, operation);
         let mut allowing = self.state.acls().filter(|acl| acl.resource_type == kind && applies(acl, Permission::Allow));
         allowing.any(|allow| {
-            // The denial of one name leaves the other names of an allowed prefix.
+            // If a prefix is allowed, denying one literal name leaves the other names with that prefix allowed.
             let is_as_wide = |deny: &Acl| {
                 allow.pattern_type == PatternType::Literal
                     || deny.pattern_type == PatternType::Prefixed

@@ -1,4 +1,4 @@
-//! Commands as data: a forwarded command must decide like the original, and its answer must survive the way back.
+//! Commands as data: a forwarded command must give the same decision as the original, and its answer must survive serialization.
 
 use super::{create, one_broker};
 use crate::quotas::{AlterQuotas, REQUEST_PERCENTAGE};

@@ -49,7 +49,7 @@ pub struct Process {
     /// Brokers in the metadata that the process has applied, if it leads.
     pub brokers: Brokers,
     pub replica: Replica,
-    /// Request to the controller that it has not decided yet.
+    /// Request that the controller has not decided yet.
     pub asked: Option<AlterIsr>,
 }
 

@@ -44,7 +44,7 @@ pub enum Event {
     Lag(usize),
     /// A leader sends a change of the in-sync replicas.
     AskIsr(usize),
-    /// The controller decides on it.
+    /// The controller decides on the requested change.
     DecideIsr(usize),
     /// The request is held back beyond its time limit, and the leader sends it again.
     DelayIsr(usize),

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 /// Time that the leader may wait for records. A partition that is added meanwhile waits for the end of that fetch.
 const MAX_WAIT: Duration = Duration::from_millis(100);
-/// Time after which a leader that does not answer is connected again. It may be reading from an object store.
+/// Time without a response after which the fetcher reconnects. A slow leader may be reading from an object store.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// Limit of the records of one fetch: Kafka's `replica.fetch.response.max.bytes`.
 const MAX_BYTES: usize = 10 << 20;
@@ -26,7 +26,7 @@ const MAX_BYTES: usize = 10 << 20;
 const DISK_LIMIT: Duration = Duration::from_millis(20);
 /// Pause before the next connection to a leader that cannot be reached.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Pause after the leader did not know its role yet, or any more.
+/// Pause after a fetch was refused because follower and leader disagree about the current leadership.
 const ROLE_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after another failure of a partition: Kafka's `replica.fetch.backoff.ms`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Inbox {
     /// Partitions to add, or to remove (`None`).
     changes: Mutex<BTreeMap<TopicPartition, Option<Arc<Partition>>>>,
-    /// Partitions whose disk was slow and is done.
+    /// Partitions whose slow write has completed.
     done: Mutex<Vec<(Followed, Applied)>>,
     changed: Notify,
 }
@@ -57,7 +57,7 @@ impl Inbox {
 struct Followed {
     partition: Arc<Partition>,
     position: FetchPosition,
-    /// Set while an answer is applied.
+    /// Set while a fetch response is being applied to the log.
     is_applying: bool,
     /// End of the pause after a failure, by the clock's `elapsed`.
     paused_to: Option<Duration>,
@@ -129,7 +129,7 @@ impl Fetcher {
         }
     }
 
-    /// Returns what the leader has for the partitions: nothing if it cannot be reached or if all partitions pause.
+    /// Fetches from the leader. The result is empty if the leader cannot be reached or all partitions are paused.
     async fn fetch(&mut self) -> Vec<ReplicaFetched> {
         let partitions = self.positions();
         if partitions.is_empty() {
@@ -184,7 +184,7 @@ impl Fetcher {
     /// Waits for a new partition or the end of the first pause.
     async fn wait_for_partitions(&mut self) {
         let Some(end) = self.followed.values().filter_map(|followed| followed.paused_to).min() else {
-            // Nothing is followed.
+            // No partition follows this leader.
             self.session = None;
             return self.inbox.changed.notified().await;
         };
@@ -226,7 +226,7 @@ impl Fetcher {
         self.detach(applying);
     }
 
-    /// Leaves partitions out of the next fetches until their disks are done.
+    /// Leaves partitions out of the next fetches until their writes complete.
     fn detach(&mut self, mut applying: Applying) {
         let slow: Vec<TopicPartition> =
             self.followed.iter().filter(|(_, followed)| followed.is_applying).map(|(id, _)| *id).collect();
@@ -242,7 +242,7 @@ impl Fetcher {
         });
     }
 
-    /// Notes the outcome of an answer, and where the next fetch of the partition begins.
+    /// Records the outcome of applying a fetch response, and the partition's next fetch position.
     fn note(&mut self, (id, outcome): Applied) {
         let Some(followed) = self.followed.get_mut(&id) else { return };
         let Some(position) = position(&followed.partition, self.leader) else {
@@ -269,7 +269,7 @@ impl Fetcher {
     }
 }
 
-/// Returns whether the refusal ends as soon as both brokers know the same leader.
+/// Returns whether the refusal is temporary and ends once both brokers agree on the leader.
 const fn is_of_roles(refused: &ReplicaRefused) -> bool {
     match refused {
         ReplicaRefused::NotLeader

@@ -45,7 +45,7 @@ pub(super) async fn apply(
     }
 }
 
-/// Appends records, and takes over the offsets of the leader.
+/// Appends records, and adopts the leader's high watermark and log start offset.
 async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: ReplicaRecords) -> Result<(), Failure> {
     let ReplicaRecords { records, high_watermark, log_start, local_start } = fetched;
     // The leader may have truncated its log while it sent this range, so the bytes can be anything.
@@ -74,7 +74,7 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
 }
 
 /// Checks that the replica still follows in the same epoch and that its log still ends at the position. The caller holds
-/// the turn.
+/// the writer's `Turn`.
 fn check_position(partition: &Partition, position: FetchPosition) -> Result<(), Failure> {
     partition.check_open()?;
     let replica = partition.replica.lock();
@@ -175,8 +175,8 @@ pub(super) async fn remove_after_missing(partition: &Arc<Partition>) -> Result<(
     removed
 }
 
-/// Deletes all records and begins again at the leader's log start offset, because the leader has none of the records after
-/// the end of this log any more.
+/// Deletes all records and restarts the log at the leader's log start offset, because the leader has already deleted
+/// the records that this follower needs next.
 async fn restart(partition: &Arc<Partition>, position: FetchPosition, log_start: Offset) -> Result<(), Failure> {
     let turn = writer::pause(partition).await;
     let restarted = async {

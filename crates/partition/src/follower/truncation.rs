@@ -3,8 +3,8 @@
 use millstream_storage::{EpochEnd, Epochs};
 use millstream_types::Offset;
 
-/// Returns the end of the log after the truncation. `leaders` is the newest epoch that the leader has and that is not newer
-/// than the follower's last one, with its end in the leader's log.
+/// Returns the log end offset after the truncation. `leaders` is the leader's newest epoch that is not newer
+/// than the follower's last epoch, with its end offset in the leader's log.
 ///
 /// If the follower does not have that epoch, one truncation may not be enough. The next fetch then finds the rest.
 pub(super) fn end_after(epochs: &Epochs, log_end: Offset, leaders: EpochEnd) -> Offset {
@@ -36,7 +36,7 @@ mod tests {
             // The leader continued the older epoch further than the follower, who wrote a newer one.
             (&[(0, 0), (2, 5)], 8, (0, 9), 5),
             (&[(0, 0), (2, 5)], 8, (0, 3), 3),
-            // The leader answers with an epoch that the follower does not have: its own older epoch ends before.
+            // The leader answers with an epoch that the follower does not have, and the follower's previous epoch ends earlier.
             (&[(0, 0), (3, 4)], 9, (2, 6), 4),
             // A leader that has appended nothing in its epoch has started the epoch at its log end.
             (&[(0, 0), (5, 8)], 8, (0, 8), 8),
@@ -48,7 +48,7 @@ mod tests {
         }
     }
 
-    /// Two logs that diverged in any way have the same records after the truncations that their fetches lead to.
+    /// However two logs have diverged, repeated fetches and truncations end at their last common record.
     #[test]
     fn repeated_truncation_ends_at_the_last_common_record() {
         let random = millstream_runtime::SeededRandom::new(7);
@@ -65,7 +65,7 @@ mod tests {
                 let Some(fetched) = follower.last() else { break };
                 let (own, theirs) = (starts(&follower), starts(&leader));
                 let answer = theirs.end_of(LeaderEpoch(*fetched), end(&leader));
-                // The leader has begun its own epoch, which is newer than all.
+                // The leader has begun its own epoch, which is newer than every epoch in both logs.
                 let answer = answer.unwrap_or(EpochEnd {
                     epoch: theirs.latest().unwrap_or(LeaderEpoch(*fetched)),
                     end_offset: end(&leader),

@@ -67,7 +67,7 @@ fn is_eligible(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> bool {
     registered.is_some_and(|registered| epoch == BrokerEpoch::NONE || epoch == registered.epoch)
 }
 
-/// Starts the tasks of a node that can have others.
+/// Starts the background tasks if the node can be part of a cluster.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
     let Some(cluster) = &shared.cluster else { return };
     let (owned, controller) = (shared.clone(), cluster.controller.clone());
@@ -108,7 +108,7 @@ fn brokers(image: &Image) -> Vec<(BrokerId, BrokerEpoch, bool)> {
 async fn send(shared: &Shared, controller: &dyn Controller) {
     let mut requested: Vec<Requested> = Vec::new();
     loop {
-        // The next state of a partition ends its change.
+        // A request is finished once its partition has a new state.
         requested.retain(Requested::is_open);
         if requested.is_empty() {
             shared.isr_changes.added.notified().await;
@@ -200,7 +200,7 @@ impl Requested {
     }
 
     /// Ends a change that the controller has decided. Returns whether the partition has a new state. The image of this node
-    /// has it already, but the replica may get it later.
+    /// already has that state, but the replica may get it later.
     fn end(&self, shared: &Shared) -> bool {
         let current = shared.image.borrow().partition(self.partition.id).map(|state| state.partition_epoch);
         if current != Some(self.request.partition_epoch) {

@@ -23,7 +23,7 @@ struct Appends {
     next: u64,
 }
 
-/// Place of one append. Dropping it leaves the queue.
+/// Queue entry of one append. Dropping it removes the append from the queue.
 pub(crate) struct WaitingAppend<'a> {
     waiting: &'a WaitingAppends,
     key: Key,
@@ -52,7 +52,7 @@ impl WaitingAppends {
         let confirmed = std::mem::replace(&mut appends.by_end, rest);
         self.count.store(appends.by_end.len(), Ordering::Release);
         drop(appends);
-        // A receiver that is gone has given up.
+        // The receiver is gone if its append no longer waits.
         for wake in confirmed.into_values() {
             let _ = wake.send(());
         }

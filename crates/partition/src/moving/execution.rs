@@ -32,7 +32,7 @@ enum Outcome {
     Stopped,
 }
 
-/// Moves a replica to its current target until it has none.
+/// Moves a replica to its current target folder, and repeats until no target is set.
 pub(super) async fn run(shared: Arc<Shared>, id: TopicPartition, own: Arc<Move>) {
     while let Some(goal) = shared.moves.goal_of(id, &own) {
         match attempt(&shared, id, (&own, &goal)).await {
@@ -66,7 +66,7 @@ async fn attempt(
     check_online(partition, goal)?;
     let Some(unique) = shared.folders.id_of(goal).map(|id| id.0.as_u128()) else { return Ok(Outcome::GivenUp) };
     {
-        // A copy without a running move is deleted, so the copy is announced first.
+        // Register the copy before creating it, because copies that belong to no running move are deleted.
         let _settling = shared.settling.lock().await;
         *own.copy_in.lock() = Some(goal.place);
     }

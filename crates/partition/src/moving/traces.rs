@@ -69,7 +69,7 @@ pub(super) enum CopyDecision {
 }
 
 /// Decides about a copy. `seen` is the folder in which the replica was found. `place` is its recorded location;
-/// replicas without a record are in the first folder.
+/// a replica without a recorded location is in the first folder.
 pub(super) fn fate(
     copy: &Copy,
     seen: Option<usize>,

@@ -63,7 +63,7 @@ impl Simulation {
             1 => self.stop(true).await,
             2 => self.send(),
             3 | 4 => {
-                // The middle of a move is short.
+                // The intermediate states of a move last only a short time.
                 self.send();
                 self.wait().await;
                 self.stop(self.draw(2) == 0).await;

@@ -197,7 +197,7 @@ impl Cluster {
         self.is_running(leader).then_some(leader)
     }
 
-    /// The controller's part of a broker's death: another in-sync replica leads, and the broker is not in sync any more
+    /// Does what the controller does when a broker dies: elects another in-sync replica, and removes the broker from the in-sync replicas
     /// unless it is the last one.
     pub fn fence(&self, id: TopicPartition, broker: BrokerId) {
         let state = self.state(id);
@@ -210,7 +210,7 @@ impl Cluster {
         self.change_leader(id, leader, &isr);
     }
 
-    /// The controller's part of a broker's return.
+    /// Does what the controller does when a broker returns.
     pub fn unfence(&self, id: TopicPartition, broker: BrokerId) {
         let state = self.state(id);
         if state.leader == BrokerId::NONE && state.isr.contains(&broker) {

@@ -15,7 +15,7 @@ const STEPS: u32 = 25;
 /// 30 seeds take a minute.
 const SEEDS: u64 = 6;
 
-/// A node that runs, or its disk.
+/// A running node, or the disk of a stopped node.
 enum Node {
     Runs(Handle, Arc<SimDisk>),
     Dead(Arc<SimDisk>),

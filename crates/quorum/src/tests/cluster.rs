@@ -462,7 +462,7 @@ fn a_returning_broker_gets_a_whole_session() {
         let (broker, epoch) = (BrokerId(3), cluster.nodes[2].broker_epoch().unwrap());
         cluster.net.isolate(3);
         until(&runtime, &cluster.nodes[0], |image| !image.is_alive(broker)).await;
-        // Only the request to return arrives, and no regular heartbeat.
+        // Only the request to unfence the broker arrives, and no regular heartbeat.
         cluster.nodes[1].ask(brokers::Heartbeat { broker, epoch, want_fence: false }).await.unwrap();
         runtime.clock.sleep(Duration::from_secs(1)).await;
         assert!(cluster.nodes[0].image().is_alive(broker));

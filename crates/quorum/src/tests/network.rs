@@ -58,7 +58,7 @@ impl Net {
         Wire { net: self.clone(), own, process }
     }
 
-    /// Ends the latest process of an address as far as the others can see.
+    /// Makes the latest process at an address appear dead to the other nodes.
     fn end(&self, address: &str) {
         self.nodes.lock().remove(address);
         let mut processes = self.processes.lock();

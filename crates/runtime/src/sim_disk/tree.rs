@@ -244,7 +244,7 @@ impl Tree {
         left
     }
 
-    /// Copies the remains of the first directory into the second, which is empty.
+    /// Copies the entries of directory `id` that survive the power failure into the empty directory `to`.
     fn copy(
         &self,
         (id, to): (FolderId, FolderId),

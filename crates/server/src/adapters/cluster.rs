@@ -23,7 +23,7 @@ use std::time::Duration;
 const IN_FORCE_LIMIT: Duration = Duration::from_secs(5);
 /// Largest number of partitions whose problems are listed.
 const PROBLEMS_MAX: usize = 20;
-/// Interval of the checks.
+/// Poll interval while waiting for changed topic options to take effect.
 const IN_FORCE_STEP: Duration = Duration::from_millis(2);
 
 /// The cluster, from the metadata that this node has applied.

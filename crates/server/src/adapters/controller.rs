@@ -56,7 +56,7 @@ fn internal_options(topic: &str) -> &'static [(&'static str, &'static str)] {
     }
 }
 
-/// Options for a topic that a repair of the metadata creates again. Internal topics need theirs.
+/// Options for a topic that a metadata repair recreates. Internal topics need their special options.
 #[must_use]
 pub fn options_of_lost_topic(topic: &str) -> &'static [(&'static str, &'static str)] {
     match topic {
@@ -95,7 +95,7 @@ impl Controller for QuorumController {
             configs: set.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
             validate_only: false,
         };
-        // Concurrent calls are possible: the second one waits until the topic of the first exists.
+        // Concurrent calls are possible: the second call waits until the first has created the topic.
         let created = self.quorum.ask(Ensure(create)).await;
         created.map(|created| created.partitions).map_err(|error| refused("create an internal topic", &error))
     }
@@ -153,7 +153,7 @@ pub async fn follow(quorum: Quorum, partitions: Partitions, coordinator: Coordin
 }
 
 /// A led partition, and the epoch in which this node leads it. A node that lost and regained a partition has another
-/// epoch, and records of the leader in between.
+/// epoch, and its log may have records that another leader wrote in between.
 type LedPartition = (PartitionHandle, LeaderEpoch);
 
 /// Callbacks for gained and lost leadership.

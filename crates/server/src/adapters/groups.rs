@@ -62,7 +62,7 @@ impl CoordinatorGroups {
         };
         let mut offsets = self.offsets(group).await?;
         for one in &described.members {
-            // Groups of other protocols than that of consumers have no readable assignment.
+            // The assignment can be decoded only for groups of the protocol type `consumer`.
             for (topic, partitions) in read_assignment(&one.assignment).unwrap_or_default().0 {
                 assign(&mut offsets, &one.member, (&topic, &partitions));
             }

@@ -1,5 +1,5 @@
 //! Readiness of a node after its start: it leads its partitions, its coordinators have loaded their state, and its
-//! deployments run or have an error. Afterwards only the disks and the quorum count.
+//! deployments run or have an error. After that, readiness depends only on the disks and the quorum.
 
 use super::topics::LogTopics;
 use millstream_partition::Error as PartitionError;

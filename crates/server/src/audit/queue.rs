@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 /// Limit of waiting events. Refusals may fill half of it.
 const EVENTS_MAX: usize = 10_000;
 const REFUSALS_PER_SECOND_MAX: usize = 100;
-/// Share of one user, so that a client in a retry loop does not hide the refusals of others.
+/// Limit of the refusals of one user, so that a client in a retry loop does not hide the refusals of others.
 const REFUSALS_OF_USER_MAX: usize = 20;
-/// Limit of each text in an event. With the size of a batch, it keeps a batch below 1 MiB even if all is escaped.
+/// Size limit of each text in an event. Together with the limit of events per batch, it keeps a batch below 1 MiB even if every byte is escaped.
 const TEXT_BYTES_MAX: usize = 1_024;
 const BATCH_EVENTS_MAX: usize = 50;
 

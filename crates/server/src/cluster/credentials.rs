@@ -33,7 +33,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the file. Without one, nothing is known.
+    /// Reads the file. A missing file gives empty credentials.
     pub async fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Self, Error> {
         let path = data_dir.join(FILE);
         let failed = |reason: String| Error::Part { what: "cluster", reason: format!("{}: {reason}", path.display()) };

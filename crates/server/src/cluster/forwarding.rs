@@ -52,7 +52,7 @@ impl HomeFinder {
                 return Ok(None);
             }
             let mut images = self.quorum.watch();
-            // A node that stands still accepts the connection but does not answer.
+            // A paused node accepts the connection but does not answer.
             let connected = tokio::select! {
                 connected = self.connect_to(&image, home, channel) => connected,
                 true = async { images.wait_for(|image| image.home() != home).await.is_ok() } => continue,

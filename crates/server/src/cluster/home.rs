@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Time for tasks to finish their batch after another node has taken over.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
-/// Tasks and HTTP API of this node. They are created once more after the node was the home.
+/// Tasks and HTTP API of this node. They are recreated when the node stops being the home node.
 pub struct Workers {
     pub host: Host,
     pub routers: Routers,
@@ -26,7 +26,7 @@ pub struct Workers {
 /// Creates workers, whose tasks do not run yet.
 pub type Create = Box<dyn Fn(&Runtime) -> Result<Workers, Error> + Send + Sync>;
 
-/// The workers of this node, which follow the home of the cluster.
+/// The workers of this node. Their tasks run only while this node is the home node.
 #[derive(Clone)]
 pub struct HomeNode(Arc<Inner>);
 

@@ -88,9 +88,9 @@ impl Links {
 }
 
 /// Binds the configured address. If none is configured, a restarted node keeps its last address, and a new node takes
-/// any free port if the default one is in use or is the one to join.
+/// any free port if the default port is in use or belongs to the member that it joins.
 async fn bind(settings: &ClusterSettings, last: Option<SocketAddr>) -> Result<Listener, Error> {
-    // A node of the same machine that is still starting needs the port that this one is told to join.
+    // Leave the port free if this node is told to join it: another node on this machine may still be starting and need it.
     let joins_default = || settings.join.iter().any(|member| is_local(member, settings.listener.port()));
     let address = match last.filter(|_| settings.is_default) {
         Some(last) => last,

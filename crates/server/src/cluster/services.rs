@@ -13,7 +13,7 @@ use tokio_rustls::TlsStream;
 /// Serves connections of other nodes.
 pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 
-/// Services that have started. Connections for the others are closed, and their nodes try again.
+/// Services that have started. A connection for any other service is closed, and the calling node retries.
 #[derive(Default)]
 pub struct NodeServices {
     quorum: OnceLock<Inbound>,

@@ -66,7 +66,7 @@ impl Cold {
         }
     }
 
-    /// Starts logs whose local folders were lost at the end of the remote log. Otherwise new records would reuse offsets
+    /// Restarts each log whose local folder was lost, at the end offset of its remote log. Otherwise new records would reuse offsets
     /// that the object store already has. Call this before anything writes to the partitions. A log with other replicas
     /// is copied from their leader instead.
     ///
@@ -113,7 +113,7 @@ impl Cold {
                 |topic: &&Arc<Topic>| topic.config.remote_log_delete_on_disable && !topic.config.remote_storage_enable;
             let mut known: BTreeMap<TopicId, String> = named(quorum.image().topics().filter(off));
             let mut images = quorum.watch();
-            // The start has loaded the manifests.
+            // The manifests were loaded at startup.
             let mut was_home = true;
             loop {
                 let image = images.borrow_and_update().clone();
@@ -203,7 +203,7 @@ impl Cold {
     }
 }
 
-/// Returns whether the files of a log were lost. It is empty then, or begins at the end that the checkpoints know.
+/// Returns whether the files of a log were lost. Such a log is empty, or starts at its checkpointed end offset.
 fn is_lost(handle: &PartitionHandle, log_end: Offset) -> bool {
     let is_missing = || handle.log().missing().last().is_some_and(|missing| missing.end == log_end);
     log_end == Offset::ZERO || (handle.size() == 0 && is_missing())

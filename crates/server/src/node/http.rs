@@ -58,7 +58,7 @@ impl Service<Request<Incoming>> for Current {
     }
 }
 
-/// The API for clients, for probes, and for other nodes, which have checked the requests that they pass on.
+/// Routers for clients, for probes, and for other nodes. A node checks a request before it forwards the request.
 #[derive(Clone)]
 pub struct Routers {
     clients: Current,

@@ -1,4 +1,4 @@
-//! The listener for PostgreSQL's clients. It ends their TLS, and serves or relays the rest of each connection,
+//! The listener for PostgreSQL's clients. It terminates TLS, and then serves or relays each connection,
 //! depending on which node is the home.
 
 use super::core::Core;
@@ -58,7 +58,7 @@ pub struct Sessions {
     access: Arc<Access>,
     home: HomeFinder,
     sessions_max: usize,
-    /// Server over the current workers of this node.
+    /// PostgreSQL server that uses the current workers of this node.
     server: ArcSwapOption<Server>,
 }
 
@@ -131,7 +131,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// Copies both directions until one ends, or until another node becomes the home, because the old one may hang.
+    /// Relays bytes in both directions until one side closes or the home node changes. The old home node may hang and never close.
     async fn relay(&self, client: Box<dyn Io>, home: Stream) -> io::Result<()> {
         let (mut images, first) = (self.home.quorum.watch(), self.home.quorum.image().home());
         let ((mut requests, mut to_client), (mut responses, mut to_home)) =

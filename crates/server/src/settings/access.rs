@@ -73,7 +73,7 @@ fn policy(values: &Values<'_>) -> Result<Policy, SettingsError> {
         STANDARD_AUTHORIZER => true,
         _ => return Err(invalid(values, "authorizer.class.name", STANDARD_AUTHORIZER)),
     };
-    // Commas do not separate, because the subjects of certificates contain them.
+    // A comma is not a separator here, because certificate subjects contain commas.
     let principals = values.text("super.users").split(';').map(str::trim).filter(|one| !one.is_empty());
     let user = |one: &str| {
         one.strip_prefix("User:").filter(|user| !user.is_empty() && !user.contains("User:")).map(str::to_owned)
@@ -104,7 +104,7 @@ fn provider(values: &Values<'_>) -> Result<ProviderSettings, SettingsError> {
     })
 }
 
-/// Returns whether nobody on the network can replace the keys, and so log in as any user.
+/// Returns whether the URL is safe from tampering on the network. An attacker who replaces the keys could log in as any user.
 fn is_trusted(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     match url.scheme() {

@@ -24,7 +24,7 @@ pub struct Expectation {
     pub has_remote: bool,
 }
 
-/// Returns the offsets whose segments are missing before or between the segments at `bases`. Lowers the log start offset
+/// Returns the offset ranges that are missing before or between the segments at `bases`. Lowers the log start offset
 /// of the checkpoint if missing files at the start of the log were restored.
 pub fn find(listing: &Listing, bases: &[Offset], stored: &mut Checkpoint, expected: Expectation) -> Vec<Range<Offset>> {
     let mut missing = Vec::new();
@@ -183,7 +183,7 @@ impl Shared {
         }
     }
 
-    /// Forgets what is missing after `end`, because the log is truncated there.
+    /// Removes the missing ranges after `end` from the list, because the log is truncated there.
     pub(super) fn forget_missing_from(&self, end: Offset) {
         self.state.lock().missing.retain(|missing| missing.end <= end);
     }

@@ -206,7 +206,7 @@ impl Log {
         let is_news = |range: &&Range<Offset>| !self.0.state.lock().stored.missing.contains(range);
         missing.iter().filter(is_news).for_each(|range| self.0.report_missing(range));
         if !missing.is_empty() {
-            // The list must be stored before the files that show what is missing change.
+            // Store the missing ranges first: the next steps change the files from which they were derived.
             self.0.store_checkpoint().await?;
         }
         if end < stored_start {
@@ -229,7 +229,7 @@ async fn stored_or_derived(
     if let Some(stored) = Checkpoint::read(&*runtime.disk, folder).await? {
         return Ok(stored);
     }
-    // The oldest epoch starts at the log start offset. Without it, records in remote storage must not count as deleted.
+    // The oldest epoch starts at the log start offset. If no epoch is known, records in remote storage must still not count as deleted.
     let first = bases.first().copied().filter(|_| !config.remote_storage_enable).unwrap_or_default();
     let log_start = epochs.and_then(|epochs| epochs.iter().next()).map_or(first, |(_, start)| start);
     // Closed segments are synced.
@@ -332,7 +332,7 @@ impl Opener<'_> {
         Ok((segment, Some(cut)))
     }
 
-    /// Returns a problem if a power failure removed whole batches from the end of a segment that another one follows.
+    /// Returns a problem if a power failure removed whole batches from the end of a segment other than the last.
     /// All remaining batches are valid, but the following segments must be removed. In a compacted log written by Kafka
     /// such a gap can be legitimate.
     fn missing(&mut self, segment: &Segment, end: Offset, next: Offset) -> Result<Option<String>, Error> {

@@ -54,7 +54,7 @@ impl Log {
         self.0.segments().iter().map(|segment| segment.damage_count()).sum()
     }
 
-    /// Returns whether any records have been unchecked since the log was opened.
+    /// Returns whether the log still has records that were not checked since it was opened.
     #[must_use]
     pub fn has_unchecked(&self) -> bool {
         self.0.segments().iter().any(|segment| segment.unchecked().size > 0)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 impl Log {
     /// Truncates the log to `end`, or to the start of the batch that contains `end`. Removes no records if the log already
-    /// ends there, but always the epochs that have none. Returns the log end offset.
+    /// ends there, but always removes epochs without records. Returns the log end offset.
     ///
     /// # Errors
     /// I/O errors. The log then accepts no more writes, because it is unknown how much was removed.

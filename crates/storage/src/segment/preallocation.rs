@@ -19,9 +19,9 @@ use std::io;
 /// Piece size for small appends. Larger pieces make appends slower, because each append checks all pages of its piece.
 /// The kernel also caches free pieces up to this size per CPU, and has to allocate larger ones from cold memory.
 const PIECE_BYTES: u64 = 32 << 10;
-/// Piece size for other appends. They create pieces of their own, and several if their start is not aligned.
+/// Piece size for larger appends. Each creates its own piece, or several if its start is not aligned.
 pub(super) const LARGE_PIECE_BYTES: u64 = 64 << 10;
-/// Number of appended bytes since a segment was last idle that makes it fast-growing.
+/// A segment counts as fast-growing after this many bytes were appended since it was last idle.
 const FAST_BYTES: u64 = 256 << 10;
 /// The preallocated size equals the number of bytes appended since the segment was last idle, within these limits.
 const SPACE_BYTES_MIN: u64 = 4 << 20;

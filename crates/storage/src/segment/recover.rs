@@ -179,7 +179,7 @@ impl Segment {
                 self.cut_file(checked.valid).await?;
             }
         }
-        // Start counting here, as after any other way to open a segment.
+        // Reset the bytes since the last index entry, as every other way of opening a segment does.
         self.tail.lock().bytes_since_entry = 0;
         Ok(Cut { next, bytes: size - checked.valid, problem: checked.problem })
     }

@@ -81,7 +81,7 @@ impl Segment {
         Ok(self.add_damages(found))
     }
 
-    /// Returns the start of the segment that is still unchecked.
+    /// Returns the prefix of the segment that is still unchecked.
     pub fn unchecked(&self) -> Extent {
         *self.unchecked.lock()
     }

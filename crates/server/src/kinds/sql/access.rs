@@ -16,7 +16,7 @@ impl Client {
     /// Checks that the caller may deploy a stream or materialized view in the place of `stored`.
     pub fn require_new_stream(&self, spec: &StreamSpec, stored: Option<&Deployment>) -> Result<(), Error> {
         self.caller.require_deployment(&key_of(&spec.name), &json!(spec))?;
-        // A materialized view creates its topic again if an empty one has its name.
+        // If an empty topic with the view's name exists, the materialized view deletes and recreates that topic.
         if spec.view.is_some() {
             self.caller.require(Right::Create(&spec.output))?;
         }
@@ -44,7 +44,7 @@ impl Client {
     }
 }
 
-/// A caller behind the engine's port.
+/// Implements the SQL engine's `Access` port for one caller.
 pub struct CallerAccess {
     pub caller: Caller,
     pub host: Host,

@@ -25,7 +25,7 @@ impl Statements {
         Client { caller, session: Session { engine: self.engine.clone(), access, views: self.views.clone() } }
     }
 
-    /// Runs one statement. If it is not the last one, the next one sees the results of a new stream.
+    /// Runs one statement. If it creates a stream and is not the last statement, it waits so that the next statement sees the stream's results.
     pub(super) async fn run(&self, client: &Client, request: Request, is_last: bool) -> Result<Outcome, Error> {
         match Command::parse(&request.sql)? {
             Command::Query => self.rows(client, &request, &request.sql).await.map(Outcome::Rows),

@@ -1,4 +1,4 @@
-//! Statements behind the port of the HTTP API.
+//! Implements the HTTP API's port for SQL statements.
 
 use super::Statements;
 use async_trait::async_trait;
@@ -117,7 +117,7 @@ impl Sql for Statements {
     async fn follow(&self, caller: &Caller, query: &str) -> Result<Rows, TaskError> {
         let follower = self.client(caller.clone()).session.follow(query).await?;
         let (caller, topic) = (caller.clone(), follower.topic().to_owned());
-        // The response has no end, so it must notice when its caller loses the right.
+        // The response is endless, so it must stop when the caller loses the permission.
         let checked = follower.lines().map(move |lines| {
             caller.require_current()?;
             caller.require(Right::Read(&topic))?;
@@ -133,7 +133,7 @@ impl Sql for Statements {
     }
 }
 
-/// A condition behind the API's port.
+/// Adapts a compiled SQL condition to the HTTP API's port.
 struct Compiled(millstream_sql::Condition);
 
 #[async_trait]

@@ -64,7 +64,7 @@ impl Streams {
         Ok(())
     }
 
-    /// Creates an unused topic with the view's name again, with the cleanup policy that the view needs.
+    /// Recreates an unused topic that has the view's name, with the cleanup policy that the view needs.
     async fn adopt_topic(&self, spec: &mut StreamSpec) -> Result<(), Error> {
         let Some(mut topic) = self.topics.topic(&spec.output) else { return Ok(()) };
         let partitions = *spec.partitions.get_or_insert(topic.partitions);

@@ -1,4 +1,4 @@
-//! Users and statements behind the ports of PostgreSQL's protocol.
+//! Implements the PostgreSQL server's ports for users and statements.
 
 use super::Statements;
 use super::access::Client;

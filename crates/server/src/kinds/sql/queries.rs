@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use tokio::sync::Notify;
 
-/// Length of the text that is listed of a statement.
+/// Maximum length of a statement's text in the list of queries.
 const TEXT_CHARS_MAX: usize = 1_000;
 
 #[derive(Default)]

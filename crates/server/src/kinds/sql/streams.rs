@@ -16,7 +16,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of looks at the progress of a new stream.
+/// Poll interval for the progress of a new stream.
 const LOOK: Duration = Duration::from_millis(10);
 
 pub struct Streams {

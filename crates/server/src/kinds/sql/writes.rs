@@ -25,7 +25,7 @@ pub struct Writes {
     /// One permit per byte that the collected records of all statements may have.
     memory: Arc<Semaphore>,
     memory_bytes_max: usize,
-    /// Held during a transaction, because all have the same id.
+    /// Held during a transaction, because all statements share one transactional id.
     transaction: Mutex<()>,
 }
 

@@ -48,8 +48,8 @@ impl SegmentSource for PartitionSource {
         self.handle.bounds().leader_epoch
     }
 
-    /// Asks the controller, because the image of this node may lack the latest leader. A change that changes nothing has the
-    /// right checks.
+    /// Asks the controller, because the image of this node may lack the latest leader. The request is an `AlterIsr` with unchanged
+    /// in-sync replicas, which the controller accepts only from the current leader.
     async fn still_leads(&self) -> bool {
         let image = self.quorum.image();
         let (partition, broker, leader_epoch) = (self.handle.id(), self.quorum.node_id(), self.leader_epoch());
