@@ -28,8 +28,8 @@ impl Other {
         Compression::of_name(&self.path).is_some() || !COMPRESSED.iter().any(|end| self.name().ends_with(end))
     }
 
-    /// Sort key for the order in which files were written. If two have the same time, the one with the higher number is
-    /// older.
+    /// Sort key for the order in which files were written. If two files have the same modification time, the file with
+    /// the higher number is older.
     pub fn order(&self) -> (i64, Reverse<&Path>) {
         (self.modified_us, Reverse(&self.path))
     }

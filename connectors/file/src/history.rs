@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Number of finished files that are recognized.
 const FINISHED_MAX: usize = 16;
 
-/// Part of a position that outlives its file. Stored: fields are only ever added.
+/// The part of a position that is kept when the source moves to the next file. Stored: fields are only ever added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     /// Ends of the finished files, newest first.
@@ -45,7 +45,7 @@ impl History {
         self.original_us = self.original_us.or(original.modified_us);
     }
 
-    /// Returns the end of each finished file, newest first. Fields that do not describe content are those of `last`.
+    /// Returns the end of each finished file, newest first. Fields that do not describe content are copied from `last`.
     pub fn ends(&self, last: &Position) -> impl Iterator<Item = Position> {
         self.finished.iter().map(|&End { offset, line, head, tail }| Position {
             offset,

@@ -157,7 +157,7 @@ impl Compression {
 }
 
 impl Settings {
-    /// Returns the configured compression, or the one of the extension.
+    /// Returns the configured compression, or the compression that the file extension implies.
     pub(crate) fn compression(&self) -> Compression {
         match self.compression {
             Compression::Auto => Compression::of_name(&self.path).unwrap_or(Compression::None),

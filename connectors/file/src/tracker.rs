@@ -102,7 +102,7 @@ impl Tracker {
         }
     }
 
-    /// Returns whether another file has replaced the open one and the open one no longer grows.
+    /// Returns whether the open file was replaced at its path and no longer grows.
     fn is_done(&mut self) -> Result<bool, OperatorError> {
         let (Some(reading), Some(now)) = (&self.reading, self.at_path()?) else { return Ok(false) };
         if Identity::of(&now).is(reading.identity()) {
@@ -182,7 +182,7 @@ impl Tracker {
         let (path, follow) = (&self.settings.path, self.settings.follow);
         let here = self.at_path()?.map(|here| Identity::of(&here));
         let is_same = here.is_some_and(|here| here.is(position.identity));
-        // A user may correct a file by replacing it. A file that is not followed therefore continues in any file with
+        // A user may correct a file by replacing it. Without `follow`, the source therefore continues in any file with
         // the same start.
         if here.is_some()
             && (is_same || !follow)
@@ -254,7 +254,7 @@ impl Tracker {
         self.begin(reading, notice.or(skipped))
     }
 
-    /// Compares a rotated file with the finished ones, of which it may be a compressed copy.
+    /// Compares a rotated file with the finished files, because it may be a compressed copy of one of them.
     fn unread(&self, other: &Other, done: &Position) -> Result<Unread, OperatorError> {
         for end in self.history.ends(done) {
             let Some(mut copy) = Reading::resume(&self.settings, self.policy, &other.path, &end)? else { continue };

@@ -113,7 +113,7 @@ struct HttpSender {
 #[derive(Debug, Default)]
 struct SentBefore {
     batches: u32,
-    /// Offset after the last one.
+    /// Offset after the last of these records.
     end: i64,
 }
 
@@ -233,7 +233,7 @@ impl HttpSender {
     fn judge_conflict(&mut self, post: &Post, message: String) -> Result<Answer, OperatorError> {
         let (now, timeout) = (self.clock.elapsed(), Duration::from_millis(self.settings.timeout_ms));
         let since = *self.attempt.conflict_since.get_or_insert(now);
-        // The previous worker sent its last request before this one started.
+        // The previous worker sent its last request before this worker started.
         let sent = if self.attempt.may_be_taken { since } else { self.started };
         if now < sent + timeout {
             let message = format!(
@@ -250,8 +250,8 @@ impl HttpSender {
         Ok(Answer::Taken)
     }
 
-    /// Returns an error while the receiver asks for no requests. This does not sleep, so that the connector can be
-    /// stopped in the meantime.
+    /// Returns an error until the receiver's `Retry-After` delay has passed. This does not sleep, so that the connector
+    /// can be stopped in the meantime.
     fn wait_as_told(&self) -> Result<(), OperatorError> {
         let left = self.not_before.saturating_sub(self.clock.elapsed());
         if left.is_zero() {

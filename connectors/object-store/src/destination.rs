@@ -124,7 +124,7 @@ impl Destination {
             .store
             .list_with_offset(Some(&folder_path), &self.path(folder, &begin))
             .try_take_while(|object| {
-                // S3 lists in order and allows an early end. A folder has no order, but it is listed completely anyway.
+                // S3 lists keys in order, so the search can stop early. A folder's listing is unordered and is always read completely.
                 let ours = object.location.filename().is_some_and(|name| name.starts_with(&begin));
                 let go_on = ours || matches!(self.place, Location::Folder(_));
                 async move { Ok(go_on) }

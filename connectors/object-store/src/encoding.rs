@@ -69,8 +69,8 @@ impl Encoding {
         Ok(Self::Parquet(Parquet { partition, text: settings.text, schema, decoder, batches: Vec::new() }))
     }
 
-    /// Adds records and returns those that do not fit. With `stop_at_bad`, only the records before the first of them
-    /// are added.
+    /// Adds records and returns those that do not fit. With `stop_at_bad`, it stops before the first record that does
+    /// not fit.
     pub fn add(&mut self, records: &Columns, stop_at_bad: bool) -> Result<Vec<Bad>, OperatorError> {
         match self {
             Self::Parquet(parquet) => parquet.add(records, stop_at_bad),

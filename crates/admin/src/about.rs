@@ -64,7 +64,7 @@ impl About {
         self
     }
 
-    /// Turns off the automatic audit record, for a route that changes no metadata or writes a more detailed one.
+    /// Turns off the automatic audit record, for a route that changes no metadata or writes its own, more detailed record.
     pub const fn unaudited(mut self) -> Self {
         self.policy.is_audited = false;
         self

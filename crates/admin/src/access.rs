@@ -75,7 +75,7 @@ impl Access {
         self.config.requires_login || !self.image().scram_credentials().is_empty()
     }
 
-    /// Returns the caller without a login. It has no rights while [`Self::needs_login`] holds.
+    /// Returns the anonymous caller, which has no rights while [`Self::needs_login`] is true.
     #[must_use]
     pub fn anonymous(self: &Arc<Self>, from: IpAddr) -> Caller {
         self.caller(ANONYMOUS, from, Proof::None)
@@ -123,7 +123,7 @@ impl Access {
         Err(Error::new(ErrorKind::Throttled, message))
     }
 
-    /// Returns the SCRAM credential of a user. An unknown user gets one that no password matches.
+    /// Returns the SCRAM credential of a user. An unknown user gets a dummy credential that no password matches.
     #[must_use]
     pub fn credential(&self, scram: Scram, user: &str) -> Credential {
         self.passwords.credential(&self.image(), scram, user)

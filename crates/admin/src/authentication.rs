@@ -100,7 +100,7 @@ async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<
     if needs_login && let Some(value) = request.headers.get(header::AUTHORIZATION) {
         return by_header(access, value.to_str().unwrap_or_default(), peer.address).await;
     }
-    // Browsers also send the cookie for pages at other ports of this host. These cannot set an accepted content type.
+    // Browsers also send the cookie from pages at other ports of this host, but those pages cannot set a content type that the API accepts.
     let is_own_page = request.method.is_safe() || request.headers.contains_key(header::CONTENT_TYPE);
     if needs_login
         && is_own_page

@@ -2,7 +2,7 @@
 //! health.
 //!
 //! This crate translates between HTTP and the ports in [`ports`], which the composition root implements. It also
-//! authenticates clients ([`Access`]) and maps each route to a permission, about which `metadata` decides.
+//! authenticates clients ([`Access`]) and maps each route to a permission, which the `metadata` crate checks.
 
 mod about;
 mod access;

@@ -21,7 +21,7 @@ impl From<millstream_metadata::Error> for Refusal {
     }
 }
 
-/// Prepares for a new role or ACL. The first one starts the enforcement, which must not lock its author out.
+/// Prepares for a new role or ACL. The cluster's first role or ACL turns authorization on, and that must not lock the caller out.
 async fn keep_administrator(access: &Access, caller: &Caller) -> Answer<()> {
     access.config.authorizer.require_available(&access.image())?;
     if !access.is_enforced() && !access.passwords.is_initial(caller.name()) {

@@ -412,14 +412,14 @@ pub trait Sql: Send + Sync + 'static {
 /// A compiled condition over the records of one topic.
 #[async_trait]
 pub trait Condition: Send + Sync + 'static {
-    /// Which records of a partition meet it.
+    /// Returns the records of a partition that meet the condition.
     async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, Error>;
 }
 
 /// Records that meet a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Matches {
-    /// Their indexes, in order.
+    /// Indexes of the matching records, in order.
     pub rows: Vec<u32>,
     /// Number of records that do not fit the topic's schema; no condition is true for them.
     pub unfit: usize,

@@ -1,6 +1,6 @@
 //! `/v1/traffic`: rates over the last hour, the current rate of each topic, and disk space.
 //!
-//! Prometheus keeps longer histories. This one exists so that the console has something to draw on any node.
+//! Prometheus keeps longer histories. This short history exists so that the console has something to draw on any node.
 
 use crate::about::About;
 use crate::access::{Caller, Right};

@@ -29,7 +29,7 @@ use tokio::sync::{Notify, Semaphore};
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for room in the queue before the task shows that the rule is blocked.
 const ROOM_WAIT: Duration = Duration::from_secs(3);
-/// Longest delay before an attempt for which an event stays in memory. With a longer one it is stored.
+/// Longest retry delay for which an event stays in memory. An event with a longer delay goes to the retry topic.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Deliveries of one partition. They stop on drop.
@@ -63,7 +63,7 @@ struct Shared {
 /// Undelivered events.
 #[derive(Default)]
 struct State {
-    /// Set once the events in the retry topic are known. Before, none may be sent, because the order could be wrong.
+    /// Set once the retry topic is loaded. Until then no event may be sent, because it could overtake a stored event.
     is_loaded: bool,
     lanes: Lanes,
     retries: RetryQueue,
@@ -125,7 +125,7 @@ impl Dispatch {
     /// Waits for room for another batch.
     ///
     /// # Errors
-    /// A retriable error if there is none for a while, so that the task can show it and do other work.
+    /// A retriable error if the queue stays full for a while, so that the task can report that and do other work.
     pub async fn room(&self) -> Result<(), OperatorError> {
         let clock = &self.shared.route.delivery.runtime.clock;
         let room = async {
@@ -165,7 +165,7 @@ impl Dispatch {
         if offsets.is_empty() {
             return;
         }
-        // The deliveries may have stopped already, so this runs on its own.
+        // The deliveries may have stopped already, so the removal runs in a separate task.
         let shared = self.shared.clone();
         self.shared.route.delivery.runtime.tasks.spawn("forget-retries", async move {
             if let Err(error) = shared.route.topic.remove(&shared.route.owner, &offsets).await {
@@ -191,8 +191,8 @@ impl State {
         self.is_loaded && self.lanes.has_room() && self.retries.has_room()
     }
 
-    /// Returns the events that must be stored, because an earlier event of their subject is. Later events of the batch
-    /// follow, even if the earlier one is delivered in the meantime.
+    /// Returns the events that must go to the retry topic because it holds an earlier event of their subject. Later
+    /// events of that subject in the batch go there too, even if the earlier event is delivered in the meantime.
     fn held(&self, events: &[Event], stored: &HashSet<i64>) -> Vec<(Event, u32)> {
         let mut subjects: HashSet<&Bytes> = HashSet::new();
         let mut held = Vec::new();
@@ -246,7 +246,7 @@ impl Shared {
         while let Some(event) = state.lanes.start(parallel, now) {
             under_way.push(self.deliver(event).boxed());
         }
-        // Retries use few of the requests while there are new events, because an endpoint that fails is often slow too.
+        // While new events wait, retries get only a few request slots, because a failing endpoint is often slow too.
         let parallel_retries = if state.lanes.is_empty() { parallel } else { (parallel / 4).max(1) };
         while let Some(event) = state.retries.start(now, parallel_retries) {
             under_way.push(self.redeliver(event).boxed());

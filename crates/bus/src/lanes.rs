@@ -16,7 +16,7 @@ use std::time::Duration;
 const EVENTS_MAX: usize = 10_000;
 /// Size of the queued events at which the partition is not read further.
 const BYTES_MAX: usize = 16 << 20;
-/// Maximum number of finished events after the oldest open one. A restart sends them again.
+/// Maximum number of finished events after the oldest unfinished event. A restart sends them again.
 const AHEAD_MAX: usize = 10_000;
 /// Maximum number of concurrently retried events while others are delivered.
 const RETRYING_MAX: usize = 64;
@@ -70,7 +70,7 @@ pub struct Lanes {
     failures: usize,
     /// Time of the last start on the monotonic clock.
     last_start: Duration,
-    /// Offsets of finished events after the first open one.
+    /// Offsets of finished events after the first unfinished event.
     ahead: BTreeSet<i64>,
     given_up: Vec<GivenUp>,
 }
@@ -162,7 +162,7 @@ impl Lanes {
         later
     }
 
-    /// Records the end of the retries of a started event that is in the retry topic now.
+    /// Frees the request slot of a started event that has moved to the retry topic.
     pub fn hand_over(&mut self, offset: i64) {
         self.under_way -= 1;
         self.retrying.remove(&offset);
@@ -185,7 +185,7 @@ impl Lanes {
         }
     }
 
-    /// Removes an event from the queue's accounts.
+    /// Stops counting an event as queued.
     fn close(&mut self, event: &Event) {
         self.open.remove(&event.offset);
         self.bytes -= event.bytes();

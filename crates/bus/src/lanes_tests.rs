@@ -94,7 +94,7 @@ fn limits_hold() {
     let first = lanes.start(1, NOW).unwrap();
     lanes.finish(first, None);
     assert!(lanes.has_room());
-    // Delivered events count only while an older one is open.
+    // Delivered events count against the limit only while an older event is unfinished.
     let mut lanes = Lanes::default();
     lanes.push(event(0, "a"));
     let oldest = lanes.start(2, NOW).unwrap();

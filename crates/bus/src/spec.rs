@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// Topic for the dead letters of all rules that name none.
+/// Topic for the dead letters of all rules without their own dead-letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "rules.dead-letters";
 
 const ATTEMPTS_MAX: u32 = 1_000;

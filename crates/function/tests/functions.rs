@@ -345,7 +345,7 @@ async fn a_lost_topic_takes_an_upload_without_a_restart() {
     assert_eq!(store.get(hash).await.unwrap_err().kind(), ErrorKind::NotFound);
     assert_eq!(store.put(one.clone()).await.unwrap(), hash);
     assert_eq!(store.get(hash).await.unwrap(), one);
-    // Records can also disappear from a topic that is still there.
+    // Records can also disappear from a topic that still exists.
     topics.delete_before(millstream_function::COMPONENTS_TOPIC, 0, Offset(1));
     assert_eq!(store.put(one.clone()).await.unwrap(), hash);
     assert_eq!(store.get(hash).await.unwrap(), one);

@@ -31,7 +31,7 @@ impl Budget {
         Self { left: Cell::new(MATCH_STEPS_MAX), exceeded: Error::CostlyMatch { limit: MATCH_STEPS_MAX } }
     }
 
-    /// Returns whether the steps may be done. After the first refusal all results are void, and [`Self::check`] fails.
+    /// Takes `steps` from the budget and returns whether enough were left. Once it returns false, all results are invalid and [`Self::check`] fails.
     pub fn take(&self, steps: usize) -> bool {
         self.left.set(self.left.get().saturating_sub(steps));
         self.left.get() > 0

@@ -54,7 +54,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns the error kind. All errors are the caller's.
+    /// Returns the error kind. All errors are caused by the caller's input.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Matcher {
     patterns: Vec<Pattern>,
     ways: Vec<Conjunction>,
-    /// Ways in which every field may be absent, so that no value leads to them.
+    /// Ways whose fields may all be absent. No lookup by value finds them.
     free: Vec<usize>,
     steps: Steps,
     /// Index of the tests of each field.

@@ -59,7 +59,7 @@ impl Login<'_> {
     }
 
     async fn scram(&mut self, user: &str, from: IpAddr) -> Result<Arc<dyn Statements>, Error> {
-        // psql hangs up here to ask for the password, so the attempt counts only from the first token.
+        // psql disconnects here to prompt for the password, so a login attempt counts only once the first SASL message arrives.
         let mut first = Fields(self.ask(Authentication::SASL(vec![MECHANISM.to_owned()])).await?);
         if first.text()? != MECHANISM {
             return Err(Error::new(code::INVALID_AUTHORIZATION, format!("the only SASL mechanism is {MECHANISM}")));
@@ -76,7 +76,7 @@ impl Login<'_> {
                 Err(_) => break None,
             }
         };
-        // Tools recognize these words of PostgreSQL.
+        // Tools match on the exact text of this PostgreSQL error.
         let failed =
             |_| Error::new(code::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"));
         let statements = self.logins.end(user, from, signature.is_some()).map_err(failed)?;

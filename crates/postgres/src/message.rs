@@ -38,7 +38,7 @@ pub(crate) enum Target {
     Portal(String),
 }
 
-/// Formats of values: none for text, one for all values, or one per value. True stands for binary.
+/// Format codes of values (true means binary). An empty list means text, a single code applies to all values, and otherwise each value has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Formats(Vec<bool>);
 
@@ -100,7 +100,7 @@ impl Fields {
         text.map_err(|_| Error::new(code::NOT_IN_ENCODING, "a message has text that is not UTF-8; send UTF-8"))
     }
 
-    /// Reads bytes after their length. A negative length stands for null.
+    /// Reads a length-prefixed value. A negative length stands for null.
     pub(crate) fn value(&mut self) -> Result<Option<Bytes>, Error> {
         match usize::try_from(self.signed()?) {
             Ok(length) if length <= self.0.len() => Ok(Some(self.0.split_to(length))),

@@ -23,7 +23,7 @@ pub struct Negotiated {
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
-/// The facts about a client that the node at which it arrived passes to the home node.
+/// Information about a client, which the node that accepted the connection passes to the home node.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Hello {
     pub packet: Vec<u8>,
@@ -35,7 +35,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Sends it ahead of the client's later messages.
+    /// Sends this `Hello` ahead of the client's later messages.
     ///
     /// # Errors
     /// The connection failed.
@@ -46,7 +46,7 @@ impl Hello {
         stream.flush().await
     }
 
-    /// Receives it from another node.
+    /// Receives a `Hello` from another node.
     ///
     /// # Errors
     /// The connection failed.

@@ -16,7 +16,7 @@ pub trait Logins: Send + Sync + 'static {
     /// Accepts the principal of a verified client certificate.
     fn certified(&self, principal: &str, from: IpAddr) -> Arc<dyn Statements>;
 
-    /// Returns the SCRAM-SHA-256 credential of a user, or one that no password matches.
+    /// Returns the SCRAM-SHA-256 credential of a user, or a dummy credential that no password matches.
     ///
     /// # Errors
     /// Too many logins have failed.
@@ -37,7 +37,7 @@ pub trait Statements: Send + Sync + 'static {
     /// Checks that the login is still valid.
     ///
     /// # Errors
-    /// The user was deleted, or the caller is anonymous and the node has got users.
+    /// The user was deleted, or the caller is anonymous and the node now has users.
     fn check_login(&self) -> Result<(), Error>;
 
     /// Returns the engine with the caller's permissions, to describe statements.

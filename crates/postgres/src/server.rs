@@ -77,7 +77,7 @@ impl Server {
         }
     }
 
-    /// Adds a session, which counts until the returned signal is dropped.
+    /// Adds a session, which counts against the session limit until the returned signal is dropped.
     fn register(&self) -> Result<(Key, Arc<Notify>), Error> {
         let key = (i32::from_be_bytes(random()?) & i32::MAX, i32::from_be_bytes(random()?));
         let mut sessions = self.sessions.lock();

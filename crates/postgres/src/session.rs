@@ -97,7 +97,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Sends the error of a message, and `ReadyForQuery` where the protocol has one.
+    /// Sends the error of a message, and `ReadyForQuery` where the protocol requires it.
     pub(crate) async fn conclude(&mut self, tag: u8, handled: Result<(), Error>) -> Result<(), Error> {
         match handled {
             Ok(()) => {}

@@ -15,7 +15,7 @@ const VALUE_BYTES_MAX: usize = 256;
 enum Rule {
     /// Any value is stored.
     Free,
-    /// The setting cannot change. It accepts its value, and lists that contain one of these other spellings.
+    /// The setting cannot change. `SET` accepts only its current value, or a list that contains one of these alternative spellings.
     Fixed(&'static [&'static str]),
 }
 
@@ -113,7 +113,7 @@ impl Settings {
         REPORTED.iter().filter_map(|name| self.get(name).ok())
     }
 
-    /// Sets a value, or the initial one for `None`.
+    /// Sets a value. `None` restores the initial value.
     pub(crate) fn set(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), Error> {
         let (name, default, rule) = definition(name)?;
         let value = value.unwrap_or(self.initial.get(name).map_or(default, String::as_str));

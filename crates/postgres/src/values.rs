@@ -22,7 +22,7 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// PostgreSQL's epoch, 2000-01-01, from that of Unix.
+/// Days from the Unix epoch to PostgreSQL's epoch, 2000-01-01.
 const EPOCH_DAYS: i32 = 10_957;
 const EPOCH_MICROS: i64 = EPOCH_DAYS as i64 * 86_400_000_000;
 
@@ -78,7 +78,7 @@ impl Values {
         Ok(Self { data_type, array, nulls, elements: None })
     }
 
-    /// Appends the value of a row after its length.
+    /// Appends the value of a row with its length prefix.
     pub(crate) fn write(&self, row: usize, is_binary: bool, out: &mut BytesMut) -> Result<(), Error> {
         self.put(row, is_binary, out).ok_or_else(|| {
             Error::new(

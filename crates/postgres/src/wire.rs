@@ -16,7 +16,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 pub(crate) const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 /// Size at which responses are sent without waiting for `Sync`, and up to which requests are read ahead.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Longest wait for a client to take the last error.
+/// Longest wait for a client to read the final error message.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Length limit of the text of an error, which can repeat a large value.
 const TEXT_CHARS_MAX: usize = 4_000;

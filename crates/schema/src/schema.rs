@@ -41,7 +41,7 @@ impl Schema {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Error::TooLarge { size: text.len(), limit: SCHEMA_BYTES_MAX });
         }
-        // Its text is not JSON, so parsing it would hide the reason.
+        // A Protobuf schema is not JSON, so a parse error would hide that the type is unsupported.
         if schema_type == SchemaType::Protobuf {
             return Err(Error::Unsupported { schema_type });
         }

@@ -107,7 +107,7 @@ pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
 }
 
 /// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table of a JSON operator.
-/// Without that, `max(id)` and `max(id::text)` have one name.
+/// Without that, `max(id)` and `max(id::text)` have the same name.
 pub(crate) fn label_expressions(statement: &mut Statement) {
     match statement {
         Statement::Explain(explain) => label_expressions(&mut explain.statement),

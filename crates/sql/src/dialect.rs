@@ -1,4 +1,4 @@
-//! PostgreSQL's dialect without a rule that doubles the parser's work with every level of nested calls.
+//! PostgreSQL's dialect, minus the one rule that doubles the parser's work with every level of nested calls.
 
 use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};

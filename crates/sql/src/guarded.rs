@@ -28,8 +28,8 @@ use futures::StreamExt;
 use std::fmt;
 use std::sync::Arc;
 
-/// Batch size of a plan that reads a topic from its ends. Operators buffer this many rows, and the scan continues until the rows reach the
-/// operator that stops it.
+/// Batch size of a plan that reads a topic from its ends. Operators buffer this many rows, so a small size lets rows
+/// reach the operator that stops the scan sooner.
 pub(crate) const ROWS_OF_ENDS: usize = 32;
 
 /// Operator that passes on the rows of `inner`.

@@ -99,7 +99,7 @@ impl QueryStream {
         let (sender, batches) = mpsc::channel(BATCHES_AHEAD);
         let schema = plan.schema();
         let pump = pump(plan, sender, context.clone(), threads.watch.value_bytes_max()).map(Ok).boxed();
-        // The eviction runs on the threads of the query, so that it frees the memory of the plan without the client.
+        // The eviction runs on the threads of the query, so that it frees the memory of the plan even if the client never polls again.
         let pump = select(permit.evicted().map(Err).boxed(), pump).map(|first| first.factor_first().0);
         let pump = threads.run(pump).map(Result::flatten).boxed();
         permit.set_idle(true);

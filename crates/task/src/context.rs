@@ -20,7 +20,7 @@ pub(crate) enum Halt {
     Stopped,
     /// The task's transaction was aborted. All work since the last commit is repeated.
     Again(Error),
-    /// The task cannot continue without an operator's action.
+    /// The task cannot continue without a user's intervention.
     Failed(Error),
 }
 

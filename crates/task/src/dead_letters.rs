@@ -22,7 +22,7 @@ const CAUSES: [&str; 7] = [
 const OMITTED: &str = "millstream.omitted";
 /// Header with the size of an omitted value.
 const VALUE_BYTES: &str = "millstream.value.bytes";
-/// Maximum length of one of these headers in a dead letter that consists of them only.
+/// Maximum length of a header in `CAUSES` when a dead letter is reduced to these headers.
 const CAUSE_BYTES_MAX: usize = 1 << 10;
 
 /// Dead-letter topic of a deployment.

@@ -88,8 +88,8 @@ pub trait DeploymentStore: Send + Sync + 'static {
     /// Returns a receiver of all deployments, sorted by key, which is updated at each change.
     fn watch(&self) -> watch::Receiver<Vec<Deployment>>;
 
-    /// Stores a deployment under its key. Returns `Conflict` unless the stored generation is the previous one, because
-    /// another deploy was faster.
+    /// Stores a deployment under its key. Returns `Conflict` if the stored generation is not the previous one, which
+    /// means that a concurrent deploy won.
     async fn put(&self, deployment: Deployment) -> Result<(), Error>;
 
     /// Deletes a deployment. Returns `NotFound` if it does not exist.

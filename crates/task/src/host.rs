@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 
 /// Interval at which the gauges are updated from the status.
 const GAUGES_INTERVAL: Duration = Duration::from_secs(1);
-/// Additional time for the stop of all deployments, on top of the time for one.
+/// Time allowed for stopping all deployments, in addition to the time for stopping a single deployment.
 const STOP_SLACK: Duration = Duration::from_secs(5);
 
 /// Ports of a host.

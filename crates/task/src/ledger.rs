@@ -40,7 +40,7 @@ pub(crate) enum Ends {
     Records,
     /// The transaction fails and is aborted. Its work is repeated from the last commit.
     Attempt,
-    /// The deployment fails and waits for an operator's action.
+    /// The deployment fails and waits for a user to intervene.
     Deployment,
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorPolicy {
-    /// The task stops with the record's error and reads no further until an operator acts.
+    /// The task stops with the record's error and reads no further until a user intervenes.
     #[default]
     Fail,
     /// The record is counted and skipped.
@@ -103,7 +103,7 @@ pub trait Operator: Send {
         false
     }
 
-    /// Returns the records of earlier batches that the operator has given up since, with the errors. The `input` of a
+    /// Returns the records of earlier batches that the operator has given up on, with the errors. The `input` of a
     /// failure is an index into these records. The task applies the error policy to them before it commits. They remain
     /// unsettled until [`Self::forget_given_up`].
     fn given_up(&self) -> (Columns, Vec<Failure>) {

@@ -182,7 +182,7 @@ impl Runner {
     }
 
     /// Runs tasks from the last commit until they are stopped or fail. The board shows the error of the previous
-    /// attempt until this one has run for a while.
+    /// attempt until this attempt has run for a while.
     async fn attempt(&self, operation: &Operation<'_>, is_first: bool) -> Result<Infallible, Halt> {
         let Operation { job, inputs, crew, transaction, .. } = operation;
         let mut started = BTreeSet::new();

@@ -56,7 +56,7 @@ pub(crate) fn known(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<TopicView>
     inputs.iter().map(now).collect()
 }
 
-/// Creates the missing ones of the topics that a deployment writes. Refuses internal topics.
+/// Creates any missing topics that a deployment writes to. Refuses internal topics.
 pub(crate) async fn make_topics(topics: &dyn Topics, names: &[String], partitions: i32) -> Result<(), Error> {
     names.iter().try_for_each(|name| check_not_internal(name))?;
     for name in names.iter().filter(|name| topics.topic(name).is_none()) {

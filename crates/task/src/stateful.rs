@@ -31,7 +31,7 @@ pub struct InputPartition {
 /// Reason why an operator processed none of the records of a call.
 #[derive(Debug, Clone)]
 pub enum Rejection {
-    /// The error policy applies to these records. The task passes the others again.
+    /// The error policy applies to these records. The task passes the remaining records to the operator again.
     Records(Vec<Failure>),
     /// An unknown record causes this error. The task finds it by bisection.
     Batch(String),
@@ -63,7 +63,7 @@ pub trait StatefulOperator: Send {
     /// `state`. The task calls it before each commit, and once per second without input.
     fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error>;
 
-    /// Makes the flushed state the one that [`Self::abort`] returns to.
+    /// Commits the flushed state. [`Self::abort`] rolls back to this point.
     fn commit(&mut self);
 
     /// Returns to the last commit, or to the restored state.

@@ -20,7 +20,7 @@ pub enum State {
     Paused,
     /// A dependency is unavailable and the task retries.
     Retrying,
-    /// The task stopped with an error and waits for an operator's action.
+    /// The task stopped with an error and waits for a user to intervene.
     Failed,
     /// The task has read all of its input, and there will be no more.
     Finished,

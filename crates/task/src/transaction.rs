@@ -216,7 +216,7 @@ impl Drop for Writing<'_> {
 }
 
 impl InputPosition {
-    /// Returns the place as an offset to commit.
+    /// Returns the position as an offset to commit.
     pub fn of(&self, partition: TopicPartition) -> CommittedOffset {
         CommittedOffset { partition, offset: self.offset, leader_epoch: self.epoch, metadata: String::new() }
     }

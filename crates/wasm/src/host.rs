@@ -107,7 +107,7 @@ impl ResourceLimiter for Memory {
             self.denied = Some(wanted);
             return Ok(false);
         }
-        // A shortage ends the call. A guest that saw a failed allocation would blame its record for it.
+        // A pool shortage ends the call. If the guest saw a failed allocation instead, it would report the current record as failed.
         self.lease.grow(wanted - self.used)?;
         self.used = wanted;
         Ok(true)

@@ -28,8 +28,8 @@ pub struct InstanceConfig {
     pub log: Arc<dyn LogSink>,
 }
 
-/// Worker of a function. It instantiates the component on first use, after a trap, and after the memory exceeded its
-/// mark.
+/// Worker of a function. It instantiates the component on first use, after a trap, and after its memory exceeded
+/// `Limits::memory_mark`.
 pub struct Instance {
     compiled: Compiled,
     config: Arc<InstanceConfig>,
@@ -136,7 +136,7 @@ impl Instance {
         })
     }
 
-    /// Frees the instance if others wait for its room. The next batch gets a new one.
+    /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a new instance.
     pub fn release_if_evicted(&mut self) {
         self.live.take_if(|live| live.store.data().memory.lease.is_evicted());
     }

@@ -53,7 +53,7 @@ impl Pool {
 }
 
 impl Lease {
-    /// Takes more memory. If there is none, the function with the most memory is evicted.
+    /// Takes more memory from the pool. If none is left, the function with the most memory is evicted.
     pub fn grow(&mut self, bytes: usize) -> Result<(), Shortage> {
         let (mut functions, limit) = (self.pool.functions.lock(), self.pool.bytes_max);
         let used: usize = functions.values().map(|usage| usage.bytes).sum();
@@ -70,7 +70,7 @@ impl Lease {
         Ok(())
     }
 
-    /// Evicts the function with the most instances, because the engine had no room for this one.
+    /// Evicts the function with the most instances, because the engine had no room for this instance.
     pub fn ask_for_room(&self) {
         if let Some(usage) = self.pool.functions.lock().values_mut().max_by_key(|usage| (usage.instances, usage.bytes))
         {

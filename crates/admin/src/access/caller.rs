@@ -116,8 +116,8 @@ impl Caller {
         specs.all(|spec| Footprint::of(&deployment.key, spec).to_see().into_iter().all(|right| self.may(right)))
     }
 
-    /// Checks the rights to change or delete a stored deployment. They include reading its earlier inputs, because new
-    /// generations displace the old ones that [`Self::sees`] checks.
+    /// Checks the rights to change or delete a stored deployment. The caller must also be allowed to read the inputs of
+    /// earlier generations, because new generations push those out of the history that [`Self::sees`] checks.
     ///
     /// # Errors
     /// `Unauthorized`. It names a topic only if the caller may see the deployment.
@@ -164,7 +164,7 @@ impl Caller {
         self.access.config.authorizer.permissions(&self.access.image(), caller)
     }
 
-    /// Checks that the credentials are still valid, for connections and responses that last.
+    /// Checks that the credentials are still valid, for long-lived connections and streaming responses.
     ///
     /// # Errors
     /// `Unauthorized` if the user or token was deleted, the password was changed, or the token has expired.

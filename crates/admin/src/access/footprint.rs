@@ -1,4 +1,4 @@
-//! Derives from the spec of a deployment the rights to run it and to see it. A spec of an unknown form needs an
+//! Derives the rights needed to run or see a deployment from its spec. A spec of an unknown form needs an
 //! administrator.
 
 use super::Right;
@@ -13,7 +13,7 @@ pub struct Footprint {
     pub reads: Vec<String>,
     writes: Vec<String>,
     group: String,
-    /// Set if it uses nothing but topics: no files, no network and no secrets of the node.
+    /// Set if the deployment uses nothing but topics: no files, no network and no secrets of the node.
     is_contained: bool,
 }
 
@@ -28,7 +28,7 @@ impl Footprint {
         Self { group: key.group(), ..footprint }
     }
 
-    /// Returns the rights to deploy, change or delete the deployment. It creates the outputs that do not exist.
+    /// Returns the rights to deploy, change or delete the deployment. They include the right to create its missing output topics.
     pub fn to_run(&self, exists: impl Fn(&str) -> bool) -> Vec<Right<'_>> {
         let mut rights = Vec::from_iter((!self.is_contained).then_some(Right::Admin));
         rights.extend(self.reads.iter().map(|topic| Right::Read(topic)));

@@ -79,7 +79,7 @@ impl Passwords {
     }
 }
 
-/// Returns the salt of the user's credential in the metadata. Every new password has another one.
+/// Returns the salt of the user's credential in the metadata. Every new password gets a new salt.
 pub fn stored_salt(image: &Image, user: &str) -> Option<Vec<u8>> {
     image.scram_credential(user, stored_mechanism(image, user)?).map(|credential| credential.salt.clone())
 }

@@ -10,7 +10,7 @@ const COUNTERS_MAX: usize = 10_000;
 const OF_USER: Rate = Rate { burst: 10, interval: Duration::from_secs(10) };
 const OF_ADDRESS: Rate = Rate { burst: 100, interval: Duration::from_secs(1) };
 
-/// `burst` failures at once, then one per `interval`.
+/// Rate limit that allows `burst` failures at once, then one failure per `interval`.
 struct Rate {
     burst: u32,
     interval: Duration,

@@ -39,7 +39,7 @@ async fn create(
 ) -> Answer<(StatusCode, Json<Vec<Acl>>)> {
     check_count(&acls)?;
     let command = CreateAcls(acls.clone());
-    // The controller stores the valid ones of a list. A dry run refuses the whole request instead.
+    // The controller would store the valid ACLs of a partly invalid list. This dry run refuses the whole request instead.
     command.decide(&node.access.image())?.answer.into_iter().collect::<Result<(), _>>()?;
     keep_administrator(&node.access, &caller).await?;
     for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {

@@ -1,5 +1,5 @@
 //! `/v1/tokens`: API tokens for programs. A token has the rights of its user. Users manage their own tokens, and
-//! administrators all.
+//! administrators manage all tokens.
 
 use crate::about::About;
 use crate::access::{Caller, NewToken, Proof, Right};

@@ -100,7 +100,7 @@ async fn create(
         )));
     }
     if change.password.is_some() {
-        // A user who was removed from the node's options leaves tokens, which the password would make valid again.
+        // A user who was removed from the node's options may still have stored tokens. A new password would make them valid again.
         access.ask(DeleteUser { user: name.clone() }).await?;
     }
     apply(access, &caller, &name, Change { role, ..change }).await?;

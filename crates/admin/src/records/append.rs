@@ -227,7 +227,7 @@ impl Appended {
             }
             Err(mut error) => {
                 if let [_] = places {
-                    // The caller adds the record's index in the request, so the index in a batch of one is removed.
+                    // The caller reports the record's index in the request, so its index in this single-record batch is removed from the message.
                     error.message = error.message.replace("record 0 of the batch", "the record");
                 }
                 let failed =

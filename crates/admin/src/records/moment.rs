@@ -4,8 +4,8 @@
 use millstream_task::Error;
 use millstream_types::{ErrorKind, TimestampMs};
 
-/// Numbers from this one on are milliseconds since the epoch (from 1973), smaller ones are seconds (up to the year
-/// 5138).
+/// Numbers at or above this value are milliseconds since the epoch (from 1973), smaller ones are seconds (up to the
+/// year 5138).
 const MILLIS_FROM: i64 = 100_000_000_000;
 /// Smaller numbers are rejected, because they are probably ages without a unit.
 const SECONDS_FROM: i64 = 100_000_000;

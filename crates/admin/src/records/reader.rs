@@ -47,7 +47,7 @@ pub struct Reader {
     pub follow: bool,
     /// Number of records that do not match the schema and were not reported yet.
     pub unfit: usize,
-    /// Not set for a reader of the last records, because `tail::starts` has already counted them.
+    /// Set if the reader counts records that do not match the schema. For a tail read, `tail::starts` has already counted them.
     pub counts_unfit: bool,
 }
 

@@ -35,7 +35,7 @@ async fn lines(mut reader: Reader) -> Vec<Value> {
     found
 }
 
-/// A topic whose records have these times in its partitions; the value of each is its time.
+/// Creates a topic whose partitions have records with these timestamps. The value of each record is its timestamp.
 async fn topic(times: &[&[i64]]) -> Arc<MemoryTopics> {
     let topics = Arc::new(MemoryTopics::new());
     let topic = topics.create("t", i32::try_from(times.len()).unwrap(), &BTreeMap::new()).await.unwrap();
@@ -91,7 +91,7 @@ async fn a_read_that_brings_only_the_end_of_a_transaction_is_followed_by_what_co
     let topic = topics.create("t", 1, &BTreeMap::new()).await.unwrap();
     let partition = topic.topic_partitions().next().unwrap();
     let producer = topics.producer("p", Duration::from_secs(1)).await.unwrap();
-    // Larger than a read: it never comes with the end before it.
+    // This value fills a whole read, so it is never fetched together with the transaction marker before it.
     let large = "x".repeat(READ_BYTES);
     for value in ["small", &large, "last"] {
         let mut records = Columns::default();

@@ -120,7 +120,7 @@ impl Source {
     }
 }
 
-/// Adds the option that continues after damaged records to the error message.
+/// Extends the error message with the option that skips the damaged records.
 fn go_on_after(error: Error, partition: TopicPartition) -> Error {
     let Some(offsets) = &error.damaged else { return error };
     let index = partition.partition;

@@ -167,7 +167,7 @@ async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
     let spec = json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target});
     let key = harness.rule(spec).await.unwrap();
     put(&harness.buses, &(0..3).map(|id| about("slow", id)).collect::<Vec<_>>()).await.unwrap();
-    // An event that fails several times is stored, with all of its subject, and the rule commits its progress.
+    // An event that fails several times is stored, with all events of its subject, and the rule commits its progress.
     until("the progress", || committed(&harness) == 3).await;
     assert_eq!(harness.topics.records(RETRY_TOPIC, 0).len(), 6, "three events with their attempts");
     put(&harness.buses, &[about("slow", 3), about("other", 0)]).await.unwrap();

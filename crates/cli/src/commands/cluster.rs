@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Interval at which `--wait` looks.
+/// Interval at which `--wait` polls the cluster status.
 const LOOK: Duration = Duration::from_millis(100);
 /// Columns of the nodes in a table.
 const COLUMNS: [&str; 10] =
@@ -51,8 +51,8 @@ enum Verb {
     },
 }
 
-/// Waits until at least `count` nodes run with all replicas in sync and, from three nodes on, until each could be lost. A node
-/// that does not answer yet may be starting.
+/// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes, until the cluster
+/// would survive the loss of any one. A node that does not answer yet may be starting.
 pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>, Error> {
     let is_in_sync = |node: &Value| node["fenced"] == false && node["out_of_sync"] == 0;
     let is_safe = |nodes: &[Value]| count < 3 || nodes.iter().all(|node| node["at_risk"] == "");

@@ -88,7 +88,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs the same steps on several processes. One of them is killed on the way.
+/// Runs the same steps on several processes. The home node is killed during the run.
 async fn on_several_nodes(count: usize, folder: &Path, files: Vec<data::File>, show: &mut Show) -> Result<(), Error> {
     let nodes = nodes::Nodes::start(count, folder).await?;
     let (kafka, http) = (nodes.kafka(), nodes.http().to_owned());

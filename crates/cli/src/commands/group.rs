@@ -113,7 +113,7 @@ pub async fn run(command: Group) -> Result<(), Error> {
 
 /// Names the damaged partitions of the offsets topic, whose groups are not listed.
 async fn tell_damaged(client: &Client) {
-    // No group exists before the topic does.
+    // Without the offsets topic there are no groups.
     let Ok(topic) = client.get("/v1/topics/__consumer_offsets").await else { return };
     for partition in topic["partition_details"].as_array().into_iter().flatten() {
         if let Some(problem) = partition["problem"].as_str() {

@@ -118,7 +118,7 @@ fn skipped_records(fields: &HeaderMap) -> Vec<String> {
     counts.split(", ").filter_map(|one| one.split_once('=')).map(sentence).collect()
 }
 
-/// Returns the error message if the response's last line is one, because the query failed midway.
+/// Returns the error message in the response's last line, if the query failed midway.
 fn cause(format: Format, line: &[u8]) -> Option<String> {
     let line = std::str::from_utf8(line).ok()?.trim_end();
     match format {

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 
 #[derive(Debug, Default)]
 pub struct Index {
-    /// Cost of all tests, which a lookup has in the worst case.
+    /// Total cost of all tests, which is the worst case for a lookup.
     pub cost: Cost,
     exact: BTreeMap<Scalar, Vec<Condition>>,
     addresses: BTreeMap<IpAddr, Vec<Condition>>,

@@ -121,7 +121,7 @@ fn constant(expr: &Expr) -> Option<Expr> {
     }
 }
 
-/// Returns whether a SELECT has no row without input. ROLLUP and the like have one.
+/// Returns whether a SELECT has groups, so that empty input gives no row. ROLLUP and similar clauses do give a row.
 fn has_groups(select: &Select) -> bool {
     let has_total = |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_));
     matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if !keys.iter().all(has_total))

@@ -31,7 +31,7 @@ pub(super) fn reads_relations(name: &str) -> bool {
     of_relations(name).is_some()
 }
 
-/// Registers those of the named functions that this module has.
+/// Registers the functions in `names` that this module implements.
 pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snapshot: &Arc<Snapshot>) -> Result<()> {
     if names.contains("pg_get_keywords") {
         state.register_udtf("pg_get_keywords", tables::library()?.keywords.clone());
@@ -206,7 +206,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// A function of one statement. Its name identifies it there.
+/// A function that is registered for a single statement, within which its name identifies it.
 struct TextFunction {
     name: String,
     signature: Signature,

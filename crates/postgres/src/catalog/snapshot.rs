@@ -1,4 +1,4 @@
-//! The facts from which the catalog of one statement is made.
+//! Snapshot of the metadata from which the catalog tables of one statement are built.
 
 use super::{INFORMATION_SCHEMA, PG_CATALOG};
 use crate::settings::Settings;
@@ -11,7 +11,7 @@ pub(super) const PUBLIC: &str = "public";
 pub(super) const ROLE: i32 = 10;
 pub(super) const NAMESPACES: [(i32, &str); 4] =
     [(11, PG_CATALOG), (2_200, PUBLIC), (13_000, INFORMATION_SCHEMA), (16_000, "system")];
-/// Clients take lower oids for built-in objects.
+/// Clients assume that lower oids belong to built-in objects.
 const OID_MIN: i32 = 16_384;
 
 pub(super) struct Snapshot {
@@ -24,7 +24,7 @@ pub(super) struct Snapshot {
 pub(super) struct Table {
     pub(super) oid: i32,
     pub(super) relation: Relation,
-    /// Columns, each with true if it is nullable.
+    /// Columns, each with a flag that is true if the column is nullable.
     pub(super) columns: Vec<(Column, bool)>,
 }
 

@@ -26,7 +26,7 @@ impl Cursor {
         Self { columns, rows: Some(rows), batch: Vec::new(), unsent: 0..0 }
     }
 
-    /// Sends the next `rows_max` rows, or all for zero.
+    /// Sends the next `rows_max` rows, or all rows if `rows_max` is zero.
     pub(super) async fn send(&mut self, writer: &mut Writer, formats: &Formats, rows_max: u64) -> Result<(), Error> {
         let mut message = DataRow::new(BytesMut::new(), width(&self.columns, formats)?);
         let mut sent = 0;

@@ -20,7 +20,7 @@ pub(super) struct Prepared {
     statement: Statement,
     types: Vec<Type>,
     bytes: usize,
-    /// Hash of the types of the columns as last described. The client decodes later rows by them.
+    /// Hash of the column types that were last described to the client, which uses those types to decode later rows.
     described: Mutex<Option<u64>>,
 }
 
@@ -82,7 +82,7 @@ impl Session<'_> {
             }
         };
         let Some(mut columns) = columns else { return self.writer.send(&NoData::new()) };
-        // The scale of a result can depend on the values, and JDBC rounds all later rows to the described one.
+        // The scale of a result can depend on the values, and JDBC rounds all later rows to the described scale.
         if prepared.types.contains(&Type::NUMERIC) {
             columns.iter_mut().for_each(|column| column.modifier = -1);
         }
@@ -98,7 +98,7 @@ impl Session<'_> {
         if let Response::Rows(cursor) = &response
             && described.is_some_and(|described| described != fingerprint(&cursor.columns))
         {
-            // Drivers recognize these words of PostgreSQL and prepare the statement again.
+            // Drivers match on the exact text of this PostgreSQL error and prepare the statement again.
             return Err(Error::new(code::NOT_SUPPORTED, "cached plan must not change result type"));
         }
         self.respond(&mut response, &formats, rows_max).await?;
@@ -117,7 +117,7 @@ impl Session<'_> {
         self.writer.send(&CloseComplete::new())
     }
 
-    /// Completes the declared types of the parameters by those of their uses. The others are text.
+    /// Infers undeclared parameter types from the parameters' uses. A type that cannot be inferred defaults to text.
     async fn parameter_types(&mut self, sql: &str, declared: &[u32]) -> Result<Vec<Type>, Error> {
         let mut types: Vec<Type> = declared.iter().map(|oid| Type::from_oid(*oid).unwrap_or(Type::UNKNOWN)).collect();
         types.resize(parameter_count(sql)?.max(declared.len()), Type::UNKNOWN);

@@ -20,7 +20,7 @@ impl<T> Registry<T> {
         Self { kind, count_max, unknown_code, duplicate_code, entries: HashMap::new() }
     }
 
-    /// Adds an entry. Only the one without a name can be replaced.
+    /// Adds an entry. Only the unnamed entry can be replaced.
     pub(super) fn insert(&mut self, name: String, entry: T, bytes: usize) -> Result<(), Error> {
         let (kind, bytes) = (self.kind, bytes + name.len());
         if name.is_empty() {

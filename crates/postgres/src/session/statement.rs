@@ -18,7 +18,7 @@ const SHOWN_BY_ENGINE: [&str; 11] = [
     "CREATE",
 ];
 
-/// Settings that have a phrase besides their name.
+/// Settings that a statement can also name by a phrase of keywords.
 const PHRASES: [(&str, &str); 4] = [
     ("TIME ZONE", "TimeZone"),
     ("NAMES", "client_encoding"),

@@ -6,7 +6,7 @@ use std::fmt::{Display, LowerExp};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 
-/// Writes the shortest exact digits, with an exponent if that is below -4 or at least `digits`.
+/// Writes the shortest digits that round-trip. Uses scientific notation if the exponent is below -4 or at least `digits`.
 pub(super) fn float(value: impl Display + LowerExp, digits: i32) -> String {
     let scientific = format!("{value:e}");
     match scientific.split_once('e').map(|(mantissa, exponent)| (mantissa, exponent.parse::<i32>())) {

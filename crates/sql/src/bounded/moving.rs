@@ -46,7 +46,7 @@ pub(super) fn is_inexact(name: &str, args: &AccumulatorArgs<'_>) -> bool {
 #[derive(Debug)]
 pub(super) struct Moving {
     plain: Plain,
-    /// States of the front rows, the one of the oldest row last. Each covers its row and all later rows of the front.
+    /// Aggregate states of the front rows, with the oldest row last. Each state covers its row and all later rows of the front.
     front: Vec<Vec<ScalarValue>>,
     /// Arguments of the rows after the front, oldest first.
     rows: Vec<Vec<ArrayRef>>,

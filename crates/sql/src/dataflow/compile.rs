@@ -78,7 +78,7 @@ impl<'a> Compiler<'a> {
     /// Compiles a node and its inputs, and returns its index.
     fn node(&mut self, plan: &'a LogicalPlan) -> Result<usize> {
         let inputs = plan.inputs().into_iter().map(|input| self.node(input)).collect::<Result<Vec<_>>>()?;
-        // A subquery that occurs twice runs once, unless the nodes above can change it.
+        // A subquery that occurs twice runs once, except for joins and windows, which their parent nodes can still modify.
         let is_shared = !matches!(plan, LogicalPlan::Join(_) | LogicalPlan::Window(_));
         let is_same = |draft: &Draft<'_>| is_shared && draft.inputs == inputs && draft.plan == plan;
         if let Some(index) = self.drafts.iter().position(is_same) {

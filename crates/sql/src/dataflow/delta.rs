@@ -62,7 +62,7 @@ impl Delta {
         bytes / self.len().max(1) + size_of::<i64>()
     }
 
-    /// Returns other columns with the same weights and origins.
+    /// Returns a delta with the given columns and the same weights and origins.
     pub(super) fn with_columns(&self, schema: &SchemaRef, columns: Vec<ArrayRef>) -> Result<Self> {
         Ok(Self { origins: self.origins.clone(), ..Self::new(schema, columns, self.weights.clone())? })
     }

@@ -7,7 +7,7 @@ use arrow::array::{ArrayRef, Int64Array};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, internal_err};
 
-/// Times of a row, each with a lag in milliseconds. The row expires at the smallest sum, or never if there is none.
+/// Times of a row, each with a lag in milliseconds. The row expires at the smallest `time + lag`, or never if the list is empty.
 #[derive(Clone, Default)]
 pub(crate) struct Expiry(pub(super) Vec<(Expression, i64)>);
 

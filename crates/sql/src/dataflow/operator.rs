@@ -44,7 +44,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Emits other columns for the rows of `input`.
+    /// Emits `columns` with the weights and origins of `input`.
     fn emit_for(&mut self, input: &Delta, columns: Vec<ArrayRef>) -> Result<()> {
         self.output.push(input.with_columns(self.schema, columns)?);
         Ok(())
@@ -101,7 +101,7 @@ impl Grouped {
 
 pub(super) enum Operator {
     Scan(scan::Scan),
-    /// Emits constant rows once, and notes that in a table.
+    /// Emits constant rows once, and records in a state table that it has done so.
     Values(Delta, usize),
     /// Passes on the rows of any number of inputs.
     Union,

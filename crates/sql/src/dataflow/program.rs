@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Memory that the output of one operator may take in one step, even if the state limit is lower.
 const OUTPUT_BYTES_MIN: usize = 64 << 20;
 
-/// Time at which results appear.
+/// Determines when results are emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Emit {
     /// Every input corrects the result.
@@ -20,7 +20,7 @@ pub(crate) enum Emit {
     Changes,
     /// A window appears once, when it closes.
     Final,
-    /// Each record is joined with the tables as they are at its turn, and is never corrected.
+    /// Each record is joined with the state of the tables at the time it is processed. The result is never corrected.
     Stream,
 }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-/// Expiry of entries that stay.
+/// Expiry of entries that never expire.
 pub(super) const NEVER: i64 = i64::MAX;
 /// Table of the watermark and of the event times of partitions.
 pub(super) const TIMES: usize = 0;
@@ -61,7 +61,7 @@ impl<'a> Slot<'a> {
 type PaneId = (usize, i64);
 
 enum Undo {
-    /// An entry changed. Has its address, as a range of `Store::addresses`, and its old value.
+    /// An entry changed. The fields are its address, as a range of `Store::addresses`, and its old value.
     Set(Range<usize>, Option<Blob>),
     Created(PaneId),
     Expired(PaneId, Arc<Pane>),

@@ -92,7 +92,7 @@ pub(super) fn admit(program: &Program, store: &mut Store, input: Input<'_>) -> R
     Ok((filter_record_batch(input.rows, &BooleanArray::from(on_time))?, late))
 }
 
-/// Evaluates the event time, with NULL where that fails. It is no error, because WHERE may exclude the row.
+/// Evaluates the event time, with NULL where that fails. The query does not fail then, because WHERE may exclude the row.
 fn event_times(time: &Expression, rows: &RecordBatch) -> Int64Array {
     let count = rows.num_rows();
     match time.evaluate(rows).and_then(|times| milliseconds(&times.into_array(count)?)) {

@@ -1,4 +1,4 @@
-//! Comparisons for which DataFusion's type coercion has another result than PostgreSQL, or none.
+//! Comparisons for which DataFusion's type coercion fails or gives a different result than PostgreSQL.
 
 use super::difference::length;
 use super::json_order::{exact_number, float, is_json, needs_exact_number};

@@ -61,7 +61,7 @@ impl ScalarUDFImpl for IntervalProduct {
     }
 }
 
-/// A fraction of a month counts in 30 days, and a fraction of a day in 24 hours. The result has whole microseconds.
+/// Multiplies an interval. Fractional months convert at 30 days, and fractional days at 24 hours. The result has whole microseconds.
 fn product((interval, factor): (IntervalMonthDayNano, f64)) -> Result<IntervalMonthDayNano, Error> {
     let months = f64::from(interval.months) * factor;
     let days = months.fract().mul_add(30.0, f64::from(interval.days) * factor);

@@ -22,7 +22,7 @@ pub(super) enum Function {
     TypeOf,
     /// Elements as JSON.
     Elements,
-    /// Elements as text: strings without quotes, and SQL's null for JSON's.
+    /// Elements as text: strings without quotes, and SQL NULL for JSON null.
     ElementsText,
 }
 

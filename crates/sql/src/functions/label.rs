@@ -1,4 +1,4 @@
-//! `__label(value, label)` is its value under another name. The optimizer removes it. See `column_names`.
+//! `__label(value, label)` returns `value` and changes only the name of the expression. The optimizer removes it. See `column_names`.
 
 use arrow::datatypes::DataType;
 use datafusion::common::Result;

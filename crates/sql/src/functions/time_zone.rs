@@ -65,7 +65,7 @@ fn convert(name: &str, micros: i64, is_local: bool) -> Result<i64, Error> {
     let out_of_range = || Error::Invalid { reason: format!("the timestamp of {micros} microseconds is out of range") };
     let time = DateTime::from_timestamp_micros(micros).ok_or_else(out_of_range)?.naive_utc();
     let seconds = if is_local {
-        // When clocks change, a repeated time is the later one, and a skipped time has the offset from before.
+        // At a daylight saving change, an ambiguous time resolves to the later instant, and a skipped time uses the offset before the change.
         let before = time.checked_sub_signed(TimeDelta::days(1)).ok_or_else(out_of_range)?;
         let offset = zone.offset_from_local_datetime(&time).latest();
         -offset.unwrap_or_else(|| zone.offset_from_utc_datetime(&before)).fix().local_minus_utc()

@@ -9,7 +9,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 
-/// Returns whether the sum of these values is BIGINT although they are not.
+/// Returns whether this type is narrower than BIGINT, so that its sum is BIGINT.
 pub(super) fn is_narrow(data_type: &DataType) -> bool {
     data_type.is_null() || (data_type.is_integer() && !matches!(data_type, DataType::Int64 | DataType::UInt64))
 }

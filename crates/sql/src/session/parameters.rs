@@ -36,7 +36,7 @@ pub fn parameter_count(sql: &str) -> Result<usize, Error> {
     Ok(indexes.max().map_or(0, |last| last + 1))
 }
 
-/// Replaces the parameters by their values. With `keeps_untyped`, those without a type stay.
+/// Replaces the parameters by their values. With `keeps_untyped`, parameters without a type remain placeholders.
 pub(super) fn bind(statement: &mut Statement, parameters: &[Parameter], keeps_untyped: bool) -> Result<(), Error> {
     let mut bytes = 0;
     let mut replace = |expr: &mut Expr| {

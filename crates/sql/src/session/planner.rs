@@ -111,7 +111,7 @@ impl Planner {
         if let Some(sql) = standard(&mut statement) {
             parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;
             if let Some(frontend) = &request.frontend {
-                // The topics that a catalog describes are not read, so it gets a context of its own.
+                // The frontend gets a separate context, because it only describes topics and must not need the right to read them.
                 let relations = Relations(Self::new(self.session.clone(), self.session.context()));
                 frontend.prepare(sql, state, &relations).await?;
             }

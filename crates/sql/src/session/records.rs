@@ -260,7 +260,7 @@ fn binary(source: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, String> {
     Ok(Arc::new(texts.iter().map(|text| text.map(stored)).collect::<BinaryArray>()))
 }
 
-/// Reverses the form `\xff00` in which queries show bytes that are not UTF-8.
+/// Decodes the `\xff00` notation, which queries use for bytes that are not UTF-8.
 fn stored(text: &str) -> Vec<u8> {
     let bytes = text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok());
     bytes.filter(|bytes| std::str::from_utf8(bytes).is_err()).unwrap_or_else(|| text.into())

@@ -40,7 +40,7 @@ pub(crate) enum Existing {
     /// The statement fails.
     #[default]
     Refuse,
-    /// `OR REPLACE`: the stream gets a next generation.
+    /// `OR REPLACE`: the stream gets a new generation.
     Replace,
     /// `IF NOT EXISTS`: the stream stays as it is.
     Keep,

@@ -169,7 +169,7 @@ fn with_earlier_columns(
     Ok(json_schema(&spec.output, &Schema::new(fields)))
 }
 
-/// Keeps a float column that now gets decimals, because it reads both. Older versions registered decimals as floats.
+/// Keeps a float column that now gets decimals, because a float column can read both types. Older versions registered decimals as floats.
 fn keep_floats(now: &mut Shape, earlier: &Shape) {
     match (now, earlier) {
         (now @ Shape::Decimal(..), Shape::Float64) => *now = Shape::Float64,

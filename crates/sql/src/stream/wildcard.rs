@@ -16,8 +16,8 @@ struct Relation {
     has_typed_key: bool,
 }
 
-/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. Streams without state leave `t.*`
-/// as it is, because stored ones rely on its columns.
+/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. Streams without state leave `t.*` as
+/// it is, because stored streams rely on its columns.
 pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool) {
     let Statement::Statement(sql) = statement else { return };
     let Sql::Query(query) = sql.as_mut() else { return };

@@ -122,7 +122,7 @@ fn table_name(table: &TableFactor) -> Option<Ident> {
 struct Merged {
     /// Each table with the columns that `*` leaves out.
     tables: Vec<(Ident, Vec<Ident>)>,
-    /// Each merged column with the tables whose first value that is not null it has.
+    /// Each merged column with its source tables. Its value is the first non-null value among these tables.
     columns: Vec<(Ident, Vec<Ident>)>,
     /// Depth in subqueries, which have their own names.
     depth: usize,

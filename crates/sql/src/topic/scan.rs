@@ -165,7 +165,7 @@ impl Reading {
     }
 
     fn make(&mut self, records: &Columns) -> Result<RecordBatch, Error> {
-        // The last batch can contain records behind the end of the range.
+        // The last batch can contain records beyond the end of the range.
         let within = Scope { offsets: (i64::MIN, self.piece.end.0 - 1), ..Scope::ALL };
         let made = self.maker.make(records, self.scan.partition.partition.0, &self.scan.scope.and(&within))?;
         // In a quarantine table the records that do not match the schema are the rows.

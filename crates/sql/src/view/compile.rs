@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Numbers of the operations in a plan that decide how a stream runs.
+/// Counts of the plan operations that determine how a stream runs.
 #[derive(Default)]
 pub(crate) struct Census {
     joins: usize,

@@ -37,7 +37,7 @@ pub struct Follower {
     runtime: Runtime,
     program: Program,
     maker: Maker,
-    /// Keys of the rows that the client has, at most those of the view; `None` if rows have no key.
+    /// Keys of the rows that the client currently has, bounded by the size of the view; `None` if rows have no key.
     delivered: Option<HashSet<Vec<u8>>>,
     /// Rows of the first snapshot that are not delivered yet.
     current: std::vec::IntoIter<Entry>,
@@ -157,7 +157,7 @@ impl Follower {
         Ok((partition.partition.0, records))
     }
 
-    /// Returns the lines for records of which `selected` passed the filter. A row that no longer passes is deleted.
+    /// Returns the JSON lines for `records`; `selected` lists those that passed the filter. A row that no longer passes becomes a delete.
     fn render(&mut self, records: &Columns, selected: &Output) -> Result<Vec<u8>, Error> {
         let keys = if self.delivered.is_some() { self.json_keys(&records.keys)? } else { BinaryColumn::new() };
         let mut rows = selected.inputs.iter().zip(selected.records.values.iter()).peekable();

@@ -6,7 +6,7 @@ use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState
 use std::collections::BTreeSet;
 
 impl MaterializedViews {
-    /// Checks that neither the view `name` nor a view below it has failed. A paused view is out of date on purpose.
+    /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is out of date on purpose.
     pub(super) fn check_current(&self, name: &str) -> Result<(), Error> {
         let Some(failed) = self.host.get().and_then(|host| find_failed(host, name)) else { return Ok(()) };
         let cause = if failed == name { "it".to_owned() } else { format!("its input {failed:?}") };

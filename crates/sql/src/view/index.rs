@@ -106,7 +106,7 @@ struct Index {
     rows: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
     bytes: usize,
     /// Offsets of each partition that must be applied before the next read. They end at a commit, so the next query
-    /// completes a transaction that a cancelled one has applied in part.
+    /// completes a transaction that a cancelled query applied only in part.
     unread: Vec<std::ops::Range<Offset>>,
 }
 
@@ -156,7 +156,7 @@ fn too_large(view: &str, limit: usize) -> Error {
     Error::Log { kind: ErrorKind::Exhausted, message }
 }
 
-/// Returns the records of a read from an offset below the end of a partition, and the next offset.
+/// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and the next offset.
 pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
     let corrupt = |error: millstream_record::Error| Error::Log { kind: error.kind(), message: error.to_string() };
     let (mut records, mut next) = (Columns::default(), from.max(fetched.bounds.log_start));

@@ -27,8 +27,8 @@ pub(super) fn schema() -> String {
     json_schema("late row", &Schema::new(columns.map(|(name, kind)| Field::new(name, kind, true)).to_vec()))
 }
 
-/// Returns one record for each late row of `input`. Its timestamp is the current time, because retention could delete
-/// a record with the original one at once.
+/// Returns one record for each late row of `input`. Its timestamp is the current time, because retention could delete a
+/// record with its original timestamp at once.
 pub(super) fn output(
     layout: &Layout,
     (partition, input): (i32, &Columns),

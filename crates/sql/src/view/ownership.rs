@@ -13,7 +13,7 @@ pub enum ViewCreation {
     Exists,
     /// The view is new. Its topic is missing or was never used.
     New,
-    /// The view gets a next generation, which writes to the same topic.
+    /// The view gets a new generation, which writes to the same topic.
     Replace,
     /// The records of the old view have another form, so it must be dropped first.
     Recreate,
@@ -53,7 +53,7 @@ pub fn decide(
     }
 }
 
-/// Refuses to delete the topics of a view that other deployments read. `readers` are like `function "enrich"`.
+/// Refuses to delete the topics of a view that other deployments read. `readers` contains names such as `function "enrich"`.
 ///
 /// # Errors
 /// There is a reader.

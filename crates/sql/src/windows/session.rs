@@ -24,7 +24,7 @@ pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
     };
     let edges = [column(Edge::Start, START)?, column(Edge::End, END)?];
     let plan = LogicalPlanBuilder::from(call.table).filter(call.time.is_not_null())?.window(edges)?;
-    // The SQL planner takes a window node at the top of FROM for one of its own.
+    // The SQL planner would mistake a window node at the top of FROM for a node that it created itself.
     let columns = plan.schema().columns();
     plan.project(columns.into_iter().map(Expr::Column))?.build()
 }

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::parser::Parser;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// Rewrites all calls in a statement. The planner reports arguments that are no tables.
+/// Rewrites all calls in a statement. The planner reports arguments that are not tables.
 pub(crate) fn rewrite(statement: &mut Statement) {
     match statement {
         Statement::Explain(explain) => rewrite(&mut explain.statement),

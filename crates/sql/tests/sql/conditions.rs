@@ -1,4 +1,4 @@
-//! Conditions over the records of a topic, for readers that are no queries.
+//! Conditions over the records of a topic, for readers that do not run a query.
 
 use crate::harness::Harness;
 use millstream_record::Columns;

@@ -177,7 +177,7 @@ async fn moving_frames_keep_their_precision() {
         let found: Vec<Value> = harness.rows(&sql).await.into_iter().map(|row| row["v"].clone()).collect();
         assert_eq!(Value::from(found), expected, "{aggregate}");
     }
-    // A long frame gives the same results as sums of their own.
+    // A long moving frame gives the same results as a separate sum for each row.
     let numbers = "(SELECT value AS i, value * 0.1::float8 AS x FROM generate_series(1, 500))";
     let moving =
         format!("SELECT i, sum(x) OVER (ORDER BY i ROWS BETWEEN 40 PRECEDING AND 3 FOLLOWING) AS v FROM {numbers} t");

@@ -16,7 +16,7 @@ pub(super) struct Cursor {
     pub outlet: Outlet,
     /// The state contains all records before this position.
     pub position: InputPosition,
-    /// Idleness as the operator knows it; `None` until the partition is declared.
+    /// Idle flag that was last passed to the operator; `None` until the partition is declared.
     pub is_idle: Option<bool>,
     /// Event time that the operator reported after the last batch.
     pub event_time: Option<i64>,
@@ -76,7 +76,7 @@ impl Cursor {
         !self.is_behind() && self.read_at.saturating_sub(self.active_at) >= timeout
     }
 
-    /// Returns the timestamp of the next buffered record. A batch without records has the lowest one.
+    /// Returns the timestamp of the next buffered record. A batch without records has the lowest possible timestamp.
     pub fn head(&self) -> Option<i64> {
         Some(self.buffer.as_ref()?.records.timestamps.get(self.taken).copied().unwrap_or(i64::MIN))
     }
@@ -101,8 +101,8 @@ impl Cursor {
     }
 }
 
-/// Restarts the idle timeout of all partitions if the first record after a silence has arrived. Records that are written
-/// together become readable one partition after another, and the first partition alone would make the others late.
+/// Restarts the idle timeout of all partitions when the first record arrives after an idle period. Records that are written together
+/// become readable one partition after another, and the first partition alone would advance the watermark and make the other records late.
 pub(super) fn wake_together(cursors: &mut [Cursor], timeout: Duration) {
     let streams = || cursors.iter().filter(|cursor| !cursor.is_table);
     if streams().all(|cursor| cursor.is_idle == Some(true)) && streams().any(|cursor| !cursor.is_quiet(timeout)) {

@@ -9,7 +9,7 @@ use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 
-/// Makes the outputs match the state of `checkpoint`. Returns the id of the first one.
+/// Makes the outputs match the state of `checkpoint`. Returns the id of the first output topic.
 pub(super) async fn prepare(
     context: &Context,
     plan: &StatefulPlan,

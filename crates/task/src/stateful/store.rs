@@ -151,7 +151,7 @@ impl Store {
         }
     }
 
-    /// Restores the entries, unless the changelog starts with the header of another plan, which it returns.
+    /// Restores the entries. If the changelog starts with the header of another plan, returns that header instead.
     async fn replay(&mut self, context: &Context, mut reader: RangeReader) -> Result<Option<Header>, Halt> {
         let mut next = reader.read(context).await;
         while let Some(records) = next.map_err(halt)? {

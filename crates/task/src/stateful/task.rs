@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Interval of flushes without input. It is also the commit interval during a backlog, where a longer interval saves
 /// writes of keys that change again.
 const TICK: Duration = Duration::from_secs(1);
-/// Size of the read buffers of all partitions of an input, and the range for one partition.
+/// Total size of the read buffers of an input's partitions. The next two constants bound the size for one partition.
 const BUFFERS_BYTES: usize = 32 << 20;
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -156,7 +156,7 @@ impl StatefulTask<'_> {
         Ok(has_moved)
     }
 
-    /// Processes a batch and moves its cursor. If it returns an error to stop with, the work so far can be committed.
+    /// Processes a batch and moves its cursor. An error inside `Ok` stops the task, but the work so far can still be committed.
     async fn process(&mut self, at: usize, batch: Batch) -> Result<Option<Error>, Halt> {
         let cursor = &self.cursors[at];
         let stop = match &batch.damage {
@@ -210,7 +210,7 @@ impl StatefulTask<'_> {
         let mut inputs: Vec<_> = self.inputs.iter().map(|topic| (topic.id, Vec::new())).collect();
         self.cursors.iter().for_each(|cursor| inputs[cursor.id.input].1.push(cursor.position.offset));
         let checkpoint = Checkpoint { id: runtime.random.next_u64(), inputs, output: self.output };
-        // If a topic is read twice, its group offset is that of the stream, or of the slower cursor of a view.
+        // If a topic is read twice, the group offset comes from the non-table cursor in a stream, and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
         let mut shown: Vec<&Cursor> = self.cursors.iter().collect();
         shown.sort_by_key(|one| (one.outlet.input.partition, is_stream && one.is_table, one.position.offset));

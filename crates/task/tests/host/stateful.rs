@@ -138,7 +138,7 @@ async fn start() -> (Node, Host, Arc<Counters>) {
 }
 
 async fn expect(node: &Node, expected: Value) {
-    // Each look reads the whole topic, so the steps are longer than those of `until`.
+    // Each poll reads the whole topic, so the polling interval is longer than that of `until`.
     for _ in 0..2000 {
         let (records, mut counts) = (node.topics.records("out", 0), Counts::new());
         for (key, value) in records.keys.iter().zip(records.values.iter()) {

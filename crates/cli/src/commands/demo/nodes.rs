@@ -38,7 +38,7 @@ pub struct Failover {
 }
 
 impl Nodes {
-    /// Starts `count` nodes, and waits until each of them could be lost.
+    /// Starts `count` nodes, and waits until the cluster would survive the loss of any one.
     pub async fn start(count: usize, folder: &Path) -> Result<Self, Error> {
         let mut nodes = Self(Vec::new());
         for number in 1..=count {
@@ -50,7 +50,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Returns a client of the last node, which is not the one that is killed.
+    /// Returns a client of the last node, which the demo does not kill.
     pub fn client(&self) -> Client {
         Client::new(self.http())
     }

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Interval at which the progress is polled.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Returns the topic and the key column for a file, and its columns that are always numbers, also if a row has an integer.
+/// Returns a file's topic, its key column, and the columns that have the type `number` even if a row contains an integer.
 fn source(about: &str) -> (&str, &'static str, &'static [&'static str]) {
     match about {
         "airlines" => (about, "carrier", &[]),
@@ -41,7 +41,7 @@ pub struct DemoRun {
     pub folder: PathBuf,
     /// The files that the connectors read.
     pub files: Vec<File>,
-    /// The nodes, if there are several. The home node is killed on the way.
+    /// The nodes, if there are several. The home node is killed during the run.
     pub nodes: Option<Nodes>,
     pub view: tokio::sync::Mutex<ViewWatch>,
 }

@@ -10,7 +10,7 @@ pub const STATEMENT: &str =
     "CREATE MATERIALIZED VIEW late_airlines AS SELECT a.name, count(*) AS long_delays, max(d.dep_delay) AS longest
   FROM long_delays d JOIN latest(airlines) a ON a._key = d.carrier GROUP BY a.name";
 const LEADER: &str = "SELECT name, long_delays FROM late_airlines ORDER BY long_delays DESC, name LIMIT 1";
-/// Minimum time between two queries. It grows with each printed line, so that a slow machine prints few.
+/// Minimum time between two queries. It grows with each printed line, so that a slow machine prints few lines.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints the airline with the most long delays when its row changes.

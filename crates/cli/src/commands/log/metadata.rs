@@ -20,7 +20,7 @@ pub struct Damaged {
     found: Vec<FoundTopic>,
 }
 
-/// Returns the data folder if `folder` is the one with its metadata.
+/// Returns the enclosing data folder if `folder` is a metadata folder.
 pub fn data_folder(folder: &Path) -> Option<&Path> {
     let is_metadata = folder.ends_with(FOLDER) && folder.join("quorum-state").is_file();
     folder.parent().filter(|_| is_metadata)

@@ -118,7 +118,7 @@ fn tie_breakers(call: &AggregateFunction, plan: &Aggregate) -> Vec<SortExpr> {
     values
 }
 
-/// The group keys are unique, also without one of the two edges of a hopping window.
+/// The group keys are unique, and stay unique if either the start or the end of a hopping window is left out.
 fn unique_keys(count: usize, windows: &[(usize, Time)]) -> Vec<Vec<usize>> {
     let edges = |time: &Time| windows.iter().filter(|other| time.hop.is_some() && other.1.hop == time.hop).count();
     let implied = windows.iter().filter(|window| edges(&window.1) > 1).map(|window| Some(window.0));

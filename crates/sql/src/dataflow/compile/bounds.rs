@@ -1,4 +1,4 @@
-//! Finds the conditions of a join that limit how far apart in time two partners can be.
+//! Finds the conditions of a join that limit how far apart in time two matching rows (partners) can be.
 
 use super::Compiler;
 use super::time::{Layer, Time, layer};
@@ -6,7 +6,7 @@ use datafusion::common::DFSchema;
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, Join, Operator};
 
-/// A time of each side, with `low_ms <= right - left <= high_ms` for all partners.
+/// One time expression for each side, with `low_ms <= right - left <= high_ms` for all matching pairs of rows.
 pub(super) struct Bound {
     pub(super) sides: [(Expr, Time); 2],
     pub(super) low_ms: i64,

@@ -88,7 +88,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Lets the rows of both sides expire by a bound. Returns its times as they are in the output.
+    /// Uses a time bound to expire the stored rows of both sides. Returns the bound's times as they apply to the join's output.
     fn expire_by(&mut self, mut bound: Bound, join: &mut Join, inputs: [usize; 2]) -> Result<Vec<(Expr, Time)>> {
         if !(self.adopt(&mut bound.sides[0].1)? && self.adopt(&mut bound.sides[1].1)?) {
             return Ok(Vec::new());
@@ -104,7 +104,7 @@ impl Compiler<'_> {
             if self.options.emit == Emit::Final && side.alone == Alone::Unmatched {
                 side.alone = Alone::Expired;
             }
-            // A side that is padded with NULL, or is not in the output, has no time there.
+            // The output has no event time for a side that is padded with NULL or omitted.
             if join.sides[1 - index].alone == Alone::Never {
                 times.push((expr, Time { lag_ms: lags_ms[index] + join.pane_ms - 1, hop: None, ..time }));
             }
@@ -131,7 +131,7 @@ impl Compiler<'_> {
     }
 }
 
-/// Returns whether a join emits pairs, and which rows of each side it emits alone.
+/// Returns whether a join emits pairs, and which rows of each side it emits without a match.
 const fn shape(join_type: JoinType) -> (bool, [Alone; 2]) {
     match join_type {
         JoinType::Inner => (true, [Alone::Never, Alone::Never]),

@@ -33,13 +33,13 @@ pub(super) struct Time {
     pub(super) is_retained: bool,
     /// Node of the hopping window of which this is the start or the end.
     pub(super) hop: Option<usize>,
-    /// Changes below that [`Compiler::adopt`] must make for the lag to hold.
+    /// Changes that [`Compiler::adopt`] must make to upstream nodes so that `lag_ms` is guaranteed.
     pub(super) needs: Vec<Need>,
 }
 
 #[derive(Clone)]
 pub(super) enum Need {
-    /// A source must leave out rows that are late by this time.
+    /// A source must use this expression as its event time and drop late rows.
     EventTime { source: usize, time: Expr },
     /// A side of a join must forget the rows of closed windows, so that the table no longer corrects them.
     Forget { join: usize, side: usize, time: Expr, lag_ms: i64 },
@@ -112,7 +112,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// Makes the lag of a time hold. Returns whether state can expire by it.
+    /// Applies `time.needs`, so that the lag is guaranteed. Returns whether this time can be used to expire state.
     pub(super) fn adopt(&mut self, time: &mut Time) -> Result<bool> {
         if self.options.lateness_ms.is_none() {
             return Ok(false);
@@ -139,7 +139,7 @@ impl Compiler<'_> {
         inputs.iter().position(has_all).filter(|_| !columns.is_empty())
     }
 
-    /// A change of the table corrects old windows too. That ends only when a window is final or deleted.
+    /// Traces a time through a join with a table. A change of the table also corrects old windows, until they are final or deleted.
     fn time_beside_table(&self, join: usize, side: usize, expr: Expr) -> Option<Time> {
         let mut time = self.time_of(self.drafts[join].inputs[side], &expr)?;
         let is_single = time.is_window && !expr.get_type(self.schema(join)).ok()?.is_nested();
@@ -195,7 +195,7 @@ pub(super) fn layer<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(Layer, &'a
     (is_exact && length_ms.abs() <= LENGTH_MS_MAX).then_some((layer, inner))
 }
 
-/// Removes layers until `base` knows the rest.
+/// Strips the outer functions of a time until `base` recognizes the remaining expression.
 fn peel(expr: &Expr, schema: &DFSchema, base: &dyn Fn(&Expr) -> Option<Time>) -> Option<Time> {
     base(expr)
         .or_else(|| layer(expr, schema).and_then(|(layer, inner)| Some(peel(inner, schema, base)?.through(layer))))
@@ -207,7 +207,7 @@ fn event_time(source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
     Some(Time { lag_ms: 1, closes: true, needs, ..Time::default() })
 }
 
-/// Returns the greatest size of the windows of a function, and its time.
+/// Returns the maximum window size of a binning function, and its time argument.
 fn bin(call: &ScalarFunction) -> Option<(i64, &Expr)> {
     if let Some(hop) = call.func.inner().downcast_ref::<HopStarts>() {
         return Some((hop.size_ms, call.args.first()?));

@@ -37,7 +37,7 @@ pub(crate) struct Accumulator {
     pub(crate) is_append_only: bool,
 }
 
-/// A row that counts.
+/// A row that contributes to the aggregate.
 struct Term {
     row: usize,
     group: usize,

@@ -35,7 +35,7 @@ pub(crate) struct Side {
     /// Codec of the rows; `None` for the records of a stream, which are not stored.
     pub(crate) codec: Option<Codec>,
     pub(crate) expiry: Expiry,
-    /// Lowest and highest expiry of a row's partners, relative to its own. `None` if they can have any.
+    /// Lowest and highest expiry of a row's partners, relative to the row's own expiry. `None` if the range is unbounded.
     pub(crate) reach_ms: Option<(i64, i64)>,
     pub(crate) alone: Alone,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Join {
     pub(crate) sides: [Side; 2],
     pub(crate) keys: Codec,
     pub(crate) nulls_match: bool,
-    /// Condition over `pair_schema`, beside the equality of the keys.
+    /// Join condition over `pair_schema`, in addition to the equality of the keys.
     pub(crate) filter: Option<Expression>,
     pub(crate) pair_schema: SchemaRef,
     pub(crate) emits_pairs: bool,

@@ -55,7 +55,7 @@ async fn check(statement: &str, random: &SeededRandom) -> usize {
     let mut view = database.view(sql, options(words)).await.unwrap();
     let mut batches = batches(random);
     if options(words).emit == Emit::Final {
-        // Tables do not correct final windows.
+        // Feed the tables first, because later table changes do not correct final windows.
         batches.sort_by_key(|batch| batch[0].topic < "t");
     }
     database.append(&feed(&mut view, &batches, random, sql)).await;
