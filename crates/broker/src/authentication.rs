@@ -71,7 +71,7 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    /// Returns whether the metadata has a credential of the user. It replaces the initial password for all mechanisms.
+    /// Returns whether the metadata has a credential of the user. A stored credential replaces the initial password for all mechanisms.
     fn is_stored(&self, user: &str) -> bool {
         Scram::ALL.into_iter().any(|scram| self.image.scram_credential(user, scram).is_some())
     }

@@ -1,5 +1,5 @@
-//! Permissions of a request, with Kafka's error codes. `whole_request` refuses requests that need one permission as a
-//! whole, and the handlers check each topic, group or transactional id of the others.
+//! Permissions of a request, with Kafka's error codes. `whole_request` checks the requests that need a single
+//! permission. For all other requests, the handlers check each topic, group or transactional id.
 
 mod responses;
 mod whole_request;
@@ -29,7 +29,7 @@ pub(crate) struct Access {
 impl Broker {
     pub(crate) fn access(&self, image: &Image, connection: &ConnectionContext, user: &str, api: ApiKey) -> Access {
         let applies = match api {
-            // These make no changes that the audit log records.
+            // Produce and Fetch make no changes that the audit log records.
             ApiKey::Produce | ApiKey::Fetch => self.authorizer.is_enforced(image),
             _ => self.authorizer.is_available(image),
         };
@@ -75,7 +75,7 @@ impl Access {
         self.check(operation, Resource::CLUSTER)
     }
 
-    /// Checks an operation on a resource, unless the client may do `on_cluster`, which includes it.
+    /// Checks an operation on a resource. The permission `on_cluster` on the cluster also allows the operation.
     pub(crate) fn cluster_or(
         &self,
         on_cluster: Operation,
@@ -101,7 +101,7 @@ impl Access {
         config_resource(kind, name).map_or(Ok(()), |resource| self.check(operation, resource))
     }
 
-    /// Returns a topic by name. A refusal does not reveal whether it exists.
+    /// Returns a topic by name. A refusal does not reveal whether the topic exists.
     pub(crate) fn named<'a>(
         &self,
         operation: Operation,

@@ -13,8 +13,8 @@ const KEYSTORE: &str = "ssl.keystore.location";
 const TRUSTSTORE: &str = "ssl.truststore.location";
 
 impl Broker {
-    /// Checks that all options can be changed at runtime. These are defaults for topics, of one or all brokers, a few
-    /// broker options, and some options of each listener.
+    /// Checks that all options can be changed at runtime. That holds for topic defaults (per broker or cluster-wide), a
+    /// few broker options, and some listener options.
     pub(crate) fn check_broker_options<'a>(
         &self,
         name: &str,

@@ -243,7 +243,7 @@ impl Handler for Service {
 
     fn overlaps(&self, frame: &[u8]) -> bool {
         // A plain produce request enters its partitions' queues before it first waits, so the next request cannot
-        // overtake it. Transactional requests first wait for their coordinator, and clients above their quota for the
+        // overtake it. Transactional requests first wait for their coordinator, and throttled requests wait for the
         // throttle time. Their order is kept because each request completes before the next one starts.
         millstream_protocol::is_plain_produce(frame) && self.0.image().client_quotas().is_empty()
     }
@@ -303,7 +303,7 @@ impl Broker {
 
     /// Handles a request and returns the throttle time with the response.
     async fn throttled(&self, call: &Call<'_>, image: &Image, body: RequestKind, bytes: usize) -> (Reply, Duration) {
-        // Other brokers are no clients.
+        // Client quotas do not apply to other brokers.
         match image.client_quotas().is_empty() || call.listener == CLUSTER_LISTENER {
             true => (self.dispatch(call, body).await, Duration::ZERO),
             false => Box::pin(self.charged(call, image, body, bytes)).await,

@@ -99,8 +99,8 @@ impl Broker {
         let transactor = Transactor { id: id.to_owned(), identity, version };
         let answer = self.coordinator.join_transaction(&transactor, &partitions).await;
         let answer = answer.map_err(|error| refusal(error.into(), call.version));
-        // A node that lost its leadership has lost the coordinator too. The append then tells the client to look for the new
-        // leader; the coordinator's error would make it try again here.
+        // A node that lost its leadership has lost the coordinator too. The append then tells the client to look for
+        // the new leader, whereas the coordinator's error would make the client retry on this node.
         let answered =
             own.into_iter().filter(|one| answer.is_ok() || one.handle.check_leads(LeaderEpoch::NONE).is_ok());
         answers.extend(answered.map(|one| (one.key, answer.clone().map(|()| one.guard))));

@@ -30,7 +30,7 @@ pub(crate) async fn append<S: Shard>(
     append_together(&*log, &writes, now).await
 }
 
-/// Appends the writes together. If a record is too large, appends each write separately, so that only that one fails.
+/// Appends the writes together. If a record is too large, appends each write separately, so that only the write with that record fails.
 async fn append_together<S: Shard>(
     log: &dyn OffsetsLog,
     writes: &[S::Write],

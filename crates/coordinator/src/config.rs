@@ -10,8 +10,8 @@ pub struct Config {
     pub shares: millstream_group::share::StateConfig,
 }
 
-/// Limit of the records in one append to an internal topic, in bytes. A single larger write may exceed it. Below the
-/// topic's `max.message.bytes`.
+/// Limit of the records in one append to an internal topic, in bytes. A single larger write may exceed it. The limit is
+/// below the topic's `max.message.bytes`.
 pub(crate) const APPEND_BYTES_MAX: usize = 512 << 10;
 
 /// Limit of the queued records per shard, in bytes. Above it, commits are rejected with a retriable error.

@@ -152,7 +152,7 @@ pub struct JoinRefused {
     pub error: Error,
 }
 
-/// Names the object that a partition holds. A request for a list has none.
+/// Names the requested group or transactional id for an error message. List requests have no name.
 fn holds(what: &str, name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(", which holds {what} {name:?},") }
 }

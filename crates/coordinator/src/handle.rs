@@ -70,7 +70,7 @@ impl Handle {
     /// JoinGroup. Returns at the end of the join phase. Sets the request's `random`.
     ///
     /// # Errors
-    /// Contain the member id for the response.
+    /// The error contains the member id for the response.
     pub async fn join(&self, mut request: JoinRequest) -> Result<Joined, JoinRefused> {
         request.random = self.inner.runtime.random.next_u128();
         let refused = |error| JoinRefused { member: request.member.clone(), error };

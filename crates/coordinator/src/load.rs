@@ -10,7 +10,7 @@ use millstream_types::Offset;
 const COMMIT_MARKER: i16 = 1;
 
 /// Replays the whole log into `shard`. A new leader may have records that are not committed yet. The shard must not
-/// answer before they are, because they could still be lost (KIP-207).
+/// answer requests until these records are committed, because they could still be lost (KIP-207).
 pub(crate) async fn load<S: Shard>(log: &dyn OffsetsLog, shard: S) -> Result<S, LogError> {
     let mut loading = Loading { shard, next: Offset::ZERO };
     loop {

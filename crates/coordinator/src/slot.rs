@@ -18,7 +18,7 @@ pub(crate) struct Slot<S: Shard> {
     state: Mutex<State<S>>,
     /// Wakes the driver after a write or job was queued or a timer may have become earlier.
     pub(crate) wake: Notify,
-    /// Wakes requests that wait for a change of the shard's state by others.
+    /// Wakes requests that wait for the shard's state to change.
     pub(crate) moved: Notify,
 }
 
@@ -192,7 +192,7 @@ impl<S: Shard> Slot<S> {
         state.queue.clear();
         state.queued_bytes = 0;
         state.jobs.clear();
-        // The shard has answered the requests that it knows. The others notice that their sender was dropped.
+        // The shard has answered the requests that it knows. All other waiting requests notice that their sender was dropped.
         state.waiters.clear();
         drop(state);
         self.moved.notify_waiters();

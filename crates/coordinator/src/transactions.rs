@@ -121,9 +121,9 @@ impl Handle {
         Ok(self.inner.transactions.slot_of(id)?.ask(id, |shard, _| shard.verify(id, *identity, partitions))??)
     }
 
-    /// Verifies partitions before their first write in a transaction. For clients that leave it to brokers (KIP-890),
-    /// adds the partitions; otherwise checks that the client has added them. Waits briefly for the end of the previous
-    /// transaction.
+    /// Verifies partitions before their first write in a transaction. Adds the partitions if the client relies on
+    /// brokers to add them (KIP-890); otherwise checks that the client has added them. Waits briefly for the end of the
+    /// previous transaction.
     ///
     /// # Errors
     /// The same as in Kafka, and `NotAdded`.

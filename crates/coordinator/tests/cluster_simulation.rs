@@ -1,6 +1,6 @@
 //! Clusters of three brokers in one process, in virtual time. Logs, partitions, replication, the group and transaction
-//! coordinators and the controller's decisions are the product's. Disks and network are simulated. One host stands for the
-//! Raft quorum, and requests travel as values instead of Kafka's frames.
+//! coordinators and the controller's decisions run the production code. Disks and network are simulated. One host
+//! stands for the Raft quorum, and requests travel as values instead of Kafka's frames.
 //!
 //! `MILLSTREAM_CLUSTERS` sets the number of clusters and `MILLSTREAM_FIRST_SEED` the first seed. A seed decides all random
 //! draws, but not the order in which tokio wakes the receivers of one notification.
@@ -37,7 +37,7 @@ const DURATION: Duration = Duration::from_secs(60);
 const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 
 thread_local! {
-    /// Set by any panic of this thread. `Tasks` catches those of brokers.
+    /// Set by any panic of this thread. The flag is needed because `Tasks` catches the panics of brokers.
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -55,7 +55,7 @@ async fn check(cluster: &Arc<Cluster>, history: &History) -> Result<(), String> 
     if HAS_PANICKED.get() { Err("a task has panicked".to_owned()) } else { Ok(()) }
 }
 
-/// Runs one cluster and returns how much has happened in it.
+/// Runs one cluster and returns the count of each kind of event.
 async fn run(seed: u64) -> Vec<(&'static str, usize)> {
     let (cluster, history) = (Cluster::start(seed).await, History::default());
     if let Err(violation) = check(&cluster, &history).await {

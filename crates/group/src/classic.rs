@@ -53,8 +53,8 @@ pub(crate) struct Classic {
     subscribed: Option<BTreeSet<String>>,
     /// Set while the log holds a record of this group.
     pub(crate) is_stored: bool,
-    /// Set after the first committed offset. Like Kafka, list such a group until the next check for expired offsets,
-    /// even if no offset is left.
+    /// Set after the first committed offset. As in Kafka, such a group stays listed until the next check for expired
+    /// offsets, even if it has no offsets left.
     pub(crate) had_commits: bool,
 }
 

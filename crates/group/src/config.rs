@@ -84,7 +84,7 @@ impl Migration {
     }
 }
 
-/// The name of no policy.
+/// Error for an unknown migration policy name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a migration policy: expected bidirectional, upgrade, downgrade or disabled")]
 pub struct NoPolicy(pub String);

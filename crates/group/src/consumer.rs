@@ -53,7 +53,7 @@ pub(crate) struct Consumer {
     /// Consumer or share group. It selects the record types and the settings.
     pub(crate) kind: GroupType,
     pub(crate) stored: Stored,
-    /// Changes that are not written yet, with the information to undo them and those in flight.
+    /// Changes that are not written yet. `undo` reverts them and the changes whose write is in flight.
     changes: Vec<ConsumerChange>,
     undo: Vec<ConsumerChange>,
     /// Set if the group's classic record must be removed in the same write.
@@ -62,14 +62,14 @@ pub(crate) struct Consumer {
     next: Option<(Next, Vec<Change>)>,
     held: VecDeque<(Waiter, Reply)>,
     pub(crate) in_flight: bool,
-    /// Set right after a conversion from the classic protocol, whose assignment may predate its last rebalance: the
-    /// target is computed again.
+    /// Set right after a conversion from the classic protocol, so that the target assignment is recomputed. The classic
+    /// assignment may be older than the group's last rebalance.
     is_upgraded: bool,
     /// Version of the cluster state that the group has processed.
     seen_version: Option<u64>,
     /// Set while topic patterns are being matched.
     resolving: bool,
-    /// Topics that the sender of the last heartbeat may see. As in Kafka, they limit the group's next match.
+    /// Topics that the sender of the last heartbeat may see. As in Kafka, the group's next pattern match considers only these topics.
     visible: Option<regex::TopicFilter>,
     /// Time and cluster version of the last pattern match, if it changed nothing and was therefore not stored.
     resolved: Option<(TimestampMs, u64)>,
@@ -131,7 +131,7 @@ impl Consumer {
 
     fn undo_to(&mut self, length: usize) {
         if self.undo.len() > length {
-            // The undone changes may include a processed cluster change, so it is processed again.
+            // The undone changes may have been a reaction to the cluster state, so the group must process that state again.
             self.seen_version = None;
             self.resolved = None;
         }
@@ -282,7 +282,7 @@ impl Consumer {
         of.into_iter().for_each(|timer| turn.timers.cancel(&self.id, timer(id.clone())));
     }
 
-    /// Processes the current cluster state, and increments the group epoch if it or the members changed.
+    /// Processes the current cluster state, and increments the group epoch if the subscribed topics or the members changed.
     fn take_account(&mut self, members_changed: bool, turn: &mut Turn<'_>) {
         let version = turn.cluster.version();
         if !members_changed && self.seen_version == Some(version) {

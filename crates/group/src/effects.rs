@@ -15,7 +15,7 @@ use millstream_types::{ProducerEpoch, ProducerId, Ticket, Waiter};
 pub struct Write {
     /// Identifies the write in the reported outcome.
     pub ticket: Ticket,
-    /// Records to append. Empty for the end of a transaction, whose marker the shell has.
+    /// Records to append. Empty for the end of a transaction, because the caller supplies the marker.
     pub records: Vec<StoredRecord>,
     /// Producer of the transaction that the records belong to.
     pub transaction: Option<Producer>,

@@ -320,7 +320,7 @@ impl Group {
             Membership::Classic(classic) => classic.join(&request, waiter, turn),
             Membership::Share(_) => turn.refuse_join(waiter, UNKNOWN_MEMBER, of_another_protocol(request)),
             Membership::Consumer(consumer) if consumer.is_empty() => {
-                // A group without members is deleted first, so that the new member's protocol decides.
+                // A group without members is deleted first, so that the join recreates it with the new member's protocol.
                 consumer.delete(Vec::new());
                 self.parked.push_front(MembershipEvent::Join(request, waiter));
             }

@@ -18,11 +18,11 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// Join that waits for the next generation. Only `Classic` sets it, because it counts them.
+    /// Join that waits for the next generation. Only `Classic` sets this field, because `Classic` counts the waiting joins.
     pub(crate) joining: Option<Waiter>,
     /// Sync that waits for the leader's assignment.
     pub(crate) syncing: Option<Waiter>,
-    /// Set until the member's first generation. It cannot send heartbeats before.
+    /// Set until the member's first generation. Until then the member cannot send heartbeats.
     pub(crate) is_new: bool,
 }
 

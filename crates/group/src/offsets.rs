@@ -9,16 +9,16 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 struct Slot {
     committed: Option<Committed>,
-    /// Order of the last stored commit among all writes of this offset.
+    /// Sequence number of the last stored commit among all writes of this offset.
     place: u64,
     /// Number of writes in progress that commit or remove the offset.
     pending: u32,
-    /// Commits of open transactions by producer, each with its order.
+    /// Commits of open transactions by producer, each with its sequence number.
     open: BTreeMap<ProducerId, (u64, Committed)>,
 }
 
 impl Slot {
-    /// Order of the next write.
+    /// Sequence number of the next write.
     fn next_place(&self) -> u64 {
         self.open.values().map(|(place, _)| *place).fold(self.place, u64::max) + 1
     }
@@ -79,8 +79,8 @@ impl Offsets {
         slot.open.insert(producer, (slot.next_place(), committed));
     }
 
-    /// Ends the producer's transaction for this offset. Commits that were written later than the transaction's own
-    /// stay.
+    /// Ends the producer's transaction for this offset. The transaction's offset does not overwrite an offset that was
+    /// written after it.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, topic: &str, partition: i32, commits: bool) {
         if let Some(slot) = self.0.get_mut(topic).and_then(|partitions| partitions.get_mut(&partition))
             && let Some((place, held)) = slot.open.remove(&producer)

@@ -1,4 +1,4 @@
-//! The states of a group. Those of a classic one:
+//! The states of a group. A classic group has these transitions:
 //!
 //! ```text
 //!            join                 all joined / timeout           leader's sync written

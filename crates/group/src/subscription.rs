@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
-/// Newest supported version of both.
+/// Newest supported version of subscriptions and assignments.
 const NEWEST: i16 = 3;
 
 /// Partitions by topic name.

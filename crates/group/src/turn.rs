@@ -12,7 +12,7 @@ use millstream_types::{Now, ProducerId, Ticket, Waiter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Continuation after a group's records are written, or could not be.
+/// Action to take after the write of a group's records has succeeded or failed.
 #[derive(Debug)]
 pub(crate) enum Continuation {
     Nothing,

@@ -45,7 +45,7 @@ fn the_first_rebalance_waits_on_while_members_come_but_not_past_their_timeout() 
         harness.advance(2_500);
         joins.push(harness.join(JoinRequest { rebalance_timeout_ms: 10_000, ..join_of("") }));
     }
-    // The delay is extended at 3, 6 and 9 s. The last extension is the one second that is left of ten.
+    // The delay is extended at 3, 6 and 9 s. The last extension is 1 s, which reaches the limit of 10 s.
     harness.advance(2_400);
     assert!(harness.is_waiting(first), "at 9.9 s");
     harness.advance(100);

@@ -323,7 +323,7 @@ fn records_that_were_delivered_often_come_a_few_at_a_time_and_for_the_last_time_
     for offset in 0..10 {
         give_and_take(&[acquired(offset, offset, 5)]);
     }
-    // Half of the records that were delivered together at first, although half of those are gone.
+    // The delivery has half the size of the original range, although half of that range is already completed.
     give_and_take(&[acquired(10, 19, 4)]);
 }
 

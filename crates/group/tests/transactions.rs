@@ -156,7 +156,7 @@ fn a_transaction_may_commit_for_a_group_with_members_only_as_one_of_them() {
     let [(_, Reply::Offsets(Err(Error::UnknownMemberId { .. })))] = effects.replies.as_slice() else {
         panic!("refused: {effects:?}")
     };
-    // Older clients send no member information, so their transaction is sufficient.
+    // Older clients send no member information, so their commit is accepted without a membership check.
     let effects = shard.commit_in_transaction(commit_of("t", 1), producer(7), WAITER, NOW);
     assert!(matches!(settle(&mut shard, effects, Ok(())), Reply::Offsets(Ok(_))));
     let unknown = CommitRequest { group: "other".into(), generation: 3, ..commit_of("t", 1) };

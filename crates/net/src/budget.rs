@@ -49,7 +49,7 @@ pub struct Charge {
     budget: Arc<Budget>,
     bytes: i64,
     is_giant: bool,
-    /// Sequence number among the giants, assigned with the first memory.
+    /// Sequence number among the giants, assigned when the frame first receives memory.
     giant: Option<u64>,
     /// Stored here so that a frame dropped while waiting also releases memory that was granted at that moment.
     wait: Option<oneshot::Receiver<i64>>,
@@ -100,7 +100,7 @@ impl Budget {
         number
     }
 
-    /// Takes `bytes` if they are left. An unused budget fits any frame.
+    /// Takes `bytes` if they are left. If nothing is charged, even a frame larger than the budget is accepted.
     fn take(&self, bytes: i64) -> bool {
         let taken = |left| (bytes <= left || left == self.max).then(|| left - bytes);
         self.left.fetch_update(SeqCst, SeqCst, taken).is_ok()

@@ -22,7 +22,7 @@ const MEASURED_MAX: usize = 10_000;
 /// Connection rate limits per IP address (quota `connection_creation_rate`).
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AddressRates {
-    /// Limit of every address without its own.
+    /// Limit for addresses that have no entry in `own`.
     pub default: Option<f64>,
     /// Limits of single addresses.
     pub own: HashMap<IpAddr, f64>,
@@ -75,7 +75,7 @@ impl Default for ConnectionLimits {
 /// Reason for refusing a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refused {
-    /// The address has reached its limit of open connections, which is given.
+    /// The address has reached its limit of open connections. The value is that limit.
     TooMany(usize),
     /// The address exceeds its connection rate. The connection is closed after the given throttle time.
     TooSoon(Duration),
@@ -105,7 +105,7 @@ struct SlotUsage {
     caught_up: Duration,
 }
 
-/// Maximum burst, as the time in which the rate would allow it.
+/// Maximum burst: as many connections as the rate allows in this time.
 const BURST: Duration = Duration::from_secs(1);
 
 impl SlotUsage {
@@ -278,7 +278,7 @@ impl ListenerQuota {
         let address = address.to_canonical();
         loop {
             let mut freed = pin!(self.places.freed.notified());
-            // Closed connections are noticed from here on.
+            // Subscribe before the admission check, so that a connection that closes in between is not missed.
             freed.as_mut().enable();
             let admission = self.places.seats.lock().admit(self.listener, address, clock.elapsed());
             match admission {

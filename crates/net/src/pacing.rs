@@ -1,8 +1,8 @@
 //! Congestion control of connections. If the default algorithm paces packets (BBR), local peers use one that does not.
 //!
 //! A local connection has no network to share, and pacing timers cost more than sending the packets. A connection that
-//! was paced once keeps its timers after a change of algorithm. The listener is therefore changed, connections inherit
-//! its algorithm, and connections from remote peers are set back to the default.
+//! was paced once keeps its timers after a change of algorithm. The algorithm is therefore set on the listening socket,
+//! from which connections inherit it. Connections from remote peers are set back to the default.
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;

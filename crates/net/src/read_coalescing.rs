@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Maximum time that received requests wait for more.
 const WAIT_MAX: Duration = Duration::from_millis(1);
-/// Maximum wait on a connection with whole batches and at least [`BUSY_BYTES`]: bandwidth limits it, not this delay.
+/// Maximum wait on a connection that sends whole batches at [`BUSY_BYTES`] or more. Bandwidth, not this delay, limits its throughput.
 const BULK_WAIT_MAX: Duration = Duration::from_millis(4);
 /// Pause after which a busy connection counts as stopped.
 pub const STOP_MAX: Duration = Duration::from_millis(100);

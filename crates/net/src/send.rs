@@ -162,7 +162,7 @@ impl Sender<'_> {
 /// Returns whether the socket is writable.
 fn has_room(stream: &TcpStream) -> bool {
     let mut socket = [PollFd::new(stream, PollFlags::OUT)];
-    // If polling fails, the next write finds out.
+    // If polling fails, the next write reports the error.
     poll(&mut socket, Some(&Timespec::default())).map_or(true, |ready| ready > 0)
 }
 

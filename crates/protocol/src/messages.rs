@@ -1,4 +1,4 @@
-//! Kafka's messages from the `kafka-protocol` crate, replaced by our own where those have later versions.
+//! Kafka's messages from the `kafka-protocol` crate. Our own types replace the messages whose latest version that crate lacks.
 
 pub use crate::later::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeShareGroupOffsetsRequest,

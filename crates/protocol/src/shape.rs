@@ -11,7 +11,7 @@ pub use walk::Fault;
 use crate::Malformed;
 use table::TABLE;
 
-/// Maximum total number of array elements in a frame. A full fetch of a million partitions has as many. A decoded
+/// Maximum total number of array elements in a frame. The limit allows a full fetch of a million partitions. A decoded
 /// element takes up to about 100 bytes.
 pub const ELEMENTS_MAX: usize = 1 << 20;
 /// Maximum total number of unknown tagged fields in a frame. Each costs the decoder a few hundred bytes.

@@ -46,8 +46,8 @@ impl Translation<'_> {
             (name, self.rest) = (inner.to_owned(), rest);
         }
         let (name, is_negated) = name.strip_prefix('^').map_or((name.as_str(), is_negated), |name| (name, !is_negated));
-        // Only categories and scripts under their exact names: the `regex` crate knows more properties and more names
-        // for them.
+        // Accept only categories and scripts under their exact names. The `regex` crate would accept more properties
+        // and aliases than RE2.
         let kind = if name.len() <= 2 { "gc=" } else { "sc=" };
         let kind = if name == "Any" { "" } else { kind };
         if !name.starts_with(|one: char| one.is_ascii_uppercase()) {

@@ -49,7 +49,7 @@ impl<'a> Translation<'a> {
                 _ => None,
             };
             match &is_repeat {
-                // RE2 refuses `a**` and `a*+`, which other engines interpret.
+                // RE2 refuses `a**` and `a*+`, which other engines accept.
                 Some(_) if was_repeat => return None,
                 Some(repeat) => {
                     self.out.push_str(repeat);

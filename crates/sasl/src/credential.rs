@@ -1,4 +1,4 @@
-//! SCRAM credential: verifies a proof of a user's password, but does not suffice to create one.
+//! SCRAM credential: it can verify a client's proof of the password, but cannot be used to forge such a proof.
 
 use crate::Scram;
 use base64::Engine;
@@ -51,7 +51,7 @@ impl Credential {
     pub fn of_nobody(scram: Scram, user: &str, secret: &[u8]) -> Self {
         let mut salt = scram.hmac(secret, user.as_bytes());
         salt.truncate(16);
-        // No key has an empty hash.
+        // A hash is never empty, so no client key matches the empty `stored_key`.
         Self { salt, iterations: Self::ITERATIONS_MIN, stored_key: Vec::new(), server_key: Vec::new() }
     }
 

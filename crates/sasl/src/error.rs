@@ -2,8 +2,8 @@
 
 use crate::Mechanism;
 
-/// Reason for a failed authentication. The client gets Kafka's message for some of them. Others get a generic message,
-/// because the details would reveal which users exist.
+/// Reason for a failed authentication. For some reasons the client gets Kafka's message. For the others it gets a
+/// generic message, because the details would reveal which users exist.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// PLAIN token without a user name.

@@ -16,7 +16,7 @@ pub trait Users {
     /// Returns the owner of a bearer token.
     ///
     /// # Errors
-    /// The token is not valid. Without an identity provider no token is.
+    /// The token is not valid. Without an identity provider, every token is refused.
     fn bearer(&self, _token: &str) -> Result<Bearer, jwt::Error> {
         Err(jwt::Error::UnknownKey)
     }
@@ -40,7 +40,7 @@ pub enum Step {
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
-    /// User that the protocol has named before the exchange.
+    /// User name that the client sent before the SASL exchange, as in PostgreSQL's startup message.
     user: Option<String>,
     /// Time until the accepted bearer token expires.
     pub(crate) lifetime_ms: Option<u64>,
@@ -116,7 +116,7 @@ impl Exchange {
     fn bearer(&mut self, message: &[u8], users: &impl Users) -> Result<Step, Error> {
         match oauth::authenticate(message, users) {
             Ok(Bearer { user, lifetime_ms }) => {
-                // A session of 0 ms would tell the client that it never ends.
+                // A lifetime of 0 ms would tell the client that the session never expires.
                 self.lifetime_ms = Some(lifetime_ms.max(1));
                 Ok(Step::Done { user, token: Vec::new() })
             }

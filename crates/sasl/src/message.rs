@@ -34,7 +34,7 @@ pub struct Final<'a> {
 }
 
 impl<'a> First<'a> {
-    /// Parses the message. `known` is a user that the protocol has named before, see [`crate::Exchange::of_user`].
+    /// Parses the message. `known` is a user name that the client sent before the SASL exchange, see [`crate::Exchange::of_user`].
     pub fn parse(scram: Scram, token: &'a [u8], known: Option<&str>) -> Result<Self, Error> {
         let wrong = |what| Error::Token { mechanism: Mechanism::Scram(scram), what };
         let text = std::str::from_utf8(token).map_err(|_| wrong("it is not UTF-8"))?;

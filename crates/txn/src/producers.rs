@@ -37,7 +37,7 @@ pub struct Sequenced {
 
 impl Sequenced {
     /// Returns whether [`Producers::check`] accepts this batch right after `last` in every state that accepted `last`.
-    /// After `false` it may still accept it.
+    /// A result of `false` does not mean that the check refuses the batch.
     #[must_use]
     pub fn follows(&self, last: &Self) -> bool {
         let is_next = last.first_sequence != NO_SEQUENCE
@@ -170,7 +170,7 @@ impl Producers {
         self.states.get(&producer).map_or(Ok(()), |state| state.check_epoch(producer, epoch))
     }
 
-    /// Applies a batch that has its place in the log, on a leader, on a follower, or during recovery.
+    /// Applies a batch whose offsets are assigned. Leaders, followers and recovery all use this method.
     pub fn apply(&mut self, batch: &Sequenced, base_offset: Offset, timestamp: TimestampMs) {
         if batch.producer == ProducerId::NONE {
             return;
@@ -194,7 +194,7 @@ impl Producers {
         self.states.get(&marker.producer).map_or(Ok(()), |state| state.check_marker(marker, version))
     }
 
-    /// Applies a marker that has its place in the log. Returns the transaction that it ended, if one was open.
+    /// Applies a marker whose offset is assigned. Returns the transaction that it ended, if one was open.
     pub fn end(&mut self, marker: &Marker, offset: Offset, timestamp: TimestampMs) -> Option<Completed> {
         let state = self.states.entry(marker.producer).or_insert_with(ProducerState::new);
         self.verifications.end_before(marker.producer, marker.epoch);
@@ -242,7 +242,7 @@ impl Producers {
         Self::over(entries.iter().map(|entry| (entry.producer_id, ProducerState::from_entry(entry))).collect())
     }
 
-    /// Complete state, without pending verifications: those clients verify again.
+    /// Returns the complete state except pending verifications, which are repeated when their clients retry.
     #[must_use]
     pub fn memory(&self) -> Memory {
         Memory {

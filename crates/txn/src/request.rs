@@ -41,7 +41,7 @@ pub struct InitRequest {
     pub timeout_ms: i32,
     /// Producer id and epoch that the client has, if it continues after an error (KIP-360).
     pub expected: Option<Identity>,
-    /// An unused producer id in case one is needed. Without it the answer is `IdsUsedUp` in that case.
+    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsUsedUp`.
     pub fresh: Option<ProducerId>,
 }
 
@@ -64,7 +64,7 @@ pub struct EndRequest {
     pub identity: Identity,
     pub outcome: Outcome,
     pub version: Version,
-    /// An unused producer id in case one is needed. Without it the answer is `IdsUsedUp` in that case.
+    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsUsedUp`.
     pub fresh: Option<ProducerId>,
 }
 

@@ -13,7 +13,7 @@ pub struct Partition {
     pub index: i32,
 }
 
-/// Last epoch for clients. The coordinator uses the one above to fence.
+/// Highest epoch that a client gets. The coordinator reserves the next epoch for fencing.
 const EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// Returns whether no client epoch is left after `epoch`.
@@ -39,7 +39,7 @@ pub struct Transaction {
     pub producer: ProducerId,
     /// Producer id before the last change, or [`ProducerId::NONE`].
     pub previous_producer: ProducerId,
-    /// Producer id after the prepared end, if the epochs of the current one are used up.
+    /// Producer id to use after the prepared commit or abort, if the current producer id has no epochs left.
     pub next_producer: ProducerId,
     /// Producer epoch, [`ProducerEpoch::NONE`] until the first initialization is stored.
     pub epoch: ProducerEpoch,
@@ -81,8 +81,8 @@ impl Transaction {
         Identity { producer: self.producer, epoch: self.epoch }
     }
 
-    /// Returns whether a client with the identity `expected` can initialize the id (KIP-360): it has the current
-    /// identity, or the previous one whose epochs were used up, because it may have missed the change.
+    /// Returns whether a client with the identity `expected` can initialize the id (KIP-360). Besides the current
+    /// producer id, the previous id is accepted with an exhausted epoch, because the client may have missed the change.
     pub(crate) fn may_be(&self, expected: Identity) -> bool {
         self.epoch == ProducerEpoch::NONE
             || expected.producer == self.producer

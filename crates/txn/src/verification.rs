@@ -7,13 +7,13 @@
 //!                     a marker in the meantime revokes the guard: the late append is refused
 //! ```
 //!
-//! The marker of the previous transaction does not revoke it: a client that bumps epochs continues when the outcome is stored, before the
-//! markers are written.
+//! The marker of the previous transaction does not revoke the guard: a client that bumps epochs continues as soon as
+//! the outcome is stored, before the markers are written.
 
 use millstream_types::{ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::BTreeMap;
 
-/// Proof that the coordinator was asked after the number was issued.
+/// Token issued before the leader asks the coordinator. An append with this token proves that the verification is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard(u64);
 
@@ -22,7 +22,7 @@ pub struct Guard(u64);
 pub(crate) struct Verification {
     guard: Guard,
     epoch: ProducerEpoch,
-    /// Lowest sequence that asked. A batch with a higher one must not begin the transaction.
+    /// Lowest sequence among the batches that requested verification. A batch with a higher sequence must not begin the transaction.
     pub(crate) lowest_sequence: i32,
     /// The client bumps epochs and begins each epoch at sequence 0.
     pub(crate) bumps: bool,

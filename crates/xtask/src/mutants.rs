@@ -13,7 +13,7 @@ use std::process::{Command, Output};
 /// Folder of the patches.
 const FOLDER: &str = "crates/xtask/mutants";
 const FOUND_BY: &str = "Found by: cargo test -p ";
-/// Timeout of a test with a mutant, in seconds. A test that hangs also counts as found.
+/// Timeout of a test with a mutant, in seconds. If the test hangs, the mutant counts as found.
 const LIMIT_SECONDS: &str = "600";
 /// Exit code of `timeout` after the limit.
 const STOPPED: i32 = 124;

@@ -88,8 +88,8 @@ fn check_file(name: &str, text: &str, breaches: &mut String) {
     }
 }
 
-/// A function ends at the closing brace with its own indentation. rustfmt guarantees this, and CI runs it first.
-/// A table that says so with `#[expect(clippy::too_many_lines)]` may be longer (`docs/style.md`).
+/// A function ends at the closing brace with its own indentation. rustfmt guarantees this, and CI runs it first. A
+/// function marked with `#[expect(clippy::too_many_lines)]` may exceed the limit (`docs/style.md`).
 fn check_functions(name: &str, text: &str, breaches: &mut String) {
     let mut open: Option<(usize, usize, String)> = None;
     for (number, line) in text.lines().enumerate() {

@@ -1,4 +1,4 @@
-//! Responses to refused requests that repeat the request's items, each with the error.
+//! Responses to refused requests. Each response repeats the request's items, with the error for every item.
 
 use crate::codes::Failure;
 use crate::service::Call;

@@ -66,7 +66,7 @@ pub(crate) fn refusal(call: &Call<'_>, request: &RequestKind) -> Option<Response
         R::UpdateFeatures(_) => message!(cluster(Alter), UpdateFeaturesResponse),
         R::UnregisterBroker(_) => message!(cluster(Alter), UnregisterBrokerResponse),
         R::ListConfigResources(_) => code!(cluster(DescribeConfigs), ListConfigResourcesResponse),
-        // These need no permission.
+        // These requests need no permission.
         R::ApiVersions(_)
         | R::SaslHandshake(_)
         | R::SaslAuthenticate(_)
@@ -76,7 +76,7 @@ pub(crate) fn refusal(call: &Call<'_>, request: &RequestKind) -> Option<Response
         | R::RenewDelegationToken(_)
         | R::ExpireDelegationToken(_)
         | R::DescribeDelegationToken(_) => return None,
-        // Their handlers make all checks.
+        // The handlers of these requests check all permissions themselves.
         R::Produce(_)
         | R::Fetch(_)
         | R::Metadata(_)

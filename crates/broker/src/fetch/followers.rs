@@ -1,5 +1,5 @@
-//! Fetch sessions of followers. A session belongs to a connection between two brokers. Unlike a consumer's fetch, one of a
-//! follower reads only the partitions that have changed, so that its cost does not depend on the number of partitions.
+//! Fetch sessions of followers. A session belongs to a connection between two brokers. Unlike a consumer's fetch, a follower's
+//! fetch reads only the partitions that have changed, so that its cost does not depend on the number of partitions.
 //!
 //! ```text
 //!   positions in the request --+
@@ -60,8 +60,8 @@ pub(crate) struct FollowerSession {
     /// Partitions to read, in the order in which they share the size limit of a response.
     due: VecDeque<TopicPartition>,
     is_due: BTreeSet<TopicPartition>,
-    /// Partitions that had records or an error in the last response. If the follower does not send a new position, they are
-    /// read again.
+    /// Partitions that had records or an error in the last response. These partitions are read again even if the
+    /// follower sends no new position.
     answered: Vec<TopicPartition>,
 }
 
@@ -137,7 +137,7 @@ impl FollowerSession {
         reported.is_some_and(|reported| reported.log_start < log_start)
     }
 
-    /// Notes the response. `needs_answer` is set if it has records, an error or a diverging epoch.
+    /// Records the response for a partition. `needs_answer` is set if the response has records, an error or a diverging epoch.
     pub(crate) fn answered(&mut self, id: TopicPartition, reported: Reported, needs_answer: bool) {
         if let Some(followed) = self.followed.get_mut(&id) {
             followed.reported = Some(reported);

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Idle time after which any new session may evict this one. A younger session is never evicted for a smaller one.
+/// Idle time after which any new session may evict a session. Also the age from which a session with more partitions may evict it.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 
 // Epochs of requests without an existing session.

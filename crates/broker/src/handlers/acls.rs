@@ -129,7 +129,7 @@ fn one_or_any<T>(what: &str, code: i8, parse: fn(i8) -> Option<T>) -> Result<Opt
     (code != ANY).then(|| one(what, code, parse)).transpose()
 }
 
-/// Describes the ACLs of one resource pattern. There is at least one.
+/// Describes the ACLs of one resource pattern. `acls` is never empty.
 fn described(acls: &[&Acl]) -> DescribeAclsResource {
     let entries = acls.iter().map(|acl| {
         AclDescription::default()

@@ -45,7 +45,7 @@ impl Broker {
                 self.check_resource(call, resource).await
             });
         }
-        // Like Kafka, an invalid operation fails every resource that Kafka's controller would handle.
+        // As in Kafka, one invalid operation fails all resources of the request except broker loggers.
         let of_controller = |resource: &AlterConfigsResource| resource.resource_type != BROKER_LOGGER;
         let well = request.resources.iter().zip(&checked);
         let well = well.filter(|(resource, checked)| checked.is_ok() && of_controller(resource));
@@ -73,8 +73,8 @@ impl Broker {
         IncrementalAlterConfigsResponse::default().with_responses(responses)
     }
 
-    /// Runs the checks that a Kafka broker makes before it forwards to the controller: all checks of its own options,
-    /// and few of other resources.
+    /// Runs the checks that a Kafka broker makes before it forwards a request to the controller. The broker checks its
+    /// own options fully, and other resources only in part.
     async fn check_resource(&self, call: &Call<'_>, resource: &AlterConfigsResource) -> Result<(), Failure> {
         let (kind, name, configs) = (resource.resource_type, &resource.resource_name, &resource.configs);
         let mut seen = BTreeSet::new();
@@ -101,8 +101,8 @@ impl Broker {
         }
     }
 
-    /// Checks the broker's id, and then the permission. Unlike in Kafka, values are validated only afterwards, because
-    /// that reads the files that they name.
+    /// Checks the broker's id, and then the permission. Unlike in Kafka, values are validated only after the permission
+    /// check, because validation reads the files that the values name.
     fn check_permission(&self, call: &Call<'_>, kind: i8, name: &str) -> Result<(), Failure> {
         if kind == BROKER && !name.is_empty() {
             self.check_is_me(name)?;

@@ -107,8 +107,8 @@ impl Broker {
     }
 }
 
-/// Returns the options by name. As in Kafka, the last value of a repeated option wins, unless one of its entries has no
-/// value: then the option has none.
+/// Returns the options by name. As in Kafka, the last value of a repeated option wins. If any entry of the option is
+/// null, the option has no value.
 fn options(topic: &CreatableTopic) -> BTreeMap<String, Option<String>> {
     let mut options = BTreeMap::new();
     for config in &topic.configs {

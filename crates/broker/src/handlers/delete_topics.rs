@@ -70,7 +70,7 @@ impl Broker {
         Ok((deleted.id, TopicName(StrBytes::from_string(deleted.name))))
     }
 
-    /// Checks the permission to delete by name. A client that may describe the topic learns that it is missing.
+    /// Checks the permission to delete by name. A client that may describe the topic learns whether the topic exists.
     fn check_deletion(&self, call: &Call<'_>, name: &str) -> Result<(), Failure> {
         if call.access.allows(Operation::Delete, Resource::CLUSTER) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! InitProducerId: assigns an id to an idempotent producer, or to one that takes over a transactional id.
+//! InitProducerId: assigns a producer id to an idempotent or transactional producer.
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};

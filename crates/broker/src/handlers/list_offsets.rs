@@ -94,7 +94,7 @@ impl Broker {
             handle.check_leads(epoch)?;
             return Ok(None);
         };
-        // The high watermark of a new leader would make the latest offset go back (KIP-207).
+        // A new leader's high watermark may lag, which would make the latest offset decrease (KIP-207).
         let check_latest = || match handle.check_high_watermark() {
             Ok(()) => Ok(()),
             Err(error) if call.version >= KNOWS_UNAVAILABLE => Err(Failure::from(error)),

@@ -98,7 +98,7 @@ impl Broker {
             Some(id) => Box::pin(self.join_transaction(call, &image, id, &request.topic_data)).await,
             None => Joined::default(),
         };
-        // With several partitions, the writers sync their logs in parallel. With one, the waiting request syncs it.
+        // With several partitions, the writers sync their logs in parallel. With a single partition, the waiting request syncs the log itself.
         let is_one = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() == 1;
         let write = if is_one { Appending::write_and_sync } else { Appending::write };
         let how = AppendParameters { options: options.as_ref(), joined: &joined, write };
@@ -323,8 +323,8 @@ const fn is_one_batch(error: &millstream_record::Error, version: i16) -> bool {
     }
 }
 
-/// Returns whether Kafka includes the log start offset with this error. It does not if the log is missing or failed,
-/// nor if the batch is too large or corrupt.
+/// Returns whether Kafka includes the log start offset with this error. Kafka omits the offset if the log is missing or
+/// has failed, or if the batch is too large or corrupt.
 const fn tells_log_start(code: ResponseError) -> bool {
     !matches!(
         code,

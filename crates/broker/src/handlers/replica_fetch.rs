@@ -84,7 +84,7 @@ impl Broker {
         assembly
     }
 
-    /// Waits until there may be new records. Returns `false` at the end of the time.
+    /// Waits until there may be new records. Returns `false` when the wait time is over.
     async fn has_changes(&self, session: &FollowerSession, limit: Duration) -> bool {
         let shutdown = self.runtime.tasks.shutdown();
         tokio::select! {
@@ -113,10 +113,10 @@ impl Broker {
             left = left.saturating_sub(outcome.found.bytes());
             outcomes.insert(wanted.position.partition, outcome);
         }
-        // Producers must not wait until these partitions fit into a response.
+        // Record the follower's position in the remaining partitions now, so that producers need not wait for a later response.
         for wanted in session.rest() {
             if let Ok(replica) = self.partitions.get(wanted.position.partition) {
-                // The read of the next response reports errors.
+                // The read for the next response reports any error.
                 let _ = replica.note_replica(&fetch(session, wanted, 0, false));
             }
         }
@@ -145,9 +145,9 @@ impl Broker {
         }
     }
 
-    /// Adds a partition to the response. Errors come with the log start offset, at which a follower begins again if the
-    /// leader has deleted its next records. The field for the last stable offset, which followers do not need, has the
-    /// first offset on this disk: followers delete what is only in the object store.
+    /// Adds a partition to the response. An error includes the log start offset, where a follower restarts if the
+    /// leader has deleted the records that it needs. Followers need no last stable offset, so that field carries the
+    /// first offset on the leader's disk: followers delete the records that the leader keeps only in the object store.
     fn add_outcome(assembly: &mut Assembly, id: TopicPartition, outcome: Outcome) {
         let bounds = outcome.bounds;
         assembly.add(&(TopicKey::Id(id.topic), id.partition.0), outcome.found);

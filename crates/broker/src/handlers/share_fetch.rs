@@ -208,8 +208,8 @@ impl Broker {
         }
     }
 
-    /// Acquires records from the open partitions if they have enough. The response then does not wait for the other
-    /// partitions and does not contain them.
+    /// Acquires records from the open partitions if these have enough data for the request. The response then does not
+    /// wait for the other partitions and does not contain them.
     async fn take_open(
         &self,
         asked: &ShareFetchLimits,
@@ -225,7 +225,7 @@ impl Broker {
         (asked.min_bytes == 0 || found.iter().any(|got| got.bytes() > 0)).then_some(found)
     }
 
-    /// Returns whether `min_bytes` are available. For a single byte, acquiring the records is the cheaper check.
+    /// Returns whether `min_bytes` are available. If `min_bytes` is 1, trying to acquire records is cheaper than counting bytes.
     async fn has_enough(
         &self,
         asked: &ShareFetchLimits,

@@ -96,7 +96,7 @@ impl<'a> Mutations<'a> {
     /// Charges the partition changes of a command to the quota, before the controller is asked. `count` returns their
     /// number, or `None` if the command will be refused.
     ///
-    /// The quota belongs to this broker and the controller may be another one, so the image of this broker is used.
+    /// This check uses the local metadata image, because each broker has its own quota and the controller may be another node.
     ///
     /// # Errors
     /// [`Error::QuotaExceeded`] if the quota is exceeded and `is_strict`.

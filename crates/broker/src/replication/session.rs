@@ -205,7 +205,7 @@ fn fetched(topic: TopicId, data: PartitionData) -> ReplicaFetched {
             records: data.records.unwrap_or_default(),
             high_watermark: Offset(data.high_watermark),
             log_start,
-            // Followers need no last stable offset.
+            // Followers need no last stable offset, so the leader sends its local start offset in that field.
             local_start: Offset(data.last_stable_offset),
         }),
         Some(ResponseError::OffsetOutOfRange) if log_start >= Offset::ZERO => {

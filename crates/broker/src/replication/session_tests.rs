@@ -21,7 +21,7 @@ fn position(partition: i32, offset: i64) -> FetchPosition {
     }
 }
 
-/// The leader's end. It answers with these partitions and records.
+/// The leader's end of the pipe. The test chooses the partitions and records of each response.
 struct Leader {
     stream: DuplexStream,
 }
@@ -114,7 +114,7 @@ async fn answers_are_understood() {
     assert_eq!(refused, expected);
 }
 
-/// Partitions with their offsets that a request names, and those that it forgets.
+/// Returns the partitions and offsets that a request fetches, and the partitions that it removes from the session.
 fn named(request: &FetchRequest) -> (Vec<(i32, i64)>, Vec<i32>) {
     let named = request.topics.iter().flat_map(|topic| &topic.partitions);
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone());

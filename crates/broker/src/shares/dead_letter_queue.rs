@@ -28,7 +28,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Time limit for a new topic to open.
 const OPEN_LIMIT: Duration = Duration::from_secs(2);
 
-/// Writes dead letters for the `buried` records. Returns after they are stored.
+/// Writes dead letters for the archived records in `buried`. Returns after they are stored.
 pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[DeadLetterRange]) -> Outcome {
     if buried.is_empty() {
         return Ok(());

@@ -17,7 +17,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Maximum overhead of a record or header in bytes.
 const RECORD_BYTES_MAX: usize = 40;
 const HEADER_BYTES_MAX: usize = 10;
-/// Number of headers with the position of a record and the reason.
+/// Number of headers that describe where a record came from and why it was archived.
 const ORIGIN: usize = 6;
 
 /// Writer of dead letters for one share partition.
@@ -81,7 +81,7 @@ impl<'a> DeadLetterWriter<'a> {
         if letters.is_empty() || self.write(&letters).await?.is_ok() {
             return Ok(());
         }
-        // Writes each one separately, because the topic refuses only one or a few of them.
+        // Retry each dead letter separately, because the topic may refuse only a few of them.
         for at in 0..letters.len() {
             self.write_alone(&letters, at).await?;
         }

@@ -23,7 +23,7 @@ pub(crate) struct AcquireLimits {
     pub(crate) bytes_max: usize,
     /// Set if one batch is read regardless of its size.
     pub(crate) at_least_one: bool,
-    /// Maximum number of records. Batches are not split for it.
+    /// Maximum number of records. Batches are not split to meet this limit.
     pub(crate) records_max: i64,
     /// Set if `records_max` is strict, so that batches are split (KIP-1206).
     pub(crate) keeps_limit: bool,

@@ -32,7 +32,7 @@ pub(crate) struct Opened {
 pub(super) struct State {
     pub(super) partition: SharePartition,
     pub(super) queue: Queue,
-    /// Set if the start offset is stored. Otherwise the next open may choose another one.
+    /// Set if the start offset is stored. Otherwise reopening the share partition may choose a different start offset.
     pub(super) has_start: bool,
 }
 

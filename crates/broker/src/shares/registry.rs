@@ -107,8 +107,8 @@ impl Registry {
         Some(opened)
     }
 
-    /// Closes idle share partitions whose state is fully stored. `is_read` returns whether a group has sessions; its
-    /// share partitions stay open. Returns the number of remaining ones.
+    /// Closes idle share partitions whose state is fully stored, unless `is_read` reports that their group has
+    /// sessions. Returns the number of share partitions that stay open.
     pub(super) fn let_go(&self, now_ms: u64, is_read: impl Fn(&Arc<str>) -> bool) -> usize {
         let mut known = self.opened.lock();
         known.retain(|key, cell| {
@@ -193,7 +193,7 @@ impl Registry {
         Ok(Arc::new(opened))
     }
 
-    /// Returns the initial offset of a group without a stored one.
+    /// Returns the initial offset for a group that has no stored start offset.
     async fn first(&self, log: &PartitionHandle, epoch: LeaderEpoch, options: &ShareOptions) -> Result<i64, Failure> {
         let query = options.begins.query(self.runtime.clock.now());
         let found = log.offset_for_time(query, epoch).await?;

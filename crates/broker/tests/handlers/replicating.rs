@@ -20,7 +20,7 @@ use uuid::Uuid;
 const B: BrokerId = BrokerId(2);
 const VERSION: i16 = 17;
 
-/// A node that leads "t", and broker 2 with a replica, which the test plays.
+/// A node that leads "t". The test acts as broker 2, which has a replica.
 struct Pair {
     node: Node,
     epoch: BrokerEpoch,
@@ -162,7 +162,7 @@ async fn followers_learn_where_their_log_differs_and_what_is_deleted() {
     let deletion = deletion.await;
     let result = &deletion.topics[0].partitions[0];
     assert_eq!((result.error_code, result.low_watermark), (0, 2));
-    // A follower that begins behind the log start offset learns that offset with the error.
+    // A follower that fetches below the log start offset gets that offset with the error.
     let fetched = pair.fetch(0, &[(0, 0, -1)]).await;
     let data = partitions(&fetched)[0];
     assert_eq!((data.error_code, data.log_start_offset), (E::OffsetOutOfRange.code(), 2));

@@ -443,12 +443,12 @@ fn what_was_acknowledged_survives_every_crash_and_what_came_of_it_is_there_once(
         "{} simulated crashes; transactions by partition: {committed} committed, {aborted} aborted",
         seeds * CRASHES
     );
-    // Otherwise the crashes did not hit open transactions.
+    // Lower counts would mean that the crashes did not hit open transactions.
     assert!(committed >= seeds * 4 && aborted >= seeds / 4, "{committed} committed, {aborted} aborted");
 }
 
-/// Each of these seeds once found a bug: a batch was written, not synced before a kill, and lost in a power failure
-/// after it had been resent and acknowledged, or after a function whose output was synced had read it.
+/// Each of these seeds once found a bug: a batch survived a kill without being synced, and a later power failure lost
+/// it. By then, a retry of the batch had been acknowledged, or a function had read the batch and synced its output.
 #[test]
 fn seeds_that_found_something_are_clean() {
     for seed in [439, 838, 2033] {

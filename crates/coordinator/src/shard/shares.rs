@@ -114,7 +114,7 @@ impl JobRunner<StateShard> for Pruner {
     }
 }
 
-/// Writes snapshots of all states and deletes the records before them. After a failure, the next run deletes more.
+/// Writes snapshots of all states and deletes the records before them. After a failure, the next run deletes these records.
 async fn prune(slot: Arc<Slot<StateShard>>, log: Arc<dyn OffsetsLog>) {
     // Records after this offset are kept.
     let end = log.end();

@@ -21,7 +21,7 @@ use std::time::Duration;
 pub const GROUP: &str = "readers";
 const TRANSACTIONAL_ID: &str = "writer";
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
-/// Attempts of a request in a transaction. The producer then starts again with a new epoch.
+/// Maximum attempts of a request in a transaction. After the last attempt, the producer restarts with a new epoch.
 const ATTEMPTS: usize = 8;
 
 struct Client<'a> {
@@ -51,7 +51,7 @@ pub async fn run(cluster: &Cluster, history: &History) {
 }
 
 impl Client<'_> {
-    /// Pauses, and returns whether there is time for more.
+    /// Pauses, and returns whether there is time for another request.
     async fn goes_on(&self, pause_max_ms: u64) -> bool {
         tokio::time::sleep(Duration::from_millis(self.random.below(pause_max_ms))).await;
         self.host.elapsed() < DURATION
@@ -113,7 +113,7 @@ impl Client<'_> {
         }
     }
 
-    /// Commits each offset for a partition of its own, because a late request may overwrite a newer one, as in Kafka.
+    /// Commits each offset to a different partition, because a delayed commit may overwrite a newer commit, as in Kafka.
     async fn commit_offsets(mut self) {
         let mut partition = 0;
         while self.goes_on(4_000).await {

@@ -57,7 +57,7 @@ pub struct Cluster {
     pub producer_ids: MemoryController,
     pub machines: [Mutex<Machine>; BROKERS],
     pub min_isr: u64,
-    /// Time, kind and place of each fault so far.
+    /// Time, kind and host index of each fault so far.
     pub faults: Mutex<Vec<(Duration, &'static str, usize)>>,
 }
 
@@ -90,7 +90,7 @@ impl Cluster {
         self.controller.decide(&millstream_metadata::topics::Ensure(create)).unwrap();
     }
 
-    /// Starts the process of a machine, or thaws it.
+    /// Starts the process of a machine, or resumes a frozen process.
     pub fn run(self: &Arc<Self>, place: usize) {
         let start = || {
             let host = self.network.host(place);
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// Returns what readers of committed records get from the topic, after a check that all replicas have the same bytes.
+    /// Checks that all replicas have the same bytes, and returns the records that a read-committed consumer sees.
     pub async fn committed_records(&self) -> Result<[Vec<Entry>; 2], String> {
         for id in ALL {
             let first = content(&self.replica(broker_id(0), id)?).await?;

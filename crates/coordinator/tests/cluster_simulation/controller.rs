@@ -1,5 +1,5 @@
-//! The metadata quorum as one host: it makes the product's decisions and never forgets one. A quorum without a majority is a
-//! frozen host.
+//! The metadata quorum as one host: it runs the production controller code and never loses a decision. Freezing the
+//! host simulates a quorum without a majority.
 
 use crate::network::{Host, State, text};
 use millstream_metadata::brokers::{Fence, Heartbeat};

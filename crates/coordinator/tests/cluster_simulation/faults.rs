@@ -1,4 +1,4 @@
-//! Random faults, which overlap. None of them may cost an acknowledged record.
+//! Random faults, which overlap. No fault may lose an acknowledged record.
 
 use crate::DURATION;
 use crate::cluster::{BROKERS, CLIENTS, Cluster};
@@ -77,7 +77,7 @@ impl Faults<'_> {
                 "one-way cut"
             }
             1 => {
-                // Clients still reach the broker, which may take itself for the leader.
+                // Clients still reach the broker, which may believe that it is still the leader.
                 links.cut.extend((0..CLIENTS).flat_map(|other| [(place, other), (other, place)]));
                 "isolation"
             }
@@ -96,7 +96,7 @@ impl Faults<'_> {
         was_healthy && is_healthy()
     }
 
-    /// Kills one broker or all, and takes records from one disk.
+    /// Kills one broker or all brokers, and removes records from one disk.
     async fn lose_records(&self, place: usize) -> &'static str {
         let kills_all = self.draw(2) == 0;
         (0..BROKERS).filter(|other| kills_all || *other == place).for_each(|other| self.cluster.kill(other));

@@ -14,7 +14,7 @@ pub struct PartitionHistory {
     pub acknowledged: Vec<Entry>,
     /// Records that a reader of committed records got.
     pub read: Vec<Entry>,
-    /// Latest offsets that this reader was told.
+    /// Latest offsets that brokers returned to this reader.
     pub latest: Vec<Offset>,
 }
 

@@ -20,7 +20,7 @@ pub enum State {
     Dead,
 }
 
-/// A process. Only timers and messages wake its tasks, so it stands still while both are held back.
+/// A process. Only timers and messages wake its tasks, so holding back both freezes the process.
 pub struct Host {
     pub place: usize,
     pub tasks: Tasks,

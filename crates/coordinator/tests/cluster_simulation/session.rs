@@ -1,4 +1,4 @@
-//! Fetch sessions of followers. Like the broker's, they read only partitions that have changed on either side.
+//! Fetch sessions of followers. Like the real broker's sessions, they read only partitions that have changed on the leader or the follower.
 
 use crate::broker::{Broker, Process};
 use crate::cluster::broker_id;

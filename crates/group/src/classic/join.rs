@@ -40,7 +40,7 @@ impl Classic {
     }
 
     /// Returns whether the group has room for the member. During a rebalance only members with a waiting join count, so
-    /// that a lowered limit excludes the last ones to come back.
+    /// that a lowered limit excludes the members that rejoin last.
     fn has_room_for(&self, member: &str, turn: &Turn<'_>) -> bool {
         let max = turn.config.members_max;
         match self.state {

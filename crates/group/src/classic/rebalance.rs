@@ -100,15 +100,15 @@ impl Classic {
         self.next_generation(turn);
         if self.state == ClassicState::Empty {
             let stored = Some(self.to_stored(|member| member.assignment.clone()));
-            // The write has no waiter: an empty generation has no meaning, and after a restart the previous one
-            // expires.
+            // No request waits for this write. If it is lost, a restart loads the previous generation, whose members
+            // then expire.
             let _ = turn.write(vec![Change::Group { group: self.id.to_string(), stored }], Continuation::Nothing);
         } else {
             self.answer_joins(turn);
         }
     }
 
-    /// Replaces a leader that has not joined again by the first member that has.
+    /// If the leader has not rejoined, elects the first member that has rejoined.
     fn elect_leader(&mut self) -> bool {
         let Some(leader) = self.leader.as_ref() else { return false };
         if self.members.get(leader).is_some_and(|member| member.joining.is_some()) {

@@ -14,7 +14,7 @@ use millstream_types::Waiter;
 use std::sync::Arc;
 
 impl Classic {
-    /// Replaces member `old` of a static name by a new member id.
+    /// Replaces the member id `old` of a static member with a new id.
     pub(super) fn replace_static(&mut self, old: &str, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
         let new = new_member_id(request);
         let leader_before = self.leader.clone();
@@ -78,7 +78,7 @@ impl Classic {
         turn: &mut Turn<'_>,
     ) {
         let new = &replaced.new_id;
-        // A later join under the same name or a rebalance may have answered it already.
+        // A later join with the same instance id, or a rebalance, may already have answered the waiting join.
         if self.member(new).is_none_or(|member| member.joining != Some(replaced.waiter)) {
             return;
         }

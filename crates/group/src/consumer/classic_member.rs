@@ -131,9 +131,9 @@ impl Consumer {
         Err(Error::IllegalGeneration { group: self.id.to_string(), sent: generation, current })
     }
 
-    /// Epoch that a classic member gets when it joins again. Like Kafka, the next target assignment is computed by a
-    /// heartbeat of the consumer protocol, unless the group cannot return to the classic protocol: then no member may
-    /// send one.
+    /// Epoch that a classic member gets when it joins again. As in Kafka, only a consumer protocol heartbeat computes
+    /// the next target assignment. If the migration policy forbids downgrades, a classic join does so too, because the
+    /// group may have only classic members left.
     fn epoch_of_target(&self, turn: &Turn<'_>) -> i32 {
         if turn.config.consumer.migration.downgrades() {
             self.stored.target_epoch()

@@ -119,7 +119,7 @@ impl Consumer {
     }
 
     /// Converts the group to the classic protocol when the classic `member` replaces static member `holder`, if all
-    /// others use that protocol. If every member has its target assignment and the topics are unchanged, no member
+    /// other members are classic too. If every member has its target assignment and the topics are unchanged, no member
     /// joins again. Otherwise all members rebalance with their next requests. Returns the result of the join.
     pub(super) fn downgrade_with(
         &mut self,
@@ -132,7 +132,7 @@ impl Consumer {
         let first = request.protocols.first().and_then(|protocol| Subscription::read(&protocol.metadata).ok());
         let is_same = before.pattern().is_none() && first.is_some_and(|first| first.topics == before.topics);
         let epoch = self.stored.epoch();
-        // The holder's own assignment does not matter: the new member gets its target.
+        // The replaced member's current assignment does not matter: the new member takes over its target assignment.
         let has_its_own = |id: &Arc<str>| id == holder || self.stored.current(id).is_reconciled_to(epoch);
         let have_theirs = self.stored.members().all(|(id, _)| has_its_own(id));
         let is_settled = is_same && have_theirs && self.stored.target_epoch() == epoch;
@@ -150,8 +150,8 @@ impl Consumer {
         });
         let mut stored = self.downgraded(&stay.collect::<Vec<_>>(), turn)?;
         if is_settled {
-            // The new member becomes leader. The others do not look for new partitions, because the broker did until
-            // now.
+            // The new member becomes leader. The other members do not watch for new partitions, because that was the
+            // broker's job until now.
             stored.leader = Some(holder.to_string());
             self.end_as(stored, true, turn);
             return Some(Joining::Downgrading);

@@ -162,7 +162,7 @@ impl Consumer {
     }
 }
 
-/// Share groups do not store the epoch of each partition, and nothing uses it.
+/// Uses the same epoch for all partitions, because share groups neither store nor use assignment epochs.
 pub(crate) fn given_in(epoch: i32, partitions: &Partitions) -> Owned {
     partitions.iter().map(|(topic, of)| (*topic, of.iter().map(|partition| (*partition, epoch)).collect())).collect()
 }

@@ -41,7 +41,7 @@ impl Work {
 
 #[derive(Debug)]
 enum Waiting {
-    /// A member that gets its partitions afterwards.
+    /// A heartbeat whose response, with the member's partitions, waits for the share coordinator.
     Beat(ShareHeartbeatRequest, Waiter),
     Altered(Vec<AlteredTopic>, Waiter),
     Deleted(Vec<DeletedTopic>, Waiter),
@@ -243,7 +243,7 @@ impl Consumer {
     /// Removes the states of deleted topics.
     pub(crate) fn share_topics_deleted(&mut self, names: &BTreeSet<Arc<str>>, turn: &mut Turn<'_>) {
         let mut next = (*self.stored.shares()).clone();
-        // A topic that now has this name is a different one.
+        // A topic that was recreated under the same name has another id and keeps its state.
         let partitions =
             next.forget(|name, id| names.contains(name) && turn.cluster.topic(name).is_none_or(|topic| topic.id != id));
         if *self.stored.shares() != next {
@@ -263,7 +263,7 @@ impl ShareTopics {
         self.initialized.contains_key(&topic) || self.initializing.contains_key(&topic)
     }
 
-    /// Marks partitions as initializing. After a failure, initialized ones keep their state.
+    /// Marks partitions as initializing. If initialization fails, partitions that were already initialized keep their state.
     fn initialize(&mut self, topic: Topic, name: &str, partitions: BTreeSet<i32>) {
         self.deleting.remove(&topic.id);
         add(&mut self.initializing, topic.id, name, partitions);
@@ -293,7 +293,7 @@ impl ShareTopics {
         partitions
     }
 
-    /// Removes deleted topics. Returns the partitions that had a state or would have got one.
+    /// Removes deleted topics. Returns their initialized and initializing partitions.
     fn forget(&mut self, is_gone: impl Fn(&str, TopicId) -> bool) -> Partitions {
         let mut partitions = Partitions::new();
         for topics in [&mut self.initializing, &mut self.initialized] {

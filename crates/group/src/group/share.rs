@@ -1,5 +1,5 @@
-//! Requests to a share group (KIP-932). An unused name becomes a share group with its first heartbeat or offsets. A
-//! consumer group never does.
+//! Requests to a share group (KIP-932). The first heartbeat or offset change for an unused group id creates a share
+//! group. A consumer group never becomes a share group.
 
 use super::{Group, Membership, MembershipEvent};
 use crate::Error;

@@ -99,8 +99,8 @@ impl Shard {
 }
 
 impl Group {
-    /// Checks that the client can commit. For a member of the consumer protocol that is behind, the result decides per
-    /// partition.
+    /// Checks that the client can commit. For a consumer protocol member with an older epoch, the returned `Committer`
+    /// checks each partition.
     fn check_commit(&self, request: &CommitRequest, is_transactional: bool) -> Result<Option<Committer<'_>>, Error> {
         let uses_membership = request.generation >= 0 || !request.member.is_empty() || request.instance.is_some();
         match &self.membership {

@@ -42,8 +42,8 @@ impl Group {
             && self.offsets.len() == expired
     }
 
-    /// Expired offsets by Kafka's rules: in an empty group those older than the retention time since the group became
-    /// empty (or since the commit, if it never had members); in a stable group those of topics without subscribers.
+    /// Returns the expired offsets, by Kafka's rules. In an empty group, the retention time starts when the group became empty,
+    /// or at the commit if the group never had members. In a stable group, only offsets of topics without subscribers expire.
     fn expired_offsets(&self, config: &Config, now: Now) -> Vec<(String, i32)> {
         // A deployment commits only when it has input. Without its offsets it would repeat or skip records.
         if deployment_of(&self.id).is_some() {

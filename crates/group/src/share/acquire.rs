@@ -29,7 +29,7 @@ pub struct Read<'a> {
 }
 
 impl Read<'_> {
-    /// End of the batch that contains `offset`. An offset between batches, which compaction removed, stands alone.
+    /// End of the batch that contains `offset`. An offset that compaction removed between two batches counts as a batch of its own.
     fn batch_end(&self, offset: i64) -> i64 {
         self.batches.iter().find(|batch| batch.contains(&offset)).map_or(offset + 1, |batch| batch.end)
     }
@@ -57,7 +57,7 @@ struct Acquisition<'a> {
 }
 
 impl Acquisition<'_> {
-    /// End of the acquisition in `range` of new records: batches are not split.
+    /// Returns the offset at which the acquisition stops within `range`, rounded up to the end of a batch.
     fn stop(&self, range: &Range<i64>) -> i64 {
         if self.left >= range.end - range.start {
             return range.end;
@@ -95,8 +95,8 @@ impl SharePartition {
         given
     }
 
-    /// Limits of the acquisition: number of records and end offset. When too many records are in flight, only those can
-    /// be acquired again.
+    /// Limits of the acquisition: number of records and end offset. At the limit of records in flight, a member can
+    /// acquire only records that are already in flight.
     fn bounds(&self, wish: &AcquireRequest, from: i64, read_end: i64) -> Option<(i64, i64)> {
         let room = self.limits.in_flight_max - (self.end - self.start);
         let (left, limit) = if room > 0 {
@@ -131,7 +131,7 @@ impl SharePartition {
         self.give_passed_over(at..range.end, giving)
     }
 
-    /// Acquires records between delivered ones that were skipped before.
+    /// Acquires records that an earlier delivery skipped.
     fn give_passed_over(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) -> bool {
         for (part, _) in self.available(&range) {
             if giving.left <= 0 {
@@ -142,8 +142,8 @@ impl SharePartition {
         true
     }
 
-    /// Acquires returned records of a range that was delivered `together`. With a growing delivery count, fewer are
-    /// delivered at once, and no others with them.
+    /// Acquires released records of `together`, a range that was first delivered as a whole. Records with a high
+    /// delivery count are delivered in smaller groups, and separately from other records.
     fn give_back(&mut self, together: &Range<i64>, range: &Range<i64>, giving: &mut Acquisition<'_>) -> bool {
         let available = self.available(&(together.start.max(range.start)..together.end.min(range.end)));
         let is_cautious = available.iter().any(|(_, count)| *count >= self.limits.cautious_from());
@@ -215,8 +215,8 @@ impl SharePartition {
         self.give_first(range, giving);
     }
 
-    /// Acquires new records up to the end of the last batch. With a strict limit, the records above it stay available
-    /// for the next request.
+    /// Acquires new records up to the end of the last batch. With a strict limit, the records beyond the limit stay
+    /// available for the next request.
     fn give_first(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) {
         let range = range.start..giving.stop(&range);
         if giving.wish.keeps_limit {

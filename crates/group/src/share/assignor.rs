@@ -52,8 +52,8 @@ pub fn assign(sharing: &Sharing<'_>) -> BTreeMap<Arc<str>, Partitions> {
     assigned
 }
 
-/// Assigns `deck` to `members`, who all subscribe to its topics. `totals` counts their other partitions. Neither
-/// argument is empty.
+/// Assigns the partitions in `deck` to `members`, who all subscribe to their topics. `totals` counts each member's
+/// other partitions. Neither `deck` nor `members` is empty.
 fn deal<'a>(
     members: &BTreeSet<&'a Arc<str>>,
     deck: &PartitionPool<'_>,

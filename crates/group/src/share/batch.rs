@@ -75,8 +75,8 @@ pub(super) fn joined(batches: impl IntoIterator<Item = StateBatch>) -> Vec<State
     joined
 }
 
-/// Replaces parts of `batches` by `newer` and drops everything below `start`. Both are sorted and do not overlap in
-/// themselves.
+/// Replaces parts of `batches` by `newer` and drops everything below `start`. Each list is sorted and has no
+/// overlapping batches.
 pub(super) fn overlaid(batches: &[StateBatch], newer: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut kept: Vec<StateBatch> = batches.to_vec();
     for new in newer {

@@ -1,7 +1,7 @@
 //! Share coordinator for one partition of `__share_group_state`: requests in, records and responses out.
 //!
-//! Only one record per share partition is written at a time; further requests wait. So every decision builds on stored state. Otherwise a
-//! record could contain changes of an earlier write that failed, after its client was told so.
+//! Only one record per share partition is written at a time; further requests wait. So every decision builds on stored state.
+//! Otherwise a record could include the changes of an earlier write that was already reported to its client as failed.
 
 use super::stored::{ShareKey, ShareState, ShareStates, StateChange, Summary, WriteState};
 use crate::config::PARKED_MAX;

@@ -1,5 +1,5 @@
-//! Ranges of records that were first delivered together. While any of them is in flight, returned records of a range
-//! are delivered as one range again, and its size determines how many are delivered at once after repeated failures.
+//! Ranges of records that were first delivered together. While a range has records in flight, its released records are
+//! redelivered together. After repeated failures, the size of the range determines how many records are delivered at once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -40,7 +40,7 @@ pub struct StateWrite {
     pub ticket: Ticket,
     /// First offset that is not completed.
     pub start: i64,
-    /// Number of completed offsets from there on, after this write.
+    /// Number of completed offsets from `start` on, after this write.
     pub complete: i64,
     /// Changed records, in order.
     pub batches: Vec<StateBatch>,
@@ -106,8 +106,8 @@ impl SharePartition {
         Ok(self.write(settling))
     }
 
-    /// Releases all records of a member whose session ended. As in Kafka the delivery counts, so that a record that
-    /// crashes its members is archived eventually.
+    /// Releases all records of a member whose session ended. As in Kafka, the records keep their increased delivery
+    /// count, so that a record that crashes its consumers is archived eventually.
     pub fn release(&mut self, member: &str) -> Option<StateWrite> {
         self.give_up(|lock| &*lock.member == member)
     }

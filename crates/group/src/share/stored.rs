@@ -61,7 +61,7 @@ pub struct ShareState {
     pub leader_epoch: i32,
     /// First offset that is not completed, or [`UNKNOWN`] before it is determined.
     pub start: i64,
-    /// Number of completed offsets from there on, -1 if unknown.
+    /// Number of completed offsets from `start` on, -1 if unknown.
     pub complete: i32,
     /// Time of the initialization.
     pub created_at: TimestampMs,
@@ -80,7 +80,7 @@ pub struct StateUpdate {
     pub leader_epoch: i32,
     /// First offset that is not completed, or [`UNKNOWN`] if unchanged.
     pub start: i64,
-    /// Number of completed offsets from there on, -1 if unknown.
+    /// Number of completed offsets from `start` on, -1 if unknown.
     pub complete: i32,
     /// Changed delivery states.
     pub batches: Vec<StateBatch>,
@@ -116,7 +116,7 @@ pub struct WriteState {
     pub leader_epoch: i32,
     /// First offset that is not completed, or [`UNKNOWN`] if unchanged.
     pub start: i64,
-    /// Number of completed offsets from there on, -1 if unknown.
+    /// Number of completed offsets from `start` on, -1 if unknown.
     pub complete: i32,
     /// Changed delivery states.
     pub batches: Vec<StateBatch>,
@@ -131,7 +131,7 @@ pub struct Summary {
     pub leader_epoch: i32,
     /// First offset that is not completed, or [`UNKNOWN`].
     pub start: i64,
-    /// Number of completed offsets from there on, -1 if unknown.
+    /// Number of completed offsets from `start` on, -1 if unknown.
     pub complete: i32,
 }
 
@@ -217,7 +217,7 @@ impl ShareStates {
         Ok(StateChange::Snapshot(key.clone(), Some(state)))
     }
 
-    /// Reads the state for a leader. The first read of a new leader is a record, because it fences older leaders.
+    /// Reads the state for a leader. The first read by a new leader writes a record, which fences older leaders.
     ///
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`.

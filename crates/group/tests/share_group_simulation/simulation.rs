@@ -375,7 +375,7 @@ impl Simulation {
         !given.is_empty()
     }
 
-    /// Acknowledges some adjacent records that the member believes to hold.
+    /// Acknowledges some adjacent records that the member believes it holds.
     fn acknowledge(&mut self, index: usize) {
         let places: Vec<PartitionKey> = self.clients[index].held.keys().copied().collect();
         if places.is_empty() {

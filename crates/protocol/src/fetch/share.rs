@@ -9,7 +9,7 @@ use kafka_protocol::messages::ShareFetchResponse;
 use kafka_protocol::messages::share_fetch_response::{PartitionData, ShareFetchableTopicResponse};
 
 const MESSAGE: &str = "ShareFetchResponse";
-/// Codec version for the nested structs, which have not changed since.
+/// Codec version for the nested structs, which are the same in later versions.
 const PARTS: i16 = 1;
 /// Capacity reserved for the header and for each partition. It fits most of them, so the buffer rarely grows.
 const FIXED_BYTES: usize = 64;

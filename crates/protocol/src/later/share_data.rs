@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// First version with the new fields.
 const TELLS_MORE: i16 = 2;
-/// Codec version for the nested structs, which have not changed since.
+/// Codec version for the nested structs, which are the same in later versions.
 const PARTS: i16 = 1;
 
 /// ShareFetch request with the fields of version 2.

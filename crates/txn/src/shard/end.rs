@@ -80,7 +80,7 @@ impl Entry {
             && is_exhausted(epoch)
             && epoch.0 < i16::MAX
             && current == ProducerEpoch::FIRST;
-        // No client ever receives the largest epoch. Without a next producer id it means that this client was fenced.
+        // No client ever receives the largest epoch. If the state has that epoch and no next producer id, this client was fenced.
         let is_told = current.0 < i16::MAX || self.transaction.next_producer != ProducerId::NONE;
         let is_bumped = epoch.0 < i16::MAX && current == epoch.next() && is_told;
         if self.transaction.producer != producer && !is_rotated {

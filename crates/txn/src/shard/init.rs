@@ -51,8 +51,8 @@ impl Shard {
         self.init(request, waiter, now)
     }
 
-    /// Aborts the open transaction of `id` with a new epoch, which fences the producer under every
-    /// `transaction.version`. The producer can request the epoch after its own and continue. `waiter` is told to retry.
+    /// Aborts the open transaction of `id` with a new epoch, which fences the producer under every `transaction.version`.
+    /// The producer can continue by initializing again with its old epoch. `waiter` is told to retry.
     pub(super) fn fence(&mut self, id: &Arc<str>, waiter: Option<Waiter>, now: Now) -> Effects {
         let Some(entry) = self.entries.get(id) else { return Effects::default() };
         let next = entry.transaction.prepared(Outcome::Abort, Version::Bumping, now.wall, None);

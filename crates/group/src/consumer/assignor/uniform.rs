@@ -19,7 +19,7 @@ pub(super) fn assign(question: &Question<'_>, assigned: &mut BTreeMap<Arc<str>, 
     }
 }
 
-/// All members subscribe to the same topics: each gets an equal share, and the first ones get one more.
+/// Assigns for members with identical subscriptions: each gets an equal share, and the first members get the remainder.
 fn assign_alike(question: &Question<'_>, topics: &BTreeSet<TopicId>, assigned: &mut BTreeMap<Arc<str>, Partitions>) {
     let mut free: BTreeSet<One> = question
         .topics
@@ -136,7 +136,7 @@ impl<'a> Heterogeneous<'a> {
         members.min_by_key(|(member, load)| (*load, *member))
     }
 
-    /// Moves partitions to members that have at least two fewer. Returns whether any was moved.
+    /// Moves partitions to members that have at least two partitions fewer than the current owner. Returns whether any was moved.
     fn even_out(&mut self) -> bool {
         let mut moved = false;
         for one in self.owners.keys().copied().collect::<Vec<_>>() {
