@@ -25,7 +25,10 @@ impl Cluster {
     /// Lets nodes join until there are `size`, and waits until all replicas are in sync.
     pub fn grow(&mut self, size: usize, settings: &[&str]) {
         let join = format!("cluster.join={}", self.nodes[0].cluster);
-        let settings: Vec<&str> = settings.iter().copied().chain([join.as_str()]).collect();
+        let data = self.nodes[0].data().display().to_string();
+        let token = self.nodes[0].ok(&["cluster", "join-token", "--data-dir", &data]);
+        let token = format!("cluster.join.token={}", token.trim());
+        let settings: Vec<&str> = settings.iter().copied().chain([join.as_str(), token.as_str()]).collect();
         while self.nodes.len() < size {
             self.nodes.push(Node::start(&settings));
         }

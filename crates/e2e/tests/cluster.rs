@@ -91,6 +91,13 @@ fn refusal(args: &[&str]) -> String {
 }
 
 #[test]
+fn a_node_with_users_requires_the_token_on_localhost() {
+    let node = Node::start(&["sasl.users=root:root-password"]);
+    let error = refusal(&["--join", &node.cluster]);
+    assert!(error.contains("it has users") && error.contains("--join-token"), "{error}");
+}
+
+#[test]
 fn a_node_that_can_not_join_says_why() {
     let (one, mut other) = (Node::start(&[]), Node::start(&[]));
     let token = |node: &Node| node.ok(&["cluster", "join-token"]).trim().to_owned();

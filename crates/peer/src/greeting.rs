@@ -161,8 +161,20 @@ impl Session {
     }
 }
 
+/// Conditions of a listener for its clients.
+#[derive(Debug, Clone, Copy)]
+pub struct Conditions {
+    pub needs_tls: bool,
+    /// Whether clients on loopback need the token too.
+    pub needs_token: bool,
+}
+
 /// Reads the greeting of a client and responds. Returns the channel, or the reason for refusing the connection.
-pub async fn receive(stream: &mut Stream, identity: &Identity, needs_tls: bool) -> io::Result<Result<Channel, String>> {
+pub async fn receive(
+    stream: &mut Stream,
+    identity: &Identity,
+    conditions: Conditions,
+) -> io::Result<Result<Channel, String>> {
     let mut greeting = [0; GREETING_BYTES];
     // Kafka and HTTP clients send less than a greeting and wait, so the first bytes are checked alone.
     stream.read_exact(&mut greeting[..4]).await?;
@@ -173,12 +185,12 @@ pub async fn receive(stream: &mut Stream, identity: &Identity, needs_tls: bool) 
         ));
     }
     stream.read_exact(&mut greeting[4..]).await?;
-    if needs_tls && matches!(stream, Stream::Plain(_)) {
+    if conditions.needs_tls && matches!(stream, Stream::Plain(_)) {
         respond(stream, TLS_REQUIRED, &[]).await?;
         return Ok(Err("the client will connect again with TLS".to_owned()));
     }
     let session = Session { exported: exported(stream)?, signed: greeting[..SIGNED_BYTES].to_vec() };
-    match check(&greeting, &session, stream, identity) {
+    match check(&greeting, &session, stream, identity, conditions) {
         Ok((channel, content)) => {
             respond(stream, ACCEPTED, &content).await?;
             Ok(Ok(channel))
@@ -203,6 +215,7 @@ fn check(
     session: &Session,
     stream: &Stream,
     identity: &Identity,
+    conditions: Conditions,
 ) -> Result<(Channel, Vec<u8>), (u8, String)> {
     let mut fields = &greeting[MAGIC.len()..];
     let (version, channel) = (fields.get_u8(), fields.get_u8());
@@ -222,7 +235,7 @@ fn check(
         return Err((JOINING, "this node has not joined a cluster yet".to_owned()));
     };
     let credential = if cluster == ClusterId::ZERO {
-        newcomer(&own, stream).map_err(refused)?
+        newcomer(&own, stream, conditions).map_err(refused)?
     } else if cluster != own.cluster {
         let other = if node == BrokerId::NONE { "the token".to_owned() } else { format!("node {node}") };
         return Err(refused(format!(
@@ -245,8 +258,9 @@ fn check(
 }
 
 /// Returns the secret for a node without a token. Only processes on this machine get it.
-fn newcomer(own: &Token, stream: &Stream) -> Result<[u8; SECRET_BYTES], String> {
+fn newcomer(own: &Token, stream: &Stream, conditions: Conditions) -> Result<[u8; SECRET_BYTES], String> {
     match stream {
+        Stream::Plain(_) if conditions.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token` on a member, and start this node with --join-token".to_owned()),
         Stream::Plain(_) => Ok(*own.secret.bytes()),
         Stream::Tls(_) => Err("beyond localhost a node needs a token to join: run `millstream cluster join-token` on a member, and start this node with --join-token".to_owned()),
     }

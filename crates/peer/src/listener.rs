@@ -40,6 +40,7 @@ pub trait Services: Send + Sync + 'static {
 pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
+    needs_token: bool,
 }
 
 impl Listener {
@@ -49,7 +50,12 @@ impl Listener {
     /// Returns the operating system's error.
     pub async fn bind(address: &str) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
-        Ok(Self { address: socket.local_addr()?, socket })
+        Ok(Self { address: socket.local_addr()?, socket, needs_token: false })
+    }
+
+    /// Refuses nodes without a token also on loopback.
+    pub const fn require_token(&mut self) {
+        self.needs_token = true;
     }
 
     #[must_use]
@@ -63,7 +69,8 @@ impl Listener {
     /// Returns a message if no certificate can be created.
     pub fn serve(self, runtime: &Runtime, identity: Identity, services: Arc<dyn Services>) -> Result<(), String> {
         let tls = if self.address.ip().to_canonical().is_loopback() { None } else { Some(tls::acceptor()?) };
-        let host = Host { identity, services, tls, tasks: runtime.tasks.clone() };
+        let conditions = greeting::Conditions { needs_tls: tls.is_some(), needs_token: self.needs_token };
+        let host = Host { identity, services, tls, conditions, tasks: runtime.tasks.clone() };
         let (clock, socket) = (runtime.clock.clone(), self.socket);
         runtime.tasks.spawn_until_stopped("accept nodes", async move { Arc::new(host).accept(&socket, &*clock).await });
         Ok(())
@@ -74,6 +81,7 @@ struct Host {
     identity: Identity,
     services: Arc<dyn Services>,
     tls: Option<TlsAcceptor>,
+    conditions: greeting::Conditions,
     tasks: Tasks,
 }
 
@@ -111,7 +119,7 @@ impl Host {
             Some(tls) if is_tls(&stream).await? => Stream::Tls(Box::new(tls.accept(stream).await?.into())),
             _ => Stream::Plain(stream),
         };
-        let channel = greeting::receive(&mut stream, &self.identity, self.tls.is_some()).await?;
+        let channel = greeting::receive(&mut stream, &self.identity, self.conditions).await?;
         Ok(channel.map(|channel| (channel, stream)))
     }
 

@@ -37,7 +37,11 @@ impl Links {
     pub async fn open(runtime: &Runtime, settings: &Settings) -> Result<Self, Error> {
         let disk = &*runtime.disk;
         let stored = Credentials::read(disk, &settings.data_dir).await?;
-        let listener = bind(&settings.cluster, stored.listener).await?;
+        let mut listener = bind(&settings.cluster, stored.listener).await?;
+        if settings.http_security.authenticates() {
+            // A member has all rights.
+            listener.require_token();
+        }
         let bound = listener.address();
         let advertised = advertised(runtime, &settings.cluster, bound).await;
         let services = Arc::new(NodeServices::default());

@@ -48,7 +48,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.join.token",
         Text,
         "",
-        "Token for joining a cluster, as printed by `millstream cluster join-token`. Only nodes on other machines need one. Prefer the variable MILLSTREAM_CLUSTER_JOIN_TOKEN. Never logged.",
+        "Token for joining a cluster, as printed by `millstream cluster join-token`. Needed on other machines, and to join a node with users. Prefer the variable MILLSTREAM_CLUSTER_JOIN_TOKEN. Never logged.",
     )
     .secret(),
     ConfigDef::new(
