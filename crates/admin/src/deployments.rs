@@ -5,6 +5,7 @@ use crate::access::Caller;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
 use crate::authorization::Need;
+use crate::cycles::{self, Step};
 use crate::ports::Node;
 use crate::position::TopicPosition;
 use axum::Json;
@@ -83,6 +84,7 @@ impl RouteDescriptions {
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
         described["may_change"] = json!(true);
+        described["warning"] = Value::Null;
         described["status"] = json!({});
         described["history"] = json!([]);
         About::new(format!("Show a {}: its spec, tasks, progress, last error and earlier generations.", self.kind))
@@ -205,6 +207,7 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Va
     );
     described["group"] = json!(key.group());
     described["may_change"] = json!(caller.may_change(&stored));
+    described["warning"] = json!(cycle_warning(node, caller, &status));
     described["status"] = json!(status);
     described["history"] = json!(
         stored
@@ -214,6 +217,13 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Va
             .collect::<Vec<_>>()
     );
     Ok(Json(described))
+}
+
+/// Looks for a cycle through this deployment, among those that the caller may see.
+fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
+    let visible = node.host.deployments().into_iter().filter(|one| caller.sees(one));
+    let all: Vec<Step> = visible.filter_map(|one| node.host.status_one(&one.key)).map(|one| Step::from(&one)).collect();
+    cycles::warning(&Step::from(status), &all)
 }
 
 /// Returns the recent log lines and errors of a deployment.

@@ -15,6 +15,7 @@ mod cluster;
 mod connectors;
 mod console;
 mod cross_site;
+mod cycles;
 mod deployments;
 mod functions;
 mod groups;

@@ -83,7 +83,13 @@ impl Wait {
             let described = client.get(&format!("/v1/{}/{}", deployed.path, segment(deployed.name))).await?;
             let waited = began.elapsed();
             let why = match see(&described, deployed.generation) {
-                ProgressSample::Done => return Ok(None),
+                ProgressSample::Done => {
+                    line.clear();
+                    for warning in warnings(&described) {
+                        eprintln!("{}: warning: {warning}", deployed.name);
+                    }
+                    return Ok(None);
+                }
                 ProgressSample::Failed(error) => {
                     return Err(Error::Node(format!("{} has stopped: {error}", deployed.name)));
                 }
@@ -103,6 +109,15 @@ impl Wait {
             sleep(LOOK).await;
         }
     }
+}
+
+/// Returns what the user should know about a deployment that has caught up.
+fn warnings(described: &Value) -> Vec<String> {
+    let failed = described["records_failed"].as_u64().filter(|count| *count > 0).map(|count| {
+        let last = described["last_error"]["message"].as_str().unwrap_or("none was reported");
+        format!("{count} of its records failed; the last error: {last}")
+    });
+    described["warning"].as_str().map(str::to_owned).into_iter().chain(failed).collect()
 }
 
 /// Derives the progress of generation `generation` from the status that the node reports.
@@ -163,6 +178,13 @@ mod tests {
 
     fn seen(status: &Value) -> ProgressSample {
         see(&json!({"status": status}), &json!(2))
+    }
+
+    #[test]
+    fn cycles_and_failed_records_are_warnings() {
+        assert!(warnings(&json!({"warning": null, "records_failed": 0})).is_empty());
+        let described = json!({"warning": "a cycle", "records_failed": 2, "last_error": {"message": "no amount"}});
+        assert_eq!(warnings(&described), ["a cycle", "2 of its records failed; the last error: no amount"]);
     }
 
     #[test]
