@@ -2,8 +2,10 @@
 //!
 //! The algorithm is KRaft's striped placer. Partitions rotate through the racks and through the brokers of each rack,
 //! so that leaders and replicas are spread evenly. Fenced brokers get replicas only if there are not enough others, and
-//! are never the leader. The home broker gets a replica of every partition and leads it.
+//! are never the leader. The home broker gets a replica of every partition and leads it. Its successor must have all
+//! partitions too, so there is no rotation in a cluster with a home broker and more than three brokers.
 
+use crate::replication::REPLICAS;
 use crate::{Error, Image};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ pub(crate) struct Placer {
     /// Home broker, if it is running.
     home: Option<BrokerId>,
     replication_factor: usize,
+    rotates: bool,
 }
 
 impl Placer {
@@ -50,12 +53,14 @@ impl Placer {
         }
         let fenced = image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
         let home = Some(image.home()).filter(|home| image.is_alive(*home));
-        Ok(Self { alive: racks.into_values().collect(), fenced, home, replication_factor: factor })
+        let rotates = home.is_none() || brokers <= REPLICAS;
+        Ok(Self { alive: racks.into_values().collect(), fenced, home, replication_factor: factor, rotates })
     }
 
     /// Places partitions `first..first + count`. `draw` selects the start.
     pub(crate) fn place(&self, first: i32, count: i32, draw: u64) -> Result<Vec<Placement>, Error> {
-        (first..first.saturating_add(count)).map(|partition| self.place_one(wrapping_start(draw, partition))).collect()
+        let start = |partition: i32| if self.rotates { wrapping_start(draw, partition) } else { 0 };
+        (first..first.saturating_add(count)).map(|partition| self.place_one(start(partition))).collect()
     }
 
     fn place_one(&self, start: usize) -> Result<Placement, Error> {

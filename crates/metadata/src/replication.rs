@@ -5,12 +5,13 @@ use crate::topics::PARTITIONS_MAX;
 use crate::{Decision, Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Replication factor in requests that leave the number of replicas to the cluster: [`automatic_factor`].
 pub const AUTOMATIC: i16 = -1;
 /// Replicas per partition if there are enough brokers.
-const REPLICAS: usize = 3;
+pub(crate) const REPLICAS: usize = 3;
 
 /// Request to add replicas to partitions of topics with an automatic replication factor. The controller sends it to
 /// itself after brokers were added. Returns the number of changed partitions, which is limited per request: repeat it
@@ -24,7 +25,8 @@ pub fn automatic_factor(image: &Image) -> usize {
     image.brokers().count().clamp(1, REPLICAS)
 }
 
-/// Adds replicas to topics whose replication factor is automatic.
+/// Adds replicas to topics whose replication factor is automatic. The home broker gets one even beyond that factor,
+/// because tasks and queries reach only the partitions that it leads.
 ///
 /// # Errors
 /// None. The function returns a `Result` for consistency with the other decisions.
@@ -33,10 +35,13 @@ pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
     let (mut load, mut records, mut count) = (Load::new(image), Vec::new(), 0);
     let election = Election::new(image, image.home());
     let all = image.topics().filter(|topic| !topic.fixed_replication).flat_map(|topic| each(topic));
-    let small = all.filter(|(_, _, now)| now.replicas.len() < factor);
+    let home = Some(image.home()).filter(|home| image.is_alive(*home));
+    let needs_more =
+        |replicas: &[BrokerId]| replicas.len() < factor || home.is_some_and(|home| !replicas.contains(&home));
+    let small = all.filter(|(_, _, now)| needs_more(&now.replicas));
     for (topic, index, now) in small {
         let mut replicas = now.replicas.clone();
-        while replicas.len() < factor && load.add_replica(&mut replicas) {}
+        while needs_more(&replicas) && load.add_replica(&mut replicas) {}
         let change = changes(topic, index, now, election.next(topic, now, replicas, now.isr.clone()));
         count += usize::from(!change.is_empty());
         records.extend(change);
@@ -97,12 +102,13 @@ impl<'a> Load<'a> {
     }
 
     /// Adds a running broker to the replicas of a partition: the home broker first, then one in a new rack, then the one
-    /// with the fewest replicas. Returns whether there was one.
+    /// with the most replicas, so that it can become the home broker. Returns whether there was one.
     fn add_replica(&mut self, replicas: &mut Vec<BrokerId>) -> bool {
         let rack = |broker: BrokerId| self.image.broker(broker).and_then(|broker| broker.rack.as_deref());
         let is_new_rack = |broker: BrokerId| replicas.iter().all(|other| rack(*other) != rack(broker));
         let spare = self.replicas.iter().filter(|(broker, _)| !replicas.contains(broker));
-        let next = spare.min_by_key(|(broker, count)| (**broker != self.image.home(), !is_new_rack(**broker), **count));
+        let next = spare
+            .min_by_key(|(broker, count)| (**broker != self.image.home(), !is_new_rack(**broker), Reverse(**count)));
         let Some(next) = next.map(|(broker, _)| *broker) else { return false };
         replicas.push(next);
         *self.replicas.entry(next).or_default() += 1;

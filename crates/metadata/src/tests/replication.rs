@@ -177,6 +177,33 @@ fn the_home_broker_leads_and_a_failure_moves_the_home() {
 }
 
 #[test]
+fn the_next_home_of_five_brokers_leads_every_partition() {
+    let mut image = cluster(5);
+    topic(&mut image, Layout::Counts { partitions: 9, replication_factor: 3, draw: 4 }, &[]);
+    for id in [1, 2] {
+        stop(&mut image, id);
+        assert!(image.topics().flat_map(|topic| &topic.partitions).all(|one| one.leader == image.home()));
+    }
+}
+
+#[test]
+fn a_home_broker_gets_the_replicas_that_it_lacks() {
+    let mut image = cluster(4);
+    topic(&mut image, Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: 4 }, &[]);
+    for id in [1, 2, 3] {
+        stop(&mut image, id);
+    }
+    restart(&mut image, 3, |_| {});
+    for expected in [1, 0] {
+        let grown = GrowReplicas.decide(&image);
+        assert_eq!(commit(&mut image, grown), expected);
+    }
+    let both = request(&image, &[3, 4]);
+    alter_isr(&mut image, &both).unwrap();
+    assert_eq!((image.home(), seen(&image).0), (BrokerId(4), 4));
+}
+
+#[test]
 fn a_home_broker_that_gets_in_sync_takes_over() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[2, 3, 1]]), &[]);
