@@ -65,9 +65,12 @@ export function process(record: Record, out: Output): void {
   if (record.index === 0) {
     out.keep(1);
     out.row({ topic: 2, key: "k\u00eb", value: "snow \u2603 \ud83d\ude00", headers: [["h", "1"], ["h", null]], timestamp: 5 });
+    out.keep(2);
   } else if (record.index === 1) {
     out.value("caf\u00e9");
-    out.row({ key: null, value: new Uint8Array([104, 105]) });
+    const reused = new Uint8Array([104, 105]);
+    out.row({ key: null, value: reused });
+    reused.fill(0);
     out.value(null);
   } else {
     out.keep(1);
@@ -108,7 +111,7 @@ async fn typescript_is_built_and_says_everything_an_output_can_be() {
     let [kept, first, second, third] =
         [(0, 1, Some("zero \u{e9}")), (1, 0, Some("caf\u{e9}")), (1, 0, Some("hi")), (1, 0, None)]
             .map(|(a, b, c)| written(a, b, c));
-    assert_eq!(report.rows, [kept, routed, first, second, third, failed]);
+    assert_eq!(report.rows, [kept, routed, written(0, 2, Some("zero \u{e9}")), first, second, third, failed]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,11 +20,19 @@ function isContent(value) {
   return typeof value === "string" || value === null || value instanceof Uint8Array;
 }
 
+/** Checks a key or value. Bytes are copied, because the function may change them before the batch is packed. */
 function checked(value) {
   if (!isContent(value)) {
     throw new TypeError(`expected text, bytes (a Uint8Array) or null, got ${value === undefined ? "undefined" : typeof value}`);
   }
-  return value;
+  return value instanceof Uint8Array ? new Uint8Array(value) : value;
+}
+
+function checkedTopic(topic) {
+  if (!Number.isInteger(topic) || topic < 0 || topic > 0xffff) {
+    throw new TypeError(`the topic is ${JSON.stringify(topic)}; expected the index of an output topic, starting at 0`);
+  }
+  return topic;
 }
 
 /** Builds a column of texts and byte strings: end positions, indexes of nulls, and data as a list of byte strings. */
@@ -80,10 +88,15 @@ export class Output {
 
   /** Forwards the record unchanged to the output topic with this index. */
   keep(topic = 0) {
-    this.routed ||= topic !== 0;
+    // The packed batch has one byte for the topic of a kept record. Further topics get rows.
     if (this.kept[this.kept.length - 1] === this.input) {
-      this.keptTopics[this.kept.length - 1] = topic;
+      if (this.keptTopics[this.kept.length - 1] !== topic) {
+        this.row({ topic });
+      }
+    } else if (topic !== 0 && checkedTopic(topic) > 0xff) {
+      this.row({ topic });
     } else {
+      this.routed ||= topic !== 0;
       this.kept.push(this.input);
       this.keptTopics.push(topic);
     }
@@ -92,7 +105,7 @@ export class Output {
   /** Forwards the record with a new value (text, bytes or null) to the first output topic. */
   value(value) {
     if (typeof value !== "string") {
-      checked(value);
+      value = checked(value);
       this.texts = false;
     }
     this.values.push(value);
@@ -107,7 +120,7 @@ export class Output {
   /** Writes a record. Key, value, headers and timestamp are copied from the input if they are omitted. */
   row({ topic = 0, key, value, headers, timestamp }) {
     const own = headers === undefined ? undefined : [...headers].map(([name, content]) => [String(name), checked(content)]);
-    const row = { topic, key: key === undefined ? undefined : checked(key), headers: own, timestamp, inherits: 0 };
+    const row = { topic: checkedTopic(topic), key: key === undefined ? undefined : checked(key), headers: own, timestamp, inherits: 0 };
     row.inherits |= key === undefined ? KEY : 0;
     row.inherits |= value === undefined ? VALUE : 0;
     row.inherits |= own === undefined ? HEADERS : 0;
@@ -213,7 +226,9 @@ class Writer {
     this.words(output.inputs);
     this.shorts(special ? rows.map((row) => row?.topic ?? 0) : []);
     const inherits = special ? rows.map((row) => row?.inherits ?? VALUE_ONLY) : [];
-    this.bytes.set(inherits, this.section(inherits.length));
+    // A new section can replace `this.bytes`.
+    const start = this.section(inherits.length);
+    this.bytes.set(inherits, start);
     const timed = special && rows.some((row) => row?.timestamp !== undefined);
     this.longs(timed ? rows.map((row) => BigInt(row?.timestamp ?? 0)) : []);
     const keyed = special && rows.some((row) => row?.key !== undefined);

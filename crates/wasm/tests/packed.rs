@@ -119,6 +119,19 @@ fn packed_by_guest(records: usize, deeds: &[GuestAction]) -> Vec<u8> {
     out.pack().to_vec()
 }
 
+#[test]
+fn a_record_that_is_kept_for_two_topics_goes_to_both() {
+    let packed = |second: fn(&mut Guest)| {
+        let mut out = Guest::new();
+        out.clear(1);
+        out.begin(0);
+        out.keep();
+        second(&mut out);
+        out.pack().to_vec()
+    };
+    assert_eq!(packed(|out| out.keep_to(1)), packed(|out| out.row().topic(1).send()));
+}
+
 /// Computes the expected result without the packed format.
 fn expected(records: &[Plain], deeds: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
     let mut outputs: Vec<Output> = (0..3).map(|topic| Output { topic, ..Output::default() }).collect();

@@ -124,13 +124,19 @@ impl Output {
 
     /// Forwards the record unchanged to the first output topic.
     pub fn keep(&mut self) {
-        self.any_kept = true;
-        self.keep[self.input / 8] |= 1 << (self.input % 8);
+        self.keep_to(0);
     }
 
     /// Forwards the record unchanged to the output topic with this index, starting at 0.
     pub fn keep_to(&mut self, topic: u8) {
-        self.keep();
+        let bit = 1 << (self.input % 8);
+        if self.keep[self.input / 8] & bit != 0 && self.keep_topics[self.input] != topic {
+            // The packed batch has one topic for a kept record. Further topics get rows.
+            self.row().topic(u16::from(topic)).send();
+            return;
+        }
+        self.any_kept = true;
+        self.keep[self.input / 8] |= bit;
         self.any_routed |= topic != 0;
         self.keep_topics[self.input] = topic;
     }
