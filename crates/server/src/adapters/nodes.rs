@@ -34,7 +34,18 @@ fn row(image: &Image, quorum: &QuorumState, broker: &millstream_metadata::Broker
         partitions: partitions().filter(|one| one.leader == id).count(),
         replicas: replicas().count(),
         out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count(),
-        at_risk: if broker.fenced { String::new() } else { at_risk(image, quorum, id) },
+        at_risk: if broker.fenced { awaited(image, id) } else { at_risk(image, quorum, id) },
+    }
+}
+
+/// Describes the partitions that have no leader until this fenced node returns.
+fn awaited(image: &Image, node: BrokerId) -> String {
+    let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
+    match partitions.filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node)).count() {
+        0 => String::new(),
+        count => format!(
+            "{count} partitions are offline now: start this node, or accept a possible loss with unclean.leader.election.enable=true"
+        ),
     }
 }
 
