@@ -97,7 +97,7 @@ pub async fn run(node: &Node, client: &Client, produce: &Produce) -> Result<(), 
         }
     }
     sender.send().await?;
-    let Sender { appended, failed, has_misfit, .. } = sender;
+    let Sender { appended, failed, has_misfit, has_unknown, .. } = sender;
     say(
         node.output,
         &format!("{}: {} appended", produce.name, counted(appended)),
@@ -106,6 +106,10 @@ pub async fn run(node: &Node, client: &Client, produce: &Produce) -> Result<(), 
     let hint = if has_misfit { "; --raw writes values without the schema" } else { "" };
     match failed {
         0 => Ok(()),
+        _ if has_unknown => Err(Error::Node(format!(
+            "{} not acknowledged; those with an unknown outcome may still appear, so sending them again can duplicate them",
+            counted(failed)
+        ))),
         _ => Err(Error::Node(format!("{} not appended, for the reasons above{hint}", counted(failed)))),
     }
 }

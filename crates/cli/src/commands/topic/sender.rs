@@ -28,6 +28,8 @@ pub struct Sender<'a> {
     pub failed: usize,
     /// Set when a record failed because of its schema.
     pub has_misfit: bool,
+    /// Whether a failed record may be in the log nevertheless.
+    pub has_unknown: bool,
 }
 
 #[derive(Serialize)]
@@ -52,7 +54,19 @@ struct Failed {
 impl<'a> Sender<'a> {
     pub fn new(client: &'a Client, path: String, schema: Option<&'static str>, files: &'a [PathBuf]) -> Self {
         let (pending, places) = (Vec::new(), Vec::new());
-        Self { client, path, schema, files, pending, places, bytes: 0, appended: 0, failed: 0, has_misfit: false }
+        Self {
+            client,
+            path,
+            schema,
+            files,
+            pending,
+            places,
+            bytes: 0,
+            appended: 0,
+            failed: 0,
+            has_misfit: false,
+            has_unknown: false,
+        }
     }
 
     pub fn has_pending(&self) -> bool {
@@ -105,6 +119,7 @@ impl<'a> Sender<'a> {
     pub fn fail(&mut self, place: usize, reason: &str) {
         self.failed += 1;
         self.has_misfit |= reason.contains("does not fit its schema");
+        self.has_unknown |= reason.contains("the outcome is unknown");
         eprintln!("{}: {reason}", self.place(place));
     }
 }
