@@ -6,7 +6,7 @@ use crate::settings::SourceSettings;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ORIGIN, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -169,7 +169,14 @@ fn stopping() -> Refusal {
 }
 
 fn authorize(shared: &Shared, headers: &HeaderMap) -> Result<(), Refusal> {
-    let Some(token) = &shared.settings.bearer_token else { return Ok(()) };
+    let Some(token) = &shared.settings.bearer_token else {
+        // Browsers send this header, and let any web page post to localhost.
+        if headers.contains_key(ORIGIN) {
+            let message = "the request has an Origin header, as from a web page: set a `bearer_token` and send it";
+            return Err((StatusCode::FORBIDDEN, message.to_owned()));
+        }
+        return Ok(());
+    };
     let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
     if given.is_some_and(|given| same(given, token.as_bytes())) {
         return Ok(());

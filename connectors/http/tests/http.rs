@@ -136,6 +136,14 @@ async fn many_requests_at_once_are_each_answered_for_their_own_events() {
 }
 
 #[tokio::test]
+async fn a_web_page_can_not_post_without_a_token() {
+    let node = Node::new();
+    let address = node.listen(json!({})).await;
+    let request = Client::new().post(format!("http://{address}/t")).header("origin", "http://other.example");
+    assert_eq!(request.body("1").send().await.unwrap().status().as_u16(), 403);
+}
+
+#[tokio::test]
 async fn requests_that_can_not_be_taken_are_told_why() {
     let node = Node::new();
     let address = node.listen(json!({"body_bytes_max": 100, "bearer_token": "${env:MILLSTREAM_SECRET_TOKEN}"})).await;
