@@ -80,7 +80,10 @@ impl Handle {
                 () = clock.sleep(left) => return Err(Error::NoLeader { waited: limit }),
             };
             let outcome = match place {
-                ControllerLocation::Here => self.decide(|image| command.decide(image)).await,
+                ControllerLocation::Here => {
+                    self.wait_for_fencing_before_registration().await;
+                    self.decide(|image| command.decide(image)).await
+                }
                 ControllerLocation::At(address) => self.forward(&address, command.clone(), limit).await,
             };
             match outcome {

@@ -84,6 +84,24 @@ impl Handle {
         self.image().brokers().filter(|broker| broker.id != self.node_id() && !broker.fenced).cloned().collect()
     }
 
+    /// Delays the registration of a restarted controller until each other broker has sent a heartbeat or is fenced.
+    /// A registration leaves the in-sync replicas. After all nodes were killed, a node that never returns would otherwise
+    /// be the last in-sync replica, and its partitions would stay offline.
+    pub(crate) async fn wait_for_fencing_before_registration(&self) {
+        let shared = self.shared();
+        let is_registered = shared.broker_epoch.borrow().is_some();
+        if is_registered || shared.lost_writes || self.member_count() < 2 {
+            return;
+        }
+        let (clock, timeout) = (&shared.runtime.clock, shared.config.session_timeout);
+        let deadline = clock.elapsed() + timeout * 2;
+        let is_alive = |broker: &Arc<Broker>| shared.sessions.lock().is_alive(broker.id, clock.elapsed(), timeout);
+        let is_settled = || self.leading_now().is_some() && self.active_others().iter().all(is_alive);
+        while !is_settled() && clock.elapsed() < deadline {
+            clock.sleep(TICK).await;
+        }
+    }
+
     async fn fence_the_dead(&self) {
         let Some(term) = self.leading_now() else { return };
         let shared = self.shared();

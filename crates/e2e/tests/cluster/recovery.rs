@@ -138,3 +138,22 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     });
     until_records(home, 3);
 }
+
+#[test]
+fn two_nodes_continue_after_all_three_were_killed() {
+    let mut cluster = node_with_a_record(&[]);
+    let join = format!("cluster.join={}", cluster.nodes[0].cluster);
+    for _ in 0..2 {
+        cluster.nodes.push(Node::start(&[&join, &format!("cluster.listener={}", reserved_address())]));
+    }
+    cluster.until_in_sync(3);
+    // All nodes stop in one step, so that none of them notices the end of another.
+    run_program(Command::new("kill").arg("-STOP").args(cluster.nodes.iter().map(|node| node.pid().to_string())), "");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    std::thread::scope(|scope| {
+        for node in &mut cluster.nodes[1..] {
+            scope.spawn(|| node.restart());
+        }
+    });
+    until_records(&cluster.nodes[1], 1);
+}
