@@ -6,7 +6,7 @@ use crate::folders::ReplicaLocation;
 use crate::follow::{self, PartitionOperation};
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
-use crate::{folder_scan, moving, upkeep};
+use crate::{folder_scan, log_dir_moves, upkeep};
 use millstream_runtime::Runtime;
 use millstream_storage::{Error as LogError, Recovery, probe_folder};
 use millstream_types::TopicPartition;
@@ -123,7 +123,7 @@ pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Opt
         return None;
     }
     // Replicas that were moving from or to this folder may be in either folder.
-    let mut replicas = moving::resolve(shared, false).await;
+    let mut replicas = log_dir_moves::resolve(shared, false).await;
     replicas.retain(|id| shared.folders.place(*id) != Some(ReplicaLocation::In(folder.place)));
     replicas.extend(shared.folders.replicas_in(folder));
     let mut work = Vec::new();

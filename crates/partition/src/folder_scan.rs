@@ -7,7 +7,7 @@ use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
-use crate::{high_watermarks, moving};
+use crate::{high_watermarks, log_dir_moves};
 use millstream_metadata::Image;
 use millstream_runtime::EntryKind;
 use millstream_storage::{folder_name, parse_folder_name, parse_future_folder_name, remove_deleted, topic_of};
@@ -42,7 +42,7 @@ pub(crate) async fn begin(shared: &Arc<Shared>, image: &Image, folder: &Arc<Fold
 async fn look(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
     let path = &folder.path;
     let entries = shared.runtime.disk.read_dir(path).await.map_err(|error| Error::io(path, error))?;
-    let spared = moving::note(shared, image, (folder, &entries)).await?;
+    let spared = log_dir_moves::note(shared, image, (folder, &entries)).await?;
     remove_deleted(&shared.runtime, path, &spared)
         .await
         .map_err(|error| Error::Storage { name: path.display().to_string().into(), source: Arc::new(error) })?;

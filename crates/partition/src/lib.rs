@@ -23,9 +23,9 @@ mod follower;
 mod handle;
 mod high_watermarks;
 mod leader;
+mod log_dir_moves;
 mod lost_records;
 mod meter;
-mod moving;
 mod partition;
 mod port;
 mod producer_checkpoint;
@@ -52,9 +52,9 @@ pub use handle::PartitionHandle;
 pub use leader::changes::ChangedPartitions;
 pub use leader::status::FollowerStatus;
 pub use leader::{FollowerFetch, FollowerRead};
+pub use log_dir_moves::MovingReplica;
 pub use meter::Meter;
 pub use millstream_storage::AbortedTxn;
-pub use moving::MovingReplica;
 pub use port::{
     ClusterPorts, Controller, FetchPosition, IsrChange, IsrRefused, LeaderSession, Leaders, ReplicaFetch,
     ReplicaFetched, ReplicaRecords, ReplicaRefused,

@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::follow::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, folder_health, folder_scan, moving, upkeep, writer};
+use crate::{Error, Meter, PartitionHandle, folder_health, folder_scan, log_dir_moves, upkeep, writer};
 use millstream_metadata::{Image, Topic};
 use millstream_replica::{Assignment, Change};
 use millstream_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -64,7 +64,7 @@ impl Roles {
             image.topic(id.topic).is_some_and(|topic| is_ours(&shared.config, topic, id.partition))
         };
         shared.folders.retain(is_known);
-        moving::resolve(shared, true).await;
+        log_dir_moves::resolve(shared, true).await;
         shared.folders.report();
         Ok(())
     }

@@ -7,12 +7,12 @@ use crate::folder::Folder;
 use crate::follower::Fetchers;
 use crate::leader::isr_changes::{self, IsrChanges};
 use crate::leader::status;
-use crate::moving::Moves;
+use crate::log_dir_moves::Moves;
 use crate::roles::{PendingLogChanges, Roles};
 use crate::scrub::Scrubber;
 use crate::{
-    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, lost_records, meter, moving,
-    reopen, roles, scrub, upkeep,
+    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, log_dir_moves, lost_records,
+    meter, reopen, roles, scrub, upkeep,
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
@@ -133,7 +133,7 @@ impl Partitions {
         let mut roles = Roles::new(shared.clone());
         roles.begin().await?;
         roles.open_all().await;
-        moving::begin_anew(&shared);
+        log_dir_moves::begin_anew(&shared);
         shared.tasks.spawn("roles follow the image", roles.run());
         shared.tasks.spawn("logs follow the image", roles::run_log_changes(shared.clone()));
         upkeep::spawn(&shared);

@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Files of the package: source path in the repository, installed path, mode.
-const FILES: [(&str, &str, u32); 9] = [
+const FILES: [(&str, &str, u32); 11] = [
     ("packaging/millstream.service", "lib/systemd/system/millstream.service", 0o644),
     ("packaging/millstream.toml", "etc/millstream/millstream.toml", 0o644),
     ("README.md", "usr/share/doc/millstream/README.md", 0o644),
     ("CHANGELOG.md", "usr/share/doc/millstream/CHANGELOG.md", 0o644),
     ("LICENSE", "usr/share/doc/millstream/copyright", 0o644),
     ("docs/security.md", "usr/share/doc/millstream/security.md", 0o644),
+    ("docs/http-security.md", "usr/share/doc/millstream/http-security.md", 0o644),
+    ("docs/sql.md", "usr/share/doc/millstream/sql.md", 0o644),
     ("docs/operating.md", "usr/share/doc/millstream/operating.md", 0o644),
     ("docs/monitoring/alerts.yml", "usr/share/doc/millstream/monitoring/alerts.yml", 0o644),
     ("docs/monitoring/grafana-dashboard.json", "usr/share/doc/millstream/monitoring/grafana-dashboard.json", 0o644),
