@@ -1,8 +1,8 @@
-//! A broker that does nothing: it answers what measure.py's probe and Kafka's Java producer send, as fast as sockets go. What they measure over
-//! it is themselves, the machine's wake-ups and its loopback. Given a folder, it also writes what is produced there, a file for each partition:
-//! that is the least that a broker has to do.
+//! A broker that does nothing: it answers what measure.py's probe and Kafka's Java producer send, as fast as sockets go. A run against it
+//! measures only the client, thread wake-ups and loopback. With FOLDER, it writes the produced batches to one file per partition,
+//! which is the minimum work of a broker.
 //!
-//! `null_server PORT [FOLDER]` listens on 127.0.0.1. Requests: ApiVersions (to a newer one it tells its own, as brokers do), Metadata 4,
+//! `null_server PORT [FOLDER]` listens on 127.0.0.1. Requests: ApiVersions 0 (newer versions get an error with the supported versions), Metadata 4,
 //! CreateTopics 4, InitProducerId 0, Produce 7, Fetch 4 of a topic's only partition.
 
 use std::fs::File;
@@ -19,21 +19,21 @@ const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
 const CREATE_TOPICS: i16 = 19;
 const INIT_PRODUCER_ID: i16 = 22;
-/// What is answered, each in one version.
+/// Supported API keys, each with its only supported version.
 const APIS: [(i16, i16); 6] =
     [(PRODUCE, 7), (FETCH, 4), (METADATA, 4), (API_VERSIONS, 0), (CREATE_TOPICS, 4), (INIT_PRODUCER_ID, 0)];
 const UNSUPPORTED_VERSION: i16 = 35;
-/// More than the largest request of a producer, with what has come of the next ones.
+/// Size of the read buffer. It holds a producer's largest request and the start of the following requests.
 const BUFFER_BYTES: usize = 8 << 20;
 
-/// What was produced to a topic of one partition, one batch an offset, and who waits for the next.
+/// Batches of a single-partition topic, indexed by offset, and a condition variable for waiting fetches.
 #[derive(Default)]
 struct Produced {
     batches: Mutex<Vec<Vec<u8>>>,
     more: Condvar,
     /// Partitions of the topic that was made last.
     partitions: AtomicI32,
-    /// Where records are written, and the files of that topic's partitions.
+    /// Folder for the records. `files` has one file per partition of the newest topic.
     folder: Option<PathBuf>,
     files: Mutex<Vec<File>>,
 }
@@ -103,7 +103,7 @@ fn producer_id() -> Vec<u8> {
 fn metadata(body: &mut Fields<'_>, port: u16, partitions: i32) -> Vec<u8> {
     let topics: Vec<&[u8]> = (0..body.i32()).map(|_| body.text()).collect();
     let mut out = Vec::new();
-    // No throttling; one broker, 1.
+    // Throttle time 0, and one broker with id 1.
     put_i32s(&mut out, &[0, 1, 1]);
     put_text(&mut out, b"127.0.0.1");
     put_i32s(&mut out, &[i32::from(port)]);
@@ -118,7 +118,7 @@ fn metadata(body: &mut Fields<'_>, port: u16, partitions: i32) -> Vec<u8> {
         put_i32s(&mut out, &[partitions]);
         for partition in 0..partitions {
             out.extend(0i16.to_be_bytes());
-            // Its leader, only replica and only one in sync is 1.
+            // Broker 1 is the leader, the only replica and the only member of the ISR.
             put_i32s(&mut out, &[partition, 1, 1, 1, 1, 1]);
         }
     }
@@ -208,7 +208,7 @@ fn serve(mut stream: TcpStream, port: u16, kept: &Produced) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (mut buffer, mut filled) = (vec![0; BUFFER_BYTES], 0);
     loop {
-        // One read brings a request, as it mostly does to a broker.
+        // One read usually returns a whole request, as in a real broker.
         while filled < 4 || filled < 4 + Fields(&buffer).i32() as usize {
             match stream.read(&mut buffer[filled..])? {
                 0 => return Ok(()),

@@ -2,8 +2,8 @@
 //!
 //! The algorithm is KRaft's striped placer. Partitions rotate through the racks and through the brokers of each rack,
 //! so that leaders and replicas are spread evenly. Fenced brokers get replicas only if there are not enough others, and
-//! are never the leader. The home broker gets a replica of every partition and leads it. Its successor must have all
-//! partitions too, so there is no rotation in a cluster with a home broker and more than three brokers.
+//! are never the leader. The home broker gets a replica of every partition and leads it. The next home broker also needs
+//! every partition, so placement does not rotate if the cluster has a home broker and more than three brokers.
 
 use crate::replication::REPLICAS;
 use crate::{Error, Image};

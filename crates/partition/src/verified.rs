@@ -72,7 +72,7 @@ impl Partition {
         new > 0
     }
 
-    /// Checks the batches of a read from `from` after one of them was found to be damaged. New damage is logged and
+    /// Checks the batches starting at offset `from` after a reader found a damaged one. New damage is logged and
     /// counted.
     pub(crate) async fn find_damage(&self, from: Offset, max_bytes: usize) -> Result<(), LogError> {
         let found = self.log.check_near(from, max_bytes).await?;

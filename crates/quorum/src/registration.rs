@@ -71,8 +71,8 @@ impl Handle {
             directory: self.directory_id(),
             listeners: shared.config.listeners.clone(),
             rack: shared.config.rack.clone(),
-            // The controller overwrites this field. For its own node, the lock on the data folder proves that no other process of this
-            // node is alive.
+            // The controller overwrites this field. If this node is the controller, `false` is correct: the lock on
+            // the data folder proves that no other process of this node is alive.
             predecessor_alive: false,
             // A single node has no other replica to copy the missing records from.
             lost_writes: shared.lost_writes && (waits || self.image().brokers().nth(1).is_some()),

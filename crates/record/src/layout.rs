@@ -1,4 +1,4 @@
-//! Field positions of a record batch v2. Stored and sent: never renumber.
+//! Field positions of a record batch v2. They are part of the disk and wire formats, so never change them.
 //!
 //! ```text
 //! 0            8        12            16      17    21           23                27              35             43
@@ -38,7 +38,7 @@ pub const APPEND_TIME_BIT: u16 = 1 << 3;
 pub const TRANSACTIONAL_BIT: u16 = 1 << 4;
 pub const CONTROL_BIT: u16 = 1 << 5;
 pub const DELETE_HORIZON_BIT: u16 = 1 << 6;
-/// All defined attribute bits. Like Kafka, a rewritten header has no others.
+/// All defined attribute bits. Rewriting a header clears all other bits, as in Kafka.
 pub const DEFINED_BITS: u16 = (1 << 7) - 1;
 
 /// Returns the `N` bytes at `position`, or zeros if the buffer is too short. Callers check the length of the header

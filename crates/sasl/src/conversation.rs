@@ -84,6 +84,7 @@ pub struct Conversation {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::large_enum_variant, reason = "a connection has one stage, which is never in a collection")]
 enum Stage {
     /// No authentication is in progress.
     #[default]

@@ -125,7 +125,6 @@ pub struct StatefulPlan {
     /// too. Otherwise the task fails, because the inputs may no longer have the records to compute the state again.
     pub definition: String,
     /// Creates an operator without state.
-    #[expect(clippy::type_complexity, reason = "a factory is a function, and this is its type")]
     pub operator: Box<dyn Fn() -> Result<Box<dyn StatefulOperator>, Error> + Send + Sync>,
 }
 

@@ -59,7 +59,7 @@ fn the_first_request_acknowledges_nothing_and_the_last_is_given_nothing() {
     assert_eq!(sessions.fetch(&member("b"), first, CONNECTION), Err(Refused::AcknowledgesFirst));
     assert_eq!(sessions.fetch(&member("b"), request(-1, &[]), CONNECTION), Err(Refused::NotFound));
     let last = sessions.fetch(&member("a"), request(-1, &[0]), CONNECTION).unwrap();
-    assert_eq!((last.ends, indexes(&last)), (true, vec![]), "whatever it asks for");
+    assert_eq!((last.ends, indexes(&last)), (true, vec![]), "the final request fetches no partitions");
     assert_eq!((sessions.end(&member("a")), sessions.end(&member("a"))), (Some(()), None));
 }
 
@@ -68,7 +68,7 @@ fn there_are_so_many_sessions_and_no_more() {
     let mut sessions = begun(&[0]);
     assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok());
     assert_eq!(sessions.fetch(&member("c"), request(0, &[0]), CONNECTION), Err(Refused::TooMany));
-    assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok(), "in place of its own");
+    assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok(), "b replaces its session");
     assert_eq!(sessions.disconnected(CONNECTION), [member("a")]);
     assert!(sessions.fetch(&member("c"), request(0, &[0]), CONNECTION).is_ok());
 }

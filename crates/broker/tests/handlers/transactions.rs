@@ -59,7 +59,7 @@ impl Node {
                 if code == 0 {
                     break;
                 }
-                assert_eq!(code, E::CoordinatorNotAvailable.code(), "{key}: it is taken over after a restart");
+                assert_eq!(code, E::CoordinatorNotAvailable.code(), "{key}: only this error is retried");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
@@ -208,7 +208,7 @@ async fn records_and_offsets_of_a_transaction_count_together_or_not_at_all() {
         let next = node.end(me, 5, commits).await.unwrap();
         assert_eq!(node.end(me, 5, commits).await, Ok(next), "the same request again");
         assert_eq!((next.id, next.epoch), (me.id, me.epoch + 1));
-        assert_ne!(node.write(me, PRODUCE_BUMPING, (0, 1), "late").await, 0, "a late record hits no later transaction");
+        assert_ne!(node.write(me, PRODUCE_BUMPING, (0, 1), "late").await, 0, "a late record must be rejected");
         node.settled().await;
         me = next;
     }
@@ -224,7 +224,7 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     node.topic("t", 2, &[]).await;
     let me = node.init(None).await.unwrap();
     assert_eq!(node.write(me, PRODUCE_CLASSIC, (0, 0), "x").await, E::TransactionAbortable.code(), "not added");
-    assert_eq!(node.write(me, 9, (0, 0), "x").await, E::InvalidTxnState.code(), "as an older client knows it");
+    assert_eq!(node.write(me, 9, (0, 0), "x").await, E::InvalidTxnState.code(), "error code for old clients");
     let me = node.init(Some(me)).await.unwrap();
     let add = |topics: &[(&str, i32)]| {
         let topics = topics.iter().map(|(name, partition)| {
@@ -249,19 +249,19 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
         .with_producer_epoch(me.epoch)
         .with_group_id(GroupId(GROUP.into()));
     assert_eq!(node.commit_offset(me, 4, 7).await, E::TransactionAbortable.code(), "the group was not added");
-    assert_eq!(node.commit_offset(me, 3, 7).await, E::InvalidTxnState.code(), "as an older client knows it");
+    assert_eq!(node.commit_offset(me, 3, 7).await, E::InvalidTxnState.code(), "error code for old clients");
     let nobody = TransactionalId::default;
-    assert_eq!(node.commit_offset_of(nobody(), me, 3, 6).await, E::InvalidRequest.code(), "nobody can be asked");
+    assert_eq!(node.commit_offset_of(nobody(), me, 3, 6).await, E::InvalidRequest.code(), "no transactional id");
     assert_eq!(node.ask(3, &offsets).await.error_code, 0);
     assert_eq!(node.commit_offset(me, 3, 6).await, 0);
-    assert_eq!(node.commit_offset_of(nobody(), me, 3, 7).await, 0, "nobody has to be asked any more");
+    assert_eq!(node.commit_offset_of(nobody(), me, 3, 7).await, 0, "the transaction is already verified");
     assert_eq!(node.end(me, 4, true).await, Ok(me), "the epoch stays");
     node.settled().await;
     assert_eq!((node.committed(0).await, node.offset().await), (vec!["x".to_owned()], (7, 0)));
     let (old, strange) =
         (ProducerIdentity { epoch: me.epoch - 1, ..me }, TransactionalId(StrBytes::from_static_str("another")));
     let code = node.commit_offset_of(strange.clone(), old, 3, 8).await;
-    assert_eq!(code, E::InvalidProducerEpoch.code(), "an epoch that is over is told before whose id it is");
+    assert_eq!(code, E::InvalidProducerEpoch.code(), "the epoch is checked before the transactional id");
     assert_eq!(node.commit_offset_of(strange, me, 3, 8).await, E::InvalidProducerIdMapping.code());
 }
 
@@ -274,7 +274,7 @@ async fn a_new_instance_fences_the_old_one() {
     let new = node.init(None).await.unwrap();
     assert_eq!(node.write(old, PRODUCE_BUMPING, (0, 1), "old").await, E::InvalidProducerEpoch.code());
     assert_eq!(node.end(old, 5, true).await, Err(E::ProducerFenced.code()));
-    assert_eq!(node.end(old, 1, true).await, Err(E::InvalidProducerEpoch.code()), "as an older client knows it");
+    assert_eq!(node.end(old, 1, true).await, Err(E::InvalidProducerEpoch.code()), "error code for old clients");
     assert_eq!(node.write(new, PRODUCE_BUMPING, (0, 0), "new").await, 0);
     node.end(new, 5, true).await.unwrap();
     node.settled().await;

@@ -34,7 +34,7 @@ pub struct Acl {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create an ACL for each operation and resource. After the cluster's first role or ACL, clients that have neither are refused.
+    /// Create an ACL for each operation and resource. Once any role or ACL exists, the cluster refuses clients without a role or an ACL.
     #[command(after_help = "Example:\n  millstream acl create billing --operation read --topic orders --group billing")]
     Create(Entries),
     /// List the ACLs.

@@ -63,9 +63,9 @@ impl Driver {
     pub fn end(mut self) -> Sent {
         self.stdin = None;
         loop {
-            let line = self.lines.recv_timeout(PATIENCE).expect("the driver ends with what it saw");
+            let line = self.lines.recv_timeout(PATIENCE).expect("the driver prints its results");
             let Some(done) = line["done"].as_array() else { continue };
-            assert_eq!(line["errors"], serde_json::json!([]), "no record may fail: it is tried until it is answered");
+            assert_eq!(line["errors"], serde_json::json!([]), "no record may fail, because the producer retries");
             let one = |ack: &Value| (ack[0].as_u64().unwrap(), ack[1].as_i64().unwrap(), ack[2].as_i64().unwrap());
             let sent = Sent { count: line["sent"].as_u64().unwrap(), acked: done.iter().map(one).collect() };
             assert_eq!(sent.acked.len() as u64, sent.count, "every record is acknowledged in the end");

@@ -74,7 +74,7 @@ pub fn assert_files_pass(ours: &Path, theirs: &Path) {
     let [dumped, wanted] =
         [&ours_folder, &theirs_folder].map(|folder| dump(folder, &["log", "index", "timeindex"], &options));
     assert_eq!(batches(&dumped), batches(&wanted));
-    assert!(batches(&dumped).iter().any(|batch| batch.contains(" 0 ") && batch.contains("true false")), "an empty one");
+    assert!(batches(&dumped).iter().any(|batch| batch.contains(" 0 ") && batch.contains("true false")), "empty batch");
     for complaint in ["Mismatches", "isvalid: false", "not monotonically", "timestamp mismatch", "Found"] {
         assert!(!dumped.contains(complaint), "the dump tool complains:\n{}", complaints(&dumped, complaint));
     }

@@ -4,7 +4,7 @@
 //! The commands use the default ports (9092, 9080, 5432, 9000). To avoid conflicts with other programs, they run in their own
 //! network namespace, since other ports would change the printed output. Commands that install or build (`function
 //! build`) run outside the namespace, because they may need to download. `kafka-console-consumer` is replaced by the
-//! Java class that Apache's script starts, and `moto_server` by the installation for the other tests.
+//! Java class that Apache's script starts, and `moto_server` is the copy that the other tests use.
 //!
 //! Each command runs once, immediately after the previous one has returned, as if the whole block was pasted.
 
@@ -137,7 +137,7 @@ impl Tour {
         }
         if let Some(mut node) = self.node.take() {
             assert!(Command::new("kill").args(["-INT", &node.id().to_string()]).status().unwrap().success());
-            assert!(node.wait().unwrap().success(), "the node did not end in order:\n{}", self.log());
+            assert!(node.wait().unwrap().success(), "the node did not stop cleanly:\n{}", self.log());
         }
     }
 
@@ -280,9 +280,9 @@ fn every_block_of_the_readme_is_a_command_or_what_one_prints() {
     for (command, why) in NOT_RUN {
         assert!(
             printed.iter().any(|one| one == command),
-            "the README prints {command:?} no more, so it need not be left out ({why})"
+            "{command:?} is no longer in the README; remove it from NOT_RUN ({why})"
         );
     }
     let installed = include_str!("../../clients/python/requirements.txt");
-    assert!(installed.contains("moto[server]"), "what `pip install` would bring has to be what the clients bring");
+    assert!(installed.contains("moto[server]"), "requirements.txt must list the package that the README installs");
 }
