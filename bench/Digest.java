@@ -16,8 +16,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
  *
  *   java -cp 'LIBS/*' Digest.java BOOTSTRAP TOPIC
  *
- * Prints: records, the sum over their bytes, the sum over their meaning. Both sums take in partition, key and timestamp; the first the
- * value's bytes, the second the value's fields with numbers as doubles (two programs may print one double differently).
+ * Prints the record count and two hash sums. Both cover partition, key and timestamp. The first also covers the value's bytes, and the
+ * second its parsed fields with numbers as doubles (two programs may format the same double differently).
  */
 public final class Digest {
     static final int HASH_BYTES = 16;

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
 """Measures a Millstream node and Apache Kafka in turn, on one machine, under the same clients, and prints the tables of README.md.
 
-    broker.py warm      start Apache Kafka and run the whole load over it once, uncounted: a JVM costs half after its first minutes
-    broker.py run       measure Kafka (as warm left it, or started cold), then Millstream; print the tables (about 11 minutes)
-    broker.py all       both
-    broker.py tables    print the tables again from what the last run left
-    broker.py stop      end what warm started
+    broker.py warm      start Apache Kafka and run the whole load once without measuring (a warm JVM needs half the CPU time)
+    broker.py run       measure Kafka (started cold unless `warm` ran first), then Millstream; print the tables (about 11 minutes)
+    broker.py all       `warm`, then `run`
+    broker.py tables    print the tables of the last run again
+    broker.py stop      stop the Kafka broker that `warm` started
 
 Options: --write puts the tables into README.md; --only REGEX measures only the rows whose names match; --skip-lifecycle leaves out start,
-restart and many partitions; --full takes twice the records and seconds; --passes N measures each side N times, and the tables have medians.
+restart and many partitions; --full doubles record counts and durations; --passes N measures each broker N times and reports medians.
 
 Environment: MILLSTREAM_BINARY (built with --release --no-default-features), BENCH_DIR (data and results;
 default ~/.cache/millstream/bench). Nothing else should run meanwhile.
@@ -64,7 +64,7 @@ def until(done, what):
 
 
 def cpu_split_s(pid):
-    """What a process has used so far: in its own code, and in the kernel."""
+    """Returns the user and system CPU seconds of a process."""
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
     return [int(field) / HZ for field in fields[11:13]]
 
@@ -79,7 +79,7 @@ def rss_mib(pid):
 
 
 def settle():
-    """Lets the disk finish what others left it to do, a minute at most: to write their files back, and to give up what they deleted."""
+    """Waits up to a minute for the disk to finish pending writeback and discards."""
     busy_ms = lambda: sum(int(line.split()[12]) for line in pathlib.Path("/proc/diskstats").read_text().splitlines())
     os.sync()
     for _ in range(60):
@@ -90,7 +90,7 @@ def settle():
 
 
 class Millstream:
-    """One node in a folder of its own."""
+    """A Millstream node with its own data folder."""
     label = "millstream"
     settings = ("group.initial.rebalance.delay.ms=0",)
 
@@ -117,7 +117,7 @@ class Millstream:
             return connection.connect_ex(("127.0.0.1", self.port)) == 0
 
     def pid(self):
-        """The process whose command line names our data folder."""
+        """Returns the id of the process whose command line names this node's data folder."""
         for entry in pathlib.Path("/proc").iterdir():
             if entry.name.isdigit():
                 try:
@@ -148,13 +148,13 @@ class Millstream:
 
 
 class Flushing(Millstream):
-    """One that syncs each record before it acknowledges it."""
+    """A node that syncs each record before acknowledging it."""
     label = "millstream-flushing"
     settings = (*Millstream.settings, "log.flush.interval.messages=1")
 
 
 def alive(pid):
-    """Whether any of its threads is left: until the last has ended, its files are open and its folder is locked."""
+    """Returns whether the process still has a thread. It holds its files and the folder lock until the last thread exits."""
     process = pathlib.Path(f"/proc/{pid}")
     try:
         return (process / "stat").read_text().rsplit(") ", 1)[1][0] != "Z" or len(os.listdir(process / "task")) > 1
@@ -163,7 +163,7 @@ def alive(pid):
 
 
 class Null:
-    """A server that answers a producer and keeps nothing (null_server.rs): what latencies are of the client and the machine."""
+    """The null server (null_server.rs), which shows the latency caused by the client and the machine alone."""
     label = "null"
 
     def __init__(self):
@@ -186,7 +186,7 @@ class Null:
 
 
 class Writing(Null):
-    """One that also writes what it is sent to files: the least that a broker has to do."""
+    """A null server that also writes the batches to files, which is the minimum work of a broker."""
     label = "writing"
 
     def start(self):
@@ -199,7 +199,7 @@ class Writing(Null):
 
 
 class Kafka:
-    """Apache Kafka, one node, by its peer script."""
+    """A single Apache Kafka node, managed by kafka.sh."""
     label = "kafka"
 
     def __init__(self, folder="kafka"):
@@ -241,7 +241,7 @@ class Kafka:
 
 
 def measure(side, options, args):
-    """One pass of measure.py over the rows that are asked for; its report, with the kernel's part of the CPU in each."""
+    """Runs measure.py once over the selected rows. Returns its report, with the kernel's share of the CPU time added to each row."""
     path = DIR / f"{side.label}.json"
     settle()
     pid = side.pid()
@@ -249,7 +249,7 @@ def measure(side, options, args):
                "--json", path, "--repeat", str(args.passes), *options, *([] if args.full else ["--quick"]), *(["--only", args.only] if args.only else [])]
     kernel, before = {}, cpu_split_s(pid)
     with memory.cached(DIR), subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
-        # A row is told when it is over.
+        # measure.py prints each row as it finishes.
         for line in process.stderr:
             print(line, end="", file=sys.stderr)
             now = cpu_split_s(pid)
@@ -279,7 +279,7 @@ def idle(side, seconds):
 
 
 def lifecycles(side):
-    """Start, many partitions, restart in order and after kill -9, over a folder that begins empty."""
+    """Times startup on an empty folder, creation of many partitions, a clean restart, and a restart after kill -9."""
     options, command = side.lifecycle_command()
     started = lambda *more: lifecycle("start", *options, *more, "--", *command)
     found = {}

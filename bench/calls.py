@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Counts the system calls of a node per request, and the bytes that it copies, while Kafka's own Java clients produce and consume.
+"""Counts the system calls of a node per request while Kafka's own Java clients produce and consume.
 
     calls.py [--records 200000]
 
-ARCHITECTURE.md ("How a byte travels") says what they should be. A request is counted where its answer is: `frames` of the node's metrics.
-strace slows the node down, so that more requests come together than usually do, but at a pace.
+docs/internals.md ("Requests") describes the expected path. The number of requests comes from the node's metrics.
+strace slows the node down, so it handles more requests per wake-up than usual, except in the rate-limited row.
 Needs strace. Environment: MILLSTREAM_BINARY, as for broker.py.
 """
 import argparse
@@ -21,7 +21,7 @@ from broker import DIR, PEERS, Millstream, free_port
 
 CALLS = ["epoll_wait", "recvfrom", "pwritev", "pwrite64", "preadv2", "sendmsg", "sendfile", "setsockopt", "futex"]
 LARGE = ["batch.size=131072", "linger.ms=5"]
-#       name                                   bytes  records a second, properties
+# Name, record size in bytes, records per second, producer properties.
 PRODUCE = [("one record per request, 500 a second", 100, 500, ["linger.ms=0", "batch.size=1"]),
            ("one record per request, as many as it can", 100, -1, ["linger.ms=0", "batch.size=1"]),
            ("default batches", 1024, -1, []),
@@ -53,11 +53,11 @@ def tool(node, name, *args):
 
 
 def counted(node, request, work):
-    """The calls per request of a kind while `work` is done."""
+    """Counts the system calls per request of the given type while `work` runs."""
     with tempfile.NamedTemporaryFile("r") as table:
         tracer = subprocess.Popen(["strace", "-f", "-c", "-e", "trace=" + ",".join(CALLS), "-p", str(node.pid()), "-o", table.name],
                                   stderr=subprocess.PIPE, text=True)
-        tracer.stderr.readline()  # It has attached.
+        tracer.stderr.readline()  # Wait until strace has attached.
         requests = f'kafka_network_requestmetrics_requests_total{{request="{request}"}}'
         before = node.metric(re.escape(requests))
         work()

@@ -2,7 +2,7 @@
 """Measures three Millstream nodes and three Apache Kafka nodes in turn, on one machine.
 
     cluster.py run       CPU seconds per GiB with three replicas, and the time of a failover (about 15 minutes; --quick: about 4)
-    cluster.py fencing   counts the fencings of three Millstream nodes with a slow producer, while other programs load the machine
+    cluster.py fencing   counts how often a Millstream node is fenced under light traffic while other programs load the machine
 
 Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py; PEERS_LIBS is a folder with Kafka's jars, which are downloaded otherwise.
 """
@@ -65,7 +65,7 @@ def listeners_of(process):
 
 @contextlib.contextmanager
 def kafka():
-    """The same for Apache Kafka."""
+    """Runs three Apache Kafka nodes. Yields their addresses and process ids."""
     KAFKA.wipe()
     addresses = [f"127.0.0.1:{port}" for port in (19092, 19192, 19292)]
     try:
@@ -74,7 +74,7 @@ def kafka():
             broker.until(lambda: len(wire.metadata(connection, "none")[0]) == 3, "three Kafka brokers")
         yield addresses, KAFKA.sh("pids").split(",")
     finally:
-        # A clean stop waits for a quorum that is gone.
+        # A clean shutdown would wait for the controller quorum, which no longer exists.
         subprocess.run(["kill", "-KILL", *KAFKA.sh("pids").split(",")], stderr=subprocess.DEVNULL)
         KAFKA.wipe()
 

@@ -1,4 +1,4 @@
-"""What the machine itself takes for what a broker can't avoid: one copy in, one out. CPU seconds per GiB of the side that a broker is."""
+"""Measures the I/O that no broker can avoid, one copy in and one copy out, in CPU seconds per GiB on the broker's side."""
 import os
 import resource
 import socket
@@ -20,7 +20,7 @@ def pair():
 
 
 def sendfile(piece, total=GIB):
-    """From the page cache to a loopback socket that somebody empties."""
+    """Measures sending from the page cache to a loopback socket."""
     near, far = pair()
 
     def drain():
@@ -44,7 +44,7 @@ def sendfile(piece, total=GIB):
 
 
 def receive_and_write(piece, total=GIB):
-    """From a loopback socket that somebody fills to the page cache."""
+    """Measures receiving from a loopback socket and writing to the page cache."""
     near, far = pair()
 
     def fill():

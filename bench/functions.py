@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
 """Measures functions against Kafka Streams: the same filter over the same events, engine by engine, on one machine.
 
-    functions.py all       load both sides, run every engine in turn, compare what came out, print and keep the table (about 5 minutes)
-    functions.py table     print the table again from what the last run left
+    functions.py all       load both sides, run every engine in turn, compare the outputs, print and save the table (about 5 minutes)
+    functions.py table     print the table of the last run again
 
-The filter is that of peers/streams: 6.5 M JSON events of 105 bytes, of which 3,249,978 pass with five fields. Kafka Streams counts the
-CPU of its application and the broker's while it runs, ours the whole node's; both from the first 1.5 M records on.
+The filter is that of peers/streams: 6.5 M JSON events of 105 bytes, of which 3,249,978 pass with five fields. CPU time covers
+the application and its broker for Kafka Streams, and the whole node for Millstream. The first 1.5 M records are not measured.
 
-Options: --rounds N (2): each round runs every engine once; --records N and --warm N for a smaller try; --engines a,b of streams, rust, js;
---guarantee exactly-once (the default, as functions have it) or at-least-once, for both sides; --write puts the table of that guarantee
+Options: --rounds N (2): each round runs every engine once; --records N and --warm N for a shorter run; --engines a,b of streams, rust, js;
+--guarantee exactly-once (the default, as for functions) or at-least-once, for both sides; --write puts the table of that guarantee
 into functions.md.
 
 Environment: MILLSTREAM_BINARY (built with --release --no-default-features --features functions), BENCH_DIR and
@@ -32,12 +32,12 @@ import broker
 INPUT, PARTITIONS, SEED = "small", 4, 1
 FUNCTIONS = pathlib.Path(__file__).resolve().parent.parent / "functions"
 COMPONENTS = {"rust": "filter/filter.wasm", "js": "filter-js/filter-js.wasm"}
-# What Kafka Streams calls them (processing.guarantee).
+# Values of processing.guarantee in Kafka Streams.
 STREAMS_GUARANTEES = {"at-least-once": "at_least_once", "exactly-once": "exactly_once_v2"}
 NAMES = {"streams": "Kafka Streams", "rust": "Rust function", "js": "JavaScript function"}
 RUN_LIMIT_S = 420
 LOOK_S = 0.05
-# Around the table of a guarantee in functions.md.
+# Markers around each guarantee's table in functions.md.
 MARKS = "<!-- {} -->", "<!-- end of {} -->"
 
 
@@ -46,7 +46,7 @@ def say(text):
 
 
 class Java:
-    """The peers' programs, and ours beside them, with Kafka's own jars."""
+    """Runs the Java programs of peers/streams and Digest.java with Kafka's jars."""
 
     def __init__(self, peer):
         streams = broker.PEERS / "streams" / "streams.sh"
@@ -54,7 +54,7 @@ class Java:
         libs.parent.mkdir(parents=True, exist_ok=True)
         libs.unlink(missing_ok=True)
         libs.symlink_to(peer.env["PEERS_LIBS"])
-        # One line of events: the script compiles its programs on the way.
+        # Generating one event makes the script compile its programs.
         subprocess.run([streams, "lines", "SMALL", "1", str(SEED)], env=peer.env, check=True, stdout=subprocess.DEVNULL)
         self.path = f"{peer.env['PEERS_DIR']}/streams-classes:{peer.env['PEERS_LIBS']}/*"
 
@@ -74,7 +74,7 @@ class Java:
 
 
 class Node(broker.Millstream):
-    """Our node, spoken to over HTTP."""
+    """A Millstream node, controlled through its HTTP API."""
 
     def __init__(self):
         super().__init__("functions-millstream")
@@ -108,7 +108,7 @@ def run_streams(java, kafka, topic, args):
 
 def run_function(node, name, component, topic, args):
     pid = node.pid()
-    # The events are older than any retention.
+    # Retention is disabled because the events have old timestamps.
     node.call("POST", "/v1/topics", {"name": topic, "partitions": PARTITIONS, "configs": {"retention.ms": "-1"}})
     begin = broker.cpu_s(pid)
     uploaded = node.call("PUT", "/v1/components", component.read_bytes())
@@ -177,7 +177,7 @@ def table(report):
     streams, truth = of("streams", "us"), report["digests"].get("streams")
     for engine in engines:
         found, us = report["digests"][engine], of(engine, "us")
-        # Neighbours in time are compared: the machine is not the same from one minute to the next.
+        # Ratios compare runs of the same round, because the machine's speed varies from minute to minute.
         ratio = spread([one / base for one, base in zip(us, streams)]) if streams else "-"
         same = "-" if not truth else "yes, byte for byte" if found == truth else \
             "yes, numbers printed otherwise" if found["meaning"] == truth["meaning"] else "NO"

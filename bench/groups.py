@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Measures what groups' offsets cost a coordinator: 10,000 groups, each of which commits ten offsets a second.
+"""Measures the coordinator's cost of offset commits: 10,000 groups, each of which commits ten offsets a second.
 
     groups.py [--groups 10000] [--partitions 10] [--seconds 10] [--only millstream|kafka]
 
-Each side gets the same commits at the same rate over the same connections; then every group is asked how far it is, which has to be its last
-commit. Prints a table; Apache Kafka is measured warm: the load runs over it once, uncounted. Environment: as for broker.py.
+Both brokers get the same commits at the same rate and connection count. The script then checks that each group's offsets match its last
+commit, and prints a table. Apache Kafka first runs the load once as a warm-up. Environment: as for broker.py.
 """
 import argparse
 import selectors
@@ -38,12 +38,12 @@ def commit(number, offset, partitions):
 
 
 def committed(partitions):
-    """The whole answer to a commit that went well, after its correlation id."""
+    """Returns the expected response to a successful commit, without the correlation id."""
     return struct.pack(">i", 1) + text(TOPIC) + struct.pack(">i", partitions) + b"".join(struct.pack(">ih", at, 0) for at in range(partitions))
 
 
 class Peer:
-    """A connection that has many requests on their way."""
+    """A connection with pipelined requests."""
 
     def __init__(self, bootstrap):
         host, port = bootstrap.rsplit(":", 1)
@@ -52,7 +52,7 @@ class Peer:
         self.came = bytearray()
 
     def answers(self):
-        """The answers that are here whole: correlation ids and what follows them."""
+        """Reads from the socket, and splits each complete response into correlation id and body."""
         self.came += self.socket.recv(1 << 20)
         while len(self.came) >= 4 and len(self.came) - 4 >= (size := struct.unpack_from(">i", self.came)[0]):
             content = bytes(self.came[4:4 + size])
@@ -67,17 +67,17 @@ class Peer:
 
 
 def prepare(bootstrap, partitions):
-    """Makes the topic, and waits until the coordinator of groups is there."""
+    """Creates the topic and waits until the group coordinator is available."""
     peer = Peer(bootstrap)
     topics = struct.pack(">i", 1) + text(TOPIC) + struct.pack(">ihiiib", partitions, 1, 0, 0, 30_000, 0)
-    # A broker that has just begun has no one yet who would take the topic.
+    # Topic creation fails until the newly started broker has registered.
     until(lambda: struct.unpack_from(">h", peer.ask(CREATE_TOPICS, topics), 8 + 2 + len(TOPIC))[0] == 0, "the topic")
     until(lambda: struct.unpack_from(">h", peer.ask(FIND_COORDINATOR, text(group(0)) + b"\0"), 4)[0] == 0, "the coordinator of groups")
     until(lambda: peer.ask(OFFSET_COMMIT, commit(0, 0, partitions)) == committed(partitions), "a first commit")
 
 
 def load(bootstrap, args):
-    """Every group commits once a second; the latencies in ms."""
+    """Commits once per second for every group, and measures the latencies in ms."""
     peers = [Peer(bootstrap) for _ in range(CONNECTIONS)]
     selector = selectors.DefaultSelector()
     for peer in peers:

@@ -1,12 +1,11 @@
-"""Keeps the memory of a virtual machine with it while it is measured.
+"""Prevents a virtual machine from returning memory to its host during a benchmark.
 
-A guest may hand memory that has been free for a moment back to its host (free page reporting of a virtio balloon), 2 MiB at a time. Each of
-its pages is then fetched anew when it is used again: 13 us on the machine where this was seen, 3.5 s/GiB, several times what a broker takes to
-fill it with records. Who pays that depends on what was deleted when, not on the broker.
+A guest may return free memory to its host in blocks of 2 MiB (free page reporting of the virtio balloon). Reusing such a page causes a fault
+on the host. On one machine this took 13 us per page, or 3.5 s/GiB, several times the broker's own cost. The overhead depends on when files
+were deleted, not on the broker.
 
-Some guests also move what is used together now and then, so that whole blocks become free. What is locked is left where it is, if the system is
-told so. And they drop what they have cached of files, within half a minute and with most of the memory free: who reads a log then measures the
-disk.
+Some guests also compact memory periodically, which frees whole blocks. A kernel setting exempts locked pages from compaction. These guests
+also evict the page cache within half a minute, even when most memory is free, so a consumer benchmark would measure the disk.
 """
 import contextlib
 import ctypes
@@ -18,11 +17,11 @@ import threading
 
 PAGE = mmap.PAGESIZE
 BLOCK = 2 << 20
-# What programs may need meanwhile.
+# Bytes left free for other programs.
 LEFT_FREE = 2 << 30
-# Bit of the balloon's features.
+# The virtio balloon's feature bit for free page reporting.
 REPORTS = 5
-# Whether memory that is locked may be moved.
+# Kernel setting that allows memory compaction to move locked pages.
 MOVES_LOCKED = pathlib.Path("/proc/sys/vm/compact_unevictable_allowed")
 LIBC = ctypes.CDLL(None, use_errno=True)
 LIBC.mmap.restype = ctypes.c_void_p
@@ -30,12 +29,12 @@ LIBC.mmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_i
 LIBC.munmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t]
 # <bits/mman-linux.h>
 MAP_LOCKED = 0x2000
-# Bytes of a file that are locked at once, and seconds between two looks for more.
+# Bytes of a file to lock at a time, and seconds between scans for new data.
 PIECE, PAUSE = 1 << 20, 1
 
 
 def is_handed_back():
-    """Whether the host gets what is free."""
+    """Returns whether the guest reports free pages to its host."""
     for device in pathlib.Path("/sys/bus/virtio/devices").glob("*"):
         if int((device / "device").read_text(), 16) == 5 and (device / "features").read_text()[REPORTS] == "1":
             return True
@@ -49,7 +48,7 @@ def available():
 
 @contextlib.contextmanager
 def locked_stays():
-    """Has the system leave locked memory where it is, until the end."""
+    """Exempts locked pages from memory compaction while the context is active."""
     if os.geteuid() != 0:
         sys.exit("memory.py: this machine hands back memory while it is measured, and only root can have it stay; run this as root")
     before = MOVES_LOCKED.read_text()
@@ -61,14 +60,14 @@ def locked_stays():
 
 
 def lock(address):
-    """Locks the page there."""
+    """Locks the page at `address`."""
     if LIBC.mlock(ctypes.c_void_p(address), ctypes.c_size_t(PAGE)) != 0:
         sys.exit(f"memory.py: a page can't be locked: {os.strerror(ctypes.get_errno())}")
 
 
 @contextlib.contextmanager
 def kept():
-    """Uses all memory once, and keeps one page of each block until the end: a block that is not wholly free is not handed back."""
+    """Touches the available memory and holds one page per block while the context is active. The host only reclaims completely free blocks."""
     size = max(available() - LEFT_FREE, 0) // BLOCK * BLOCK if is_handed_back() else 0
     if size == 0:
         yield
@@ -82,24 +81,24 @@ def kept():
         for begin in range(0, size, BLOCK):
             lock(ctypes.addressof(view) + begin)
             memory.madvise(mmap.MADV_DONTNEED, begin + PAGE, BLOCK - PAGE)
-        # The mapping can't be closed while this looks into it.
+        # The mapping cannot be closed while this view refers to it.
         del view
         yield
 
 
 @contextlib.contextmanager
 def cached(folder):
-    """Keeps what the logs under a folder hold in memory until the end, where free memory is handed back."""
+    """Locks the logs under a folder in the page cache while the context is active, if the guest reports free pages."""
     if not is_handed_back():
         yield
         return
-    # How much of each file is locked, and where.
+    # Locked bytes per file, and the mappings that hold them.
     locked, mapped, over = {}, [], threading.Event()
 
     def lock_more():
         while not over.wait(PAUSE):
             for path in pathlib.Path(folder).rglob("*.log"):
-                # A broker may delete it meanwhile.
+                # The broker may delete the file at any time.
                 with contextlib.suppress(OSError), open(path, "rb") as file:
                     begin, end = locked.get(path, 0), os.fstat(file.fileno()).st_size // PIECE * PIECE
                     if begin >= end:

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Measures the Nexmark queries as materialized views beside Flink SQL, in records per CPU second.
+"""Measures the Nexmark queries as materialized views against Flink SQL, in records per CPU second.
 
     MILLSTREAM_BINARY=... nexmark.py [--events N] [--queries q0,q5] [--passes N]
 
-Both read the same JSON topics of one node, query by query in turn. A view counts the CPU time of the whole node, with planning,
-changelog and results, exactly once. Flink counts its process from the first record on, plus the node as its broker. It takes a checkpoint
-each second and writes its results at least once, or discards them if they are updates (q15 to q17). Its best pass counts. Short runs
-favor the views, because the JVM is still compiling.
+Both read the same JSON topics of one node, query by query in turn. For a view, CPU time covers the whole node, including
+planning and the exactly-once writes of changelog and results. For Flink, it covers Flink's process from the first record on, plus the node
+as its broker. Flink takes a checkpoint every second and writes its results at least once, or discards them if they are updates (q15 to
+q17). The table shows Flink's best pass. Short runs favor the views, because the JVM is still compiling.
 
 The last column compares the numbers of result rows: the view's with those of the batch query and of Flink.
 
@@ -48,7 +48,7 @@ class Node(functions.Node):
         return self.sql(f"SELECT count(*) AS n FROM {table}")["n"]
 
     def create_topic(self, name):
-        # The events are older than any retention.
+        # Retention is disabled because the events have old timestamps.
         self.call("POST", "/v1/topics", {"name": name, "partitions": PARTITIONS, "configs": {"retention.ms": "-1"}})
 
 

@@ -1,4 +1,4 @@
-//! A broker that does nothing: it answers what measure.py's probe and Kafka's Java producer send, as fast as sockets go. A run against it
+//! A broker that does nothing: it responds immediately to measure.py's probe and to Kafka's Java producer. A run against it
 //! measures only the client, thread wake-ups and loopback. With FOLDER, it writes the produced batches to one file per partition,
 //! which is the minimum work of a broker.
 //!
@@ -31,7 +31,7 @@ const BUFFER_BYTES: usize = 8 << 20;
 struct Produced {
     batches: Mutex<Vec<Vec<u8>>>,
     more: Condvar,
-    /// Partitions of the topic that was made last.
+    /// Partition count of the newest topic.
     partitions: AtomicI32,
     /// Folder for the records. `files` has one file per partition of the newest topic.
     folder: Option<PathBuf>,
@@ -48,7 +48,7 @@ impl Produced {
     }
 }
 
-/// What is left of a request.
+/// Unread bytes of a request.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
         i64::from_be_bytes(self.take(8).try_into().unwrap())
     }
 
-    /// A string with its length; null is empty.
+    /// Reads a length-prefixed string. Null is read as empty.
     fn text(&mut self) -> &'a [u8] {
         let len = self.i16().max(0) as usize;
         self.take(len)
@@ -161,7 +161,7 @@ fn produced(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
     out
 }
 
-/// The batch's offset.
+/// Handles a produced batch and returns the offset for the response.
 fn keep(partition: i32, batch: &[u8], kept: &Produced) -> i64 {
     if kept.folder.is_some() {
         kept.files.lock().unwrap()[partition as usize].write_all(batch).unwrap();
@@ -182,10 +182,10 @@ fn keep(partition: i32, batch: &[u8], kept: &Produced) -> i64 {
 fn fetched(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
     body.i32();
     let wait = Duration::from_millis(body.i32().max(0) as u64);
-    // The least and most bytes, the isolation level, the count of topics.
+    // Skip min bytes, max bytes, isolation level and topic count.
     body.take(13);
     let topic = body.text();
-    // The count of partitions, and the partition.
+    // Skip partition count and partition index.
     body.take(8);
     let from = body.i64() as usize;
     let batches = kept.batches.lock().unwrap();

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what a node costs under pressure: many connections, many long polls, more requests at once than there is memory for, large answers.
+"""Measures a node's resource usage with many connections, many long polls, requests beyond its memory budget, and large responses.
 
     pressure.py [--connections 10000] [--polls 1000] [--crowd 1000] [--seconds 20] [--no-tls] [--only PART]
 
@@ -38,7 +38,7 @@ def frame(api, version, body=b""):
 
 
 def create_topic(connection, name, partitions):
-    """A node that has just started takes its first connections before it takes topics."""
+    """Creates a topic, with retries: a starting node accepts connections before it can create topics."""
     request = frame(CREATE_TOPICS, 2, struct.pack(">i", 1) + text(name) + struct.pack(">ihiii?", partitions, 1, 0, 0, 60_000, False))
     done = struct.pack(">i", 1) + text(name) + struct.pack(">h", 0)
     until(lambda: done in ask(connection, request), f"the topic {name}")
@@ -143,7 +143,7 @@ def report(name, **figures):
 
 
 def idle_connections(node, pid, count, secure):
-    """Connections that asked ApiVersions and Metadata, and then nothing."""
+    """Measures connections that stay idle after ApiVersions and Metadata."""
     with node.connect() as first:
         create_topic(first, "connections", 3)
     before, cpu = rss_mib(pid), cpu_s(pid)
@@ -159,7 +159,7 @@ def idle_connections(node, pid, count, secure):
     time.sleep(10)
     rest = cpu_s(pid) - begin
     rested, peak = rss_mib(pid), peak_mib(pid)
-    # All are still served.
+    # Check that the node still serves the connections.
     for connection in connections[:: max(1, count // 100)]:
         ask(connection, frame(API_VERSIONS, 0))
     for connection in connections:
@@ -170,7 +170,7 @@ def idle_connections(node, pid, count, secure):
 
 
 def long_polls(node, pid, count, seconds):
-    """A consumer on each partition, to which nothing comes."""
+    """Measures one long-polling consumer per idle partition."""
     with node.connect() as first:
         create_topic(first, "polled", count)
     before = rss_mib(pid)
@@ -210,7 +210,7 @@ def fill(node, topic, total):
 
 
 def large_fetch(node, pid, secure):
-    """One answer of 100 MB."""
+    """Measures a single fetch response of 100 MB."""
     with node.connect(secure) as connection:
         ask(connection, frame(API_VERSIONS, 0))
         before = rss_mib(pid)
@@ -226,7 +226,7 @@ def large_fetch(node, pid, secure):
 
 
 def crowd(node, pid, count):
-    """More bytes of requests at once than there is memory for, and a client beside them that asks little."""
+    """Measures concurrent requests that exceed the memory budget, while another client sends small requests."""
     request = produce("crowd", batch.batch([bytes(900 * KIB)], 1_700_000_000_000))
     beside = node.connect()
     create_topic(beside, "crowd", 1)
@@ -237,7 +237,7 @@ def crowd(node, pid, count):
             connection = node.connect()
             connection.setblocking(False)
             selector.register(connection, selectors.EVENT_READ | selectors.EVENT_WRITE, memoryview(request))
-        # All but the last byte of each first: so many requests are under way at once.
+        # Hold back the last byte of each request at first, so that all requests are in flight together.
         hold, begin = True, time.monotonic()
         still = begin
         while answered < count:
@@ -294,7 +294,7 @@ def main():
     parts.append(("crowd", lambda node, pid: crowd(node, pid, options.crowd)))
     for name, part in parts:
         if options.only in (None, name):
-            # A fresh node each: what one part left in its memory is not the next one's.
+            # Each part gets a new node, so that memory from one part does not count toward the next.
             node = Node()
             node.make_key()
             with running(node) as pid:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures how long a node takes after a kill until every one of its partitions has acknowledged a record, and what it read for that.
+"""Measures how long a node takes after a kill until every one of its partitions has acknowledged a record, and how many bytes it reads.
 
     recovery.py [--partitions 10000] [--gb 10] [--batch-kib 64] [--seconds 0]
 
@@ -26,20 +26,20 @@ PATIENCE_S = 120
 
 
 class Client:
-    """One connection that has one request under way."""
+    """A connection with one request in flight."""
 
     def __init__(self, port):
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.settimeout(PATIENCE_S)
 
     def send(self, topic, partitions, records):
-        """A produce request of the same records for each partition."""
+        """Sends a Produce request with the same records for each partition."""
         one = struct.pack(">i", len(records)) + records
         body = struct.pack(">hhii", -1, 1, 60_000, 1) + text(topic) + struct.pack(">i", len(partitions))
         self.socket.sendall(frame(PRODUCE, 3, body + b"".join(struct.pack(">i", number) + one for number in partitions)))
 
     def answer(self):
-        """The error code of each partition."""
+        """Reads the response and returns the error code of each partition."""
         size = struct.unpack(">i", self.exactly(4))[0]
         rest = self.exactly(size)
         at = 4 + 4
@@ -68,7 +68,7 @@ def chunks(partitions, records):
 
 
 def fill(client, topics, records, total, seconds):
-    """Writes round and round; returns the bytes acknowledged. The last request is left unanswered."""
+    """Writes to the partitions round-robin and returns the acknowledged bytes. The last request stays in flight."""
     written, end = 0, None
     while True:
         for topic, partitions in topics:
@@ -127,7 +127,7 @@ def main():
         print(f"{options.partitions} partitions, {written / 1e9:.1f} GB acknowledged in {took:.0f} s; killed with a request unanswered", flush=True)
         node.kill()
         client.socket.close()
-        # The old port may have become some other connection's.
+        # Another connection may be using the old port by now.
         node.port = free_port()
         node.bootstrap = f"127.0.0.1:{node.port}"
         started = time.monotonic()

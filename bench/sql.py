@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures batch SQL over a topic beside DuckDB over the same JSON lines as a file, and compares the answers.
+"""Measures batch SQL over a topic against DuckDB over a file with the same JSON lines, and compares the results.
 
     sql.py [--records 1000000] [--runs 5]
 

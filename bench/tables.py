@@ -1,9 +1,9 @@
-"""The tables of README.md out of the reports that broker.py keeps."""
+"""Builds the tables of README.md from the reports that broker.py saves."""
 import json
 import statistics
 
 BEGIN, END = "<!-- broker.py: begin -->", "<!-- broker.py: end -->"
-# Of each row of measure.py: what is compared, in which unit, and the ratio to Kafka that is the goal.
+# For each row of measure.py: the compared metric, its unit, and the goal as a ratio to Kafka.
 CPU, REQUEST = ("broker_cpu_s_per_gib", "CPU s/GiB", 2), ("broker_cpu_us_per_request", "CPU us/request", 1)
 LATENCIES = (("p50_ms", "p50 ms", 3), ("p99_ms", "p99 ms", 3), ("p999_ms", "p99.9 ms", 3), ("broker_cpu_percent", "CPU % of a core", 2))
 TO_CONSUMER = (("e2e_p50_ms", "p50 ms to the consumer", 3), ("e2e_p99_ms", "p99 ms to the consumer", 3), ("e2e_p999_ms", "p99.9 ms to the consumer", 3))
@@ -31,7 +31,7 @@ def samples_of(report):
 
 
 def rows(kafka, ours, null):
-    """(row, unit, Kafka's, ours, the null server's or 0, goal as a ratio, digits)"""
+    """Rows of (name, unit, Kafka's value, Millstream's value, the null server's value or 0, goal as a ratio, digits)."""
     other, nothing = samples_of(ours), samples_of(null)
     for row in kafka["rows"]:
         metrics, goal = goal_of(row["name"])
@@ -45,7 +45,7 @@ def rows(kafka, ours, null):
 
 
 def flushing_rows(kafka, flushing):
-    """(row, Kafka's p99 without a flush, ours with one before each answer)"""
+    """Rows of (name, Kafka's p99 without a flush, Millstream's p99 with a flush before each response)."""
     other = samples_of(flushing)
     for row in kafka["rows"]:
         if row["name"] in other:
@@ -53,7 +53,7 @@ def flushing_rows(kafka, flushing):
 
 
 def least_rows(kafka, ours, writing):
-    """(row, unit, the goal in that unit, what a server takes that only receives, writes and answers, ours, the kernel's part of it, digits)"""
+    """Rows of (name, unit, goal in that unit, cost of the writing null server, Millstream's cost, its kernel share, digits)."""
     other, least = samples_of(ours), samples_of(writing)
     for row in kafka["rows"]:
         metrics, goal = goal_of(row["name"])
@@ -89,8 +89,8 @@ def ratio(a, b):
 
 
 def beyond(a, b, n):
-    """What a broker takes more than a server that does nothing, as a ratio to Kafka's. None where that server took longer than one of them:
-    what it was measured with, or the machine, changed by more than there is to tell apart."""
+    """Returns the ratio of Millstream's latency `b` to Kafka's `a`, after subtracting the null server's `n` from both. Returns None if noise hides
+    the difference: the null server was slower than Millstream, or no faster than Kafka."""
     return (b - n) / (a - n) if n <= b and n < a else None
 
 
@@ -99,7 +99,7 @@ def verdict(b, bar):
 
 
 def below(goal, least, kernel):
-    """What a goal would have to undercut."""
+    """Names the lower bounds that exceed the goal: the null server's cost, the kernel's, both or neither."""
     return " and ".join(name for name, cost in (("that server", least), ("the kernel", kernel)) if goal < cost) or "neither"
 
 

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Measures what TLS costs a broker: Kafka's own Java clients produce and consume over it, at a Millstream node and at Apache Kafka in turn.
+"""Measures the CPU cost of TLS: Kafka's Java clients produce and consume against a Millstream node and Apache Kafka in turn.
 
     tls.py [--records 1000000] [--passes 3] [--only millstream|kafka]
 
-Both have the same certificate, and the JVM's choice of cipher. Apache Kafka is measured warm: the load runs over it once, uncounted. Each
+Both have the same certificate, and the JVM's choice of cipher. Apache Kafka first runs the load once as a warm-up. Each
 pass runs every row over both sides; the table has medians. Environment: as for broker.py.
 """
 import argparse
@@ -24,7 +24,7 @@ BATCHES = {"default batches": [], "128 KiB batches": ["batch.size=131072", "ling
 
 
 class Secured:
-    """What both sides have: a key, and clients that know its certificate."""
+    """TLS setup for either broker: a key, and clients that trust its certificate."""
 
     def __init__(self, side, address):
         self.side, self.address = side, address
@@ -50,7 +50,7 @@ class Secured:
                   "--command-config", client_file())
 
     def pass_over(self, number, records, size=1024):
-        """CPU seconds of the broker per GiB of values, of each row."""
+        """Returns the broker's CPU seconds per GiB of record values for each row."""
         pid, gib, found = self.side.pid(), records * size / GIB, {}
 
         def row(name, work):
@@ -93,7 +93,7 @@ def kafka(key):
     side.wipe()
     side = Kafka("tls-kafka")
     side.env["KAFKA_EXTRA"] = "\n".join([
-        # TLS comes first: kafka.sh looks for the port of a line that begins as its own does.
+        # The SSL listener comes first, because kafka.sh reads the port from the line that starts with listeners=PLAINTEXT.
         f"listeners=SSL://127.0.0.1:{port},PLAINTEXT://{side.bootstrap},CONTROLLER://127.0.0.1:{side.port + 1}",
         f"advertised.listeners=PLAINTEXT://{side.bootstrap},SSL://127.0.0.1:{port}",
         "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL",

@@ -97,7 +97,7 @@ def is_refused(text):
 
 
 def audit_log(admin):
-    """Prints the log up to a last change. Not even a super user can change it."""
+    """Checks that even a super user cannot modify the audit log. Then prints the log up to a final topic deletion."""
     config = kafka.ConfigResource("topic", AUDIT, incremental_configs=[kafka.ConfigEntry("retention.ms", "1", incremental_operation=kafka.AlterConfigOpType.SET)])
     assert error_of(admin.incremental_alter_configs([config])) == KafkaError.TOPIC_AUTHORIZATION_FAILED
     assert error_of(admin.delete_topics([AUDIT])) == KafkaError.TOPIC_EXCEPTION

@@ -33,7 +33,7 @@ RESOURCES = {
     USER: (["User:x"], [13, 14]),
 }
 AUTHORIZATION_FAILED = {29, 30, 31, 53, 65}
-# SASL requests would start another login. The ACL APIs get their own requests.
+# Excluded APIs: SASL requests would start another login, and the ACL APIs are tested separately.
 APART = {sasl.HANDSHAKE, sasl.AUTHENTICATE, DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS}
 
 
@@ -98,7 +98,8 @@ class Session:
         return fields | {"PatternTypeFilter": self.random.choice([ANY, MATCH, LITERAL, PREFIXED])}
 
     def grant(self):
-        """Creates the ACLs. The second user has all groups and transactional ids, so that its topics get checked."""
+        """Creates the ACLs. The second user may use all groups and transactional ids, so its requests reach the topic
+        checks."""
         _, second, *others = self.users
         acls = [binding(second, GROUP, "*"), binding(second, TRANSACTIONAL_ID, "*"), binding("*", TOPIC, "gamma", 8)]
         acls += [self.acl(user) for user in others for _ in range(self.random.randint(4, 30))]

@@ -17,7 +17,7 @@ GROUPS = GROUP, RANGED = "joining", "ranged"
 MEMBERS = {"member-a": ["beta"], "member-b": ["beta"], "member-c": ["gamma"], "member-i": ["gamma"]}
 RANGED_MEMBERS = {"member-f": ["alpha"], "member-g": ["alpha", "beta"], "member-i": ["alpha"]}
 JOIN, LEAVE, STATIC_LEAVE = 0, -1, -2
-# UNRELEASED_INSTANCE_ID: the member itself still holds its static name under the same id.
+# UNRELEASED_INSTANCE_ID: the same member id still holds this group instance id.
 UNRELEASED = 111
 
 

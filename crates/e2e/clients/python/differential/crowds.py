@@ -13,8 +13,7 @@ from commits import FETCH, INIT, TXN_COMMIT
 from requests import Own, resolved
 from wire import Closed, Wrong
 
-# Seconds for a broker to send all possible responses, and until a response that only the other broker has sent counts
-# as missing.
+# Seconds to wait for pending responses, and seconds until a response that only one broker has sent counts as a difference.
 MOMENT, LIMIT = 0.025, 5
 # Longer than the whole conversation.
 PATIENCE_MS = 300_000
@@ -50,8 +49,7 @@ class Crowd:
         for _ in range(count):
             free = [member for member in self.free() if member.acts(self)]
             if not free:
-                # After a restart, the members may wait for one that only the brokers still know. Its session must
-                # expire first.
+                # After a restart, a rebalance may wait for a stale member until its session expires.
                 return
             member = self.random.choice(free)
             act = self.random.choice(member.acts(self))
@@ -69,7 +67,7 @@ class Crowd:
             yield from self.go_on(1)
 
     def known(self):
-        """Returns the state outside the brokers, with which another process can continue (see `know`)."""
+        """Returns the client-side state, from which another process can resume (see `know`)."""
         told = [{field: told[field] for field in PRODUCER} for told in self.witness.told]
         return self.random.getstate(), self.ids, told, [member.known() for member in self.members]
 

@@ -10,8 +10,7 @@ from batch import batch
 from requests import Own, TopicId
 
 FETCH, PRODUCE, DELETE_RECORDS = 1, 0, 21
-# Versions that name topics, and versions that use topic ids. A session must continue in the way in which it was
-# started.
+# Fetch versions with topic names, and with topic ids. A session cannot switch between the two.
 VERSIONS = (range(7, 13), range(13, 19))
 PARTITIONS = [("alpha", 0), ("alpha", 1), ("alpha", 2), ("beta", 0), ("gamma", 0)]
 NOT_THERE = [("nope", 0), ("gamma", 7)]

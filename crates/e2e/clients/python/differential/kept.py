@@ -24,7 +24,7 @@ NEVER_COMPACTED = {"min.compaction.lag.ms": str(2**63 - 1)}
 # Record ages in milliseconds. None is close to a limit, so that both brokers treat them the same.
 AGES = [0, 10, 10, HOUR // 2, 3 * HOUR, -HOUR // 2, -3 * HOUR]
 CODECS = [0] * 8 + [1, 2, 3, 4]
-# Situations named in the document for timestamp lookups.
+# Labels that docs/kafka-compatibility.md uses for differences in timestamp lookups.
 AFTER_UNTIMED, AFTER_DELETE = "(a time, after a segment without any) ", "(a time, after DeleteRecords) "
 # An encoded list with one header, without and with a name.
 NAMELESS, NAMED = b"\x02\x01\x02h", b"\x02\x02n\x02h"

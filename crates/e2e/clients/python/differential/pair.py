@@ -78,9 +78,8 @@ class Pair:
     def settle(self):
         """Waits until both brokers have applied all changes. A Kafka broker may learn of a change after its response.
         """
-        # A Kafka broker applies several changes at a time, and its parts learn of them one after another. The first
-        # change may be in the same batch as the previous ones, but when the second one is visible, all parts have
-        # applied them.
+        # Kafka applies metadata changes in batches, one component after another. The first marker change may share a batch
+        # with earlier changes. Once the second is visible, every component has applied that batch.
         self.change()
         self.change()
         self.know_topics()

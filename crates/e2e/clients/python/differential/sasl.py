@@ -238,7 +238,7 @@ def exchange(peers, asked):
 
 
 def without_chance(answer, signature):
-    """Returns the response without the random parts of its token."""
+    """Returns the response without the nonce and other random parts of its token."""
     text = said(answer)
     if text.startswith("r="):
         fields = dict(field.split("=", 1) for field in text.split(","))

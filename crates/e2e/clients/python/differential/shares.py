@@ -19,7 +19,7 @@ SHARE_KEY = 2
 # Epoch that closes a share session.
 LAST = -1
 ACCEPT, RELEASE, REJECT, RENEW, GAP = 1, 2, 3, 4, 0
-# Maximum wait of a fetch in milliseconds, if records are available and if there may be none.
+# Maximum fetch waits in milliseconds: one for when records are available, one for when there may be none.
 LONG, SHORT = 5_000, 100
 
 

@@ -50,8 +50,7 @@ class Session:
         self.learn(answer)
 
     def learn(self, answer):
-        """Updates the epoch and resets the sequence numbers when the epoch changes. A repeated end does not change it.
-        """
+        """Updates the epoch, and resets the sequence numbers if it changed. A retried EndTxn does not change the epoch."""
         if isinstance(answer, dict) and not answer["ErrorCode"] and answer["ProducerEpoch"] != self.epoch:
             self.epoch, self.sequences = answer["ProducerEpoch"], {}
 

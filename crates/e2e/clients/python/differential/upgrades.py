@@ -1,6 +1,6 @@
 """Groups with members of both protocols, with random steps. They are converted to the consumer protocol by the first
 heartbeat of a new member, and back when the last such member has left (KIP-848). Meanwhile a classic member
-continues, or is replaced by a new member with its static name.
+continues, or is replaced by a new member with its group instance id.
 
 The classic member reads its partitions from its assignment and reports them when it joins again, like consumers with
 a cooperative assignor.
@@ -135,15 +135,14 @@ def mixed(seed, pair):
 
 
 def replaced(seed, pair):
-    """Returns a group with two members that use the same static name, and another one."""
+    """Returns a group of three members, two of which share a group instance id."""
     members = [Classic("member-classic", pair, "held"), Modern("member-d", pair, "beta", "held"), Modern("member-e", pair, "gamma")]
     return Crowd(seed, pair, REPLACED, members)
 
 
 def returned(seed, pair):
-    """Returns a group with two members that use the same static name, and another classic one. The two alone determine
-    the protocol of the group.
-    """
+    """Returns a group with one classic member and two members that share a group instance id. These two determine the
+    group's protocol."""
     members = [Classic("member-classic", pair), Classic("member-held", pair, "held"), Modern("member-f", pair, "beta", "held")]
     return Crowd(seed, pair, RETURNED, members)
 

@@ -1,4 +1,4 @@
-"""Values in both directions and both formats. PostgreSQL 15 passes this script too."""
+"""Tests values as parameters and as results, in text and binary format. PostgreSQL 15 passes this script too."""
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 
