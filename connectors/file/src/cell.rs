@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_looks_like_a_number_is_one_and_codes_stay_text() {
+    fn numbers_are_inferred_and_codes_stay_text() {
         for number in ["0", "517", "-2", "1.50", "true", "0.0"] {
             assert_eq!(json(number, None).unwrap(), number);
         }

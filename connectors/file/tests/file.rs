@@ -233,7 +233,7 @@ async fn settings_that_can_not_work_are_refused_with_their_names() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_what_its_compression_says_is_told_so() {
+async fn a_wrong_compression_setting_is_reported() {
     let node = Node::new();
     let path = node.write("f.csv.gz", b"not gzip at all");
     let host = node.start();

@@ -138,7 +138,7 @@ mod tests {
         }
 
         #[test]
-        fn a_weight_of_nothing_never_comes(seed: u64, n: u64) {
+        fn a_zero_weight_is_never_drawn(seed: u64, n: u64) {
             prop_assert!(choice(&mut Draw::new(seed, n), 3, &[1, 0, 2]) != 1);
             prop_assert!(choice(&mut Draw::new(seed, n), 3, &[]) < 3);
         }

@@ -61,7 +61,7 @@ async fn until(what: &str, mut so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("not so after 200 s: {what}");
+    panic!("timed out after 200 s: {what}");
 }
 
 async fn finished(host: &Host) {

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_is_told_where() {
+    fn invalid_json_is_reported_with_its_position() {
         assert!(values(Kind::Json, "{").unwrap_err().starts_with("the body is not JSON"));
         assert!(values(Kind::Json, "[1,").unwrap_err().starts_with("the body is not a JSON array"));
         assert!(values(Kind::JsonLines, "1\n{\n").unwrap_err().starts_with("line 2 is not JSON"));

@@ -91,7 +91,7 @@ async fn until(what: &str, mut so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("not so after 30 s: {what}");
+    panic!("timed out after 30 s: {what}");
 }
 
 async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) -> (u16, Value) {
@@ -101,7 +101,7 @@ async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) 
 }
 
 #[tokio::test]
-async fn what_is_answered_is_in_the_log() {
+async fn acknowledged_events_are_in_the_log() {
     let node = Node::new();
     let address = node.listen(json!({"key": "id"})).await;
     assert_eq!(send(address, "t", "application/json", "{\"id\": \"a\"}").await, (200, json!({"appended": 1})));
@@ -112,7 +112,7 @@ async fn what_is_answered_is_in_the_log() {
     assert_eq!(send(address, "u", "text/plain", "five").await, (200, json!({"appended": 1})));
     assert_eq!(node.values("u"), ["1", "2", "3", "4", "five"]);
     assert!(node.host.stop().await);
-    assert!(TcpStream::connect(address).await.is_err(), "the port is let go of");
+    assert!(TcpStream::connect(address).await.is_err(), "the port is released");
 }
 
 #[tokio::test]
@@ -338,7 +338,7 @@ async fn batches_arrive_in_order_each_with_the_name_of_its_records() {
 }
 
 #[tokio::test]
-async fn what_the_receiver_can_not_take_now_is_sent_again_and_what_it_took_is_not() {
+async fn only_unaccepted_requests_are_retried() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     produce(&node.topics, &["1", "2", "3"]).await;
@@ -380,7 +380,7 @@ async fn a_receiver_that_is_slow_and_answers_409_to_a_repeated_key_gets_nothing_
     sink(&node, &url, json!({"batch_max": 2, "timeout_ms": 100}), "fail").await;
     until("all is committed", || committed(&node) == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
-    assert!(*receiver.requests.lock() >= 6, "every request was asked for again");
+    assert!(*receiver.requests.lock() >= 6, "every request was retried");
     assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
 }
 
@@ -449,7 +449,7 @@ async fn nothing_after_a_refused_record_is_sent_when_the_sink_stops_there() {
 }
 
 #[tokio::test]
-async fn a_receiver_is_left_alone_for_as_long_as_it_asks() {
+async fn retry_after_is_respected() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     produce(&node.topics, &["1"]).await;

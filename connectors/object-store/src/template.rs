@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_can_not_be_is_told_why() {
+    fn an_invalid_path_is_refused_with_the_reason() {
         for (path, expected) in [
             ("{what}", "one of {topic}"),
             ("{topic", "a closing brace"),

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_answered() {
+    fn non_browser_clients_are_allowed() {
         for words in [
             &["GET"][..],
             &["GET", "host: 127.0.0.1:9080"],

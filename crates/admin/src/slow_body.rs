@@ -95,14 +95,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_comes_by_the_byte_ends_as_soon() {
+    async fn a_trickled_body_times_out_too() {
         let (read_bytes, error) = read(1, Duration::from_secs(1), 1_000).await;
         assert!((28..=30).contains(&read_bytes), "{read_bytes}");
         assert!(error.is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_line_is_given_its_time() {
+    async fn a_slow_connection_gets_enough_time() {
         assert_eq!(read(8 << 10, Duration::from_secs(1), 600).await, (600 * (8 << 10), None));
     }
 }

@@ -130,7 +130,7 @@ fn in_each_mode(data: &str) -> [Result<Vec<CloudEvent>, Error>; 3] {
 }
 
 #[test]
-fn what_no_rule_could_read_is_refused_at_the_door() {
+fn events_that_rules_cannot_parse_are_refused_on_receipt() {
     let nested = |levels: usize| format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
     for data in [r#""\ud800""#, r#"{"\udc00":1}"#, "1e400", &nested(127), &nested(100_000)] {
         let [structured, batch, binary] = in_each_mode(data).map(|outcome| outcome.unwrap_err().to_string());

@@ -75,7 +75,7 @@ impl Bystander {
         }
         let enough = self.acked + 10;
         while self.acked < enough {
-            let line = self.lines.recv_timeout(PATIENCE).expect("the bystander's records are acknowledged no more");
+            let line = self.lines.recv_timeout(PATIENCE).expect("the bystander stopped getting acknowledgements");
             self.note(&line);
         }
     }

@@ -187,7 +187,7 @@ impl Kafka {
         command.arg(self.settings()).stdin(Stdio::null()).stdout(log).stderr(errors);
         let process = self.process.insert(command.spawn().expect("java can be started"));
         eventually("Apache Kafka takes part in its cluster", PATIENCE, || {
-            let ended = process.try_wait().expect("a child can be asked");
+            let ended = process.try_wait().expect("the child can be polled");
             assert!(ended.is_none(), "Apache Kafka ended:\n{}", std::fs::read_to_string(&out).unwrap_or_default());
             has_brokers(&self.bootstrap).unwrap_or(false).then_some(())
         });
@@ -199,7 +199,7 @@ impl Kafka {
         let mut process = self.process.take().expect("it runs");
         let sent = Command::new("kill").arg(process.id().to_string()).status().expect("kill can be run");
         assert!(sent.success(), "Apache Kafka was not running any more:\n{}", self.log());
-        eventually("Apache Kafka stops", PATIENCE, || process.try_wait().expect("a child can be asked"));
+        eventually("Apache Kafka stops", PATIENCE, || process.try_wait().expect("the child can be polled"));
     }
 
     /// Kills the node with SIGKILL and starts it again.

@@ -52,7 +52,7 @@ impl Tap {
 
     /// Sets the address of the node.
     pub fn lead_to(&self, node: &str) {
-        *self.shared.node.lock().expect("no thread panics with it") = Some(node.to_owned());
+        *self.shared.node.lock().expect("the lock is not poisoned") = Some(node.to_owned());
     }
 
     /// Returns the produce requests that were completely sent to the node and never answered. Call it after the node
@@ -62,7 +62,7 @@ impl Tap {
         eventually("a dead node's connections are closed", CLOSING, || {
             (self.shared.open.load(Ordering::SeqCst) == 0).then_some(())
         });
-        std::mem::take(&mut *self.shared.lost.lock().expect("no thread panics with it"))
+        std::mem::take(&mut *self.shared.lost.lock().expect("the lock is not poisoned"))
     }
 }
 
@@ -74,7 +74,7 @@ impl Default for Tap {
 
 impl Shared {
     fn serve(self: Arc<Self>, client: TcpStream) {
-        let address = self.node.lock().expect("no thread panics with it").clone();
+        let address = self.node.lock().expect("the lock is not poisoned").clone();
         // Without a node, the client's connection is closed, and the client retries.
         let Some(Ok(node)) = address.map(TcpStream::connect) else { return };
         let (Ok(to_client), Ok(to_node)) = (client.try_clone(), node.try_clone()) else { return };
@@ -89,8 +89,8 @@ impl Shared {
         std::thread::spawn(move || {
             answers(node, &to_client, &waiting);
             let _ = to_client.shutdown(Shutdown::Both);
-            let left = std::mem::take(&mut *waiting.lock().expect("no thread panics with it"));
-            self.lost.lock().expect("no thread panics with it").extend(left.into_values());
+            let left = std::mem::take(&mut *waiting.lock().expect("the lock is not poisoned"));
+            self.lost.lock().expect("the lock is not poisoned").extend(left.into_values());
             self.open.fetch_sub(1, Ordering::SeqCst);
         });
     }
@@ -116,10 +116,10 @@ fn requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Waiting) {
         let id = correlation(frame.get(8..).unwrap_or_default());
         if is_produce {
             // The request is recorded before it is sent, because the response may arrive before this thread continues.
-            waiting.lock().expect("no thread panics with it").insert(id, frame.clone());
+            waiting.lock().expect("the lock is not poisoned").insert(id, frame.clone());
         }
         if node.write_all(&frame).is_err() {
-            waiting.lock().expect("no thread panics with it").remove(&id);
+            waiting.lock().expect("the lock is not poisoned").remove(&id);
             return;
         }
     }
@@ -127,7 +127,7 @@ fn requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Waiting) {
 
 fn answers(mut node: TcpStream, mut client: &TcpStream, waiting: &Waiting) {
     while let Some(frame) = frame(&mut node) {
-        waiting.lock().expect("no thread panics with it").remove(&correlation(&frame[4..]));
+        waiting.lock().expect("the lock is not poisoned").remove(&correlation(&frame[4..]));
         if client.write_all(&frame).is_err() {
             return;
         }

@@ -152,7 +152,7 @@ fn a_stream_follows_its_topic() {
 }
 
 #[test]
-fn what_is_wrong_is_said_in_words() {
+fn errors_have_readable_messages() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "taken"]);
     assert!(node.fails(&["topic", "create", "taken"]).contains("already exists"));

@@ -92,7 +92,7 @@ fn assert_read_from_the_store(node: &Node, before: &[Record]) {
     assert_eq!((local_bytes(node, "history-0"), local_bytes(node, "history-1")), (0, 0));
     let gets = node.metric(GETS);
     assert!(Family::Librdkafka.consume(&node.kafka, "history", before.len()) == before);
-    assert!(node.metric(GETS) > gets, "the store was not asked");
+    assert!(node.metric(GETS) > gets, "the store was not read");
 }
 
 /// Appends more records, checks that they can be offloaded too, and returns all records and query results.

@@ -106,7 +106,7 @@ fn consumers_of_librdkafka_share_and_resume() {
 /// The group first has members of both protocols, then only of the consumer protocol, then again of the classic one. No
 /// record is lost or read twice.
 #[test]
-fn a_live_group_goes_over_and_back_by_rolling_restarts() {
+fn a_live_group_switches_protocol_and_back_by_rolling_restarts() {
     let node = node();
     // Only the Java client is used: librdkafka's sticky assignor adds user data to assignments, and like in Kafka, such
     // a group cannot be migrated while it has members.

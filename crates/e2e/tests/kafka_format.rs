@@ -147,7 +147,7 @@ fn assert_served(bootstrap: &str, topic: &str, (offsets, written): &(Vec<i64>, V
     // These are the last batches with a producer id. Their sequence numbers are in the producer snapshot of the folder.
     let last = BATCHES - 6;
     let (again, _) = send(bootstrap, topic, last, last + 1);
-    assert_eq!(again, offsets[last as usize..][..1], "a duplicate is told from its sequence");
+    assert_eq!(again, offsets[last as usize..][..1], "a duplicate is detected by its sequence");
     let (more, records) = send(bootstrap, topic, BATCHES, BATCHES + 10);
     assert_eq!(more[0], written.len() as i64, "the next batch follows what the other wrote");
     let all = Family::Librdkafka.consume(bootstrap, topic, written.len() + records);

@@ -232,7 +232,7 @@ fn a_broken_certificate_is_named(keys: &Keys) {
 }
 
 #[test]
-fn every_door_opens_to_its_key_and_to_nothing_else() {
+fn every_listener_accepts_only_valid_credentials() {
     let keys = Keys::make();
     let node = start(&keys);
     let configs = "kafka.admin.ConfigCommand";

@@ -82,7 +82,7 @@ fn groups_and_their_lag_are_what_they_are_when_metrics_are_read() {
     assert_eq!(now[&state("Stable")], 0.0);
     node.ok(&["group", "delete", "billing"]);
     let gone = metrics(&node);
-    assert_eq!((gone.get(lag), gone[&state("Empty")]), (None, 0.0), "a group that is no more has no lag");
+    assert_eq!((gone.get(lag), gone[&state("Empty")]), (None, 0.0), "a removed group reports no lag");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn what_the_node_does_is_counted_under_kafkas_names_where_kafka_has_one() {
 }
 
 #[test]
-fn a_default_of_topics_given_at_start_is_in_force_and_told_as_kafka_tells_it() {
+fn a_topic_default_from_startup_applies_and_is_described_as_in_kafka() {
     let settings = ["log.retention.ms=3600000", "message.max.bytes=2000"];
     let mut node = Node::start(&settings);
     node.ok(&["topic", "create", "inherits"]);
@@ -247,7 +247,7 @@ fn folders_by_kafkas_tool(node: &Node) -> BTreeMap<String, (bool, usize)> {
 }
 
 #[test]
-fn a_data_folder_that_is_taken_away_is_missed_alone_and_comes_back_without_a_restart() {
+fn a_removed_data_folder_fails_alone_and_returns_without_a_restart() {
     let disks = tempfile::tempdir().unwrap();
     let [second, third, away] = ["second", "third", "away"].map(|name| disks.path().join(name));
     let mut node = Node::start(&[&format!("log.dirs={},{}", second.display(), third.display())]);

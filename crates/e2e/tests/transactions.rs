@@ -46,7 +46,7 @@ fn copied(node: &Node, answer: &Value) {
     });
     let all = values(node, "out", "read_uncommitted");
     assert_eq!(all.len(), RECORDS + 20, "what was aborted is in the log: {all:?}");
-    assert!(node.ok(&["group", "describe", "copiers"]).contains(" 60 "), "the offsets of what was aborted are not");
+    assert!(node.ok(&["group", "describe", "copiers"]).contains(" 60 "), "aborted offsets are not committed");
 }
 
 #[test]
@@ -59,9 +59,9 @@ fn librdkafka_copies_exactly_once() {
 
     let leave = |node: &Node| run_script(PROGRAM, &["leave", &node.kafka, "out", "leaver"], &[]);
     assert_eq!(leave(&node), [json!({"left": 10})]);
-    assert_eq!(values(&node, "out", "read_committed"), numbers(), "what is open is not read");
+    assert_eq!(values(&node, "out", "read_committed"), numbers(), "open records are hidden");
     node.kill_and_restart();
-    assert_eq!(values(&node, "out", "read_committed"), numbers(), "nor is it after a kill");
+    assert_eq!(values(&node, "out", "read_committed"), numbers(), "also hidden after a kill");
     // A new producer with the same transactional id aborts the open transaction of its predecessor.
     assert_eq!(leave(&node), [json!({"left": 10})]);
     assert_eq!(values(&node, "out", "read_committed"), numbers());

@@ -113,7 +113,7 @@ fn key(name: &str) -> DeploymentKey {
 async fn until(what: &str, so: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     while !so() {
-        assert!(tokio::time::Instant::now() < deadline, "not so after 60 s: {what}");
+        assert!(tokio::time::Instant::now() < deadline, "timed out after 60 s: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -352,7 +352,7 @@ async fn a_lost_topic_takes_an_upload_without_a_restart() {
 }
 
 #[tokio::test]
-async fn an_upload_that_was_cut_off_is_absent_and_a_lie_is_corrupt() {
+async fn a_partial_upload_is_absent_and_a_mismatch_is_corrupt() {
     let topics = Arc::new(MemoryTopics::new());
     let store = TopicComponents::new(topics.clone());
     store.put(Bytes::from_static(b"first")).await.unwrap();

@@ -70,7 +70,7 @@ fn pattern() -> impl Strategy<Value = Value> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
     #[test]
-    fn together_they_say_what_each_says_alone(
+    fn a_combined_matcher_agrees_with_the_single_patterns(
         patterns in proptest::collection::vec(pattern(), 1..8),
         events in proptest::collection::vec(event(), 1..8),
     ) {

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn all_are_in_one_order() {
+    fn numbers_are_totally_ordered() {
         let texts = [
             "-1e300",
             "-9223372036854775808",

@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_what_the_definition_says(pattern in "[ab*]{0,8}", text in "[ab]{0,10}") {
+        fn matching_agrees_with_the_definition(pattern in "[ab*]{0,8}", text in "[ab]{0,10}") {
             prop_assume!(!pattern.contains("**"));
             let characters = |text: &str| text.chars().collect::<Vec<_>>();
             prop_assert_eq!(accepts(&pattern, &text), slow(&characters(&pattern), &characters(&text)));

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schema_is_refused_in_words() {
+    fn an_invalid_schema_is_refused_with_a_reason() {
         for (schema_type, text) in [
             (SchemaType::Json, "{"),
             (SchemaType::Json, r#"{"type":"number or so"}"#),

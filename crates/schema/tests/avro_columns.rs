@@ -92,7 +92,7 @@ fn every_type_becomes_its_column() {
 }
 
 #[test]
-fn a_record_within_itself_is_json_text() {
+fn a_recursive_record_is_json_text() {
     let schemas = Arc::new(MemorySchemas::new());
     schemas.register("t", SchemaType::Avro, ALL, &[]).expect("a schema");
     let decoded = decode(&schemas, "t", &[encode(ALL, value(1, "outer", Some(value(2, "inner", None))))]);
@@ -134,7 +134,7 @@ fn types_that_do_not_resolve_are_bad_rows() {
 }
 
 #[test]
-fn a_cut_value_and_one_with_a_rest_are_bad_rows() {
+fn truncated_values_and_trailing_bytes_are_bad_rows() {
     let schemas = Arc::new(MemorySchemas::new());
     schemas.register("t", SchemaType::Avro, ALL, &[]).expect("a schema");
     let good = encode(ALL, value(7, "x", None));

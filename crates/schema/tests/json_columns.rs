@@ -221,7 +221,7 @@ fn record() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn what_is_asked_for_never_changes_the_rows(values in prop::collection::vec(record(), 0..12), wanted in prop::collection::vec(0usize..10, 0..4)) {
+    fn projection_never_changes_the_rows(values in prop::collection::vec(record(), 0..12), wanted in prop::collection::vec(0usize..10, 0..4)) {
         let (table, schemas) = table(&person());
         let values: BinaryColumn = values.iter().map(|value| Some(value.as_slice())).collect();
         let all: Vec<usize> = (0..table.fields().len()).collect();
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_says_what_the_text_says(values in prop::collection::vec(anything(), 1..8)) {
+    fn decoded_values_match_the_json_text(values in prop::collection::vec(anything(), 1..8)) {
         let schema = json!({"type": "object", "properties": {"any": {}}});
         let texts: Vec<Vec<u8>> = values.iter().map(|value| json!({"any": value}).to_string().into_bytes()).collect();
         let decoded = decode(&schema, &texts.iter().map(|text| Some(text.as_slice())).collect::<Vec<_>>());

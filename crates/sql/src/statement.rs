@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_are_told_from_queries() {
+    fn streams_are_distinguished_from_queries() {
         for (sql, kind) in [
             ("create  stream s as select 1", StatementKind::CreateStream),
             ("-- note\nCREATE OR REPLACE STREAM s AS SELECT 1", StatementKind::CreateStream),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_writes_is_refused_in_words() {
+    fn write_statements_are_refused_with_a_reason() {
         for (sql, words) in [
             ("INSERT INTO t VALUES (1)", "produce"),
             ("UPDATE t SET a = 1", "a log is only appended to"),
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_reads_is_taken() {
+    fn read_statements_are_accepted() {
         for sql in [
             "SELECT 1",
             "WITH a AS (SELECT 1) SELECT * FROM a;",

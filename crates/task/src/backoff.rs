@@ -24,14 +24,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn waits_stay_between_half_the_least_and_the_most(attempt: u32, draw: u64) {
+        fn delays_stay_between_half_the_minimum_and_the_maximum(attempt: u32, draw: u64) {
             let wait = delay(attempt, MIN, MAX, draw);
             prop_assert!(wait >= MIN / 2 && wait <= MAX);
         }
     }
 
     #[test]
-    fn waits_double_until_the_most() {
+    fn delays_double_up_to_the_maximum() {
         let waits: Vec<_> = [0, 1, 2, 9, 30].map(|attempt| delay(attempt, MIN, MAX, 0).as_millis()).into();
         assert_eq!(waits, [50, 100, 200, 15_000, 15_000]);
     }

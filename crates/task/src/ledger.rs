@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_thing_done_sets_the_time_and_the_last_the_place() {
+    fn the_first_progress_sets_the_deadline_and_the_last_the_position() {
         let mut ledger = Ledger::default();
         assert!(ledger.settle(partition(1), place(5), MS * 10));
         assert!(!ledger.settle(partition(0), place(3), MS * 50));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_stays_so_with_its_first_reason() {
+    fn a_broken_transaction_keeps_its_first_error() {
         let mut ledger = Ledger::default();
         ledger.settle(partition(0), place(1), MS);
         ledger.break_off(failure("first"));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_log_refuses_of_the_records_themselves_leaves_the_transaction_whole() {
+    fn only_record_rejections_leave_the_transaction_usable() {
         assert_eq!(ends(ErrorKind::Invalid), Ends::Records);
         for kind in [
             ErrorKind::Fenced,

@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_and_not_committed_is_still_to_do() {
+    fn uncommitted_work_counts_as_lag() {
         let progress = Progress::new("orders-0".into(), Arc::default());
         let lag = || progress.status().lag.map(|lag| lag.amount);
         progress.note(|task| task.commit(Offset(3)));

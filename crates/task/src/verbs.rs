@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roll_back_to_what_is_not_kept_says_what_is() {
+    fn a_rollback_to_a_discarded_generation_lists_the_kept_ones() {
         let error = rollback(&after(3), Some(9)).unwrap_err();
         assert_eq!(error.kind, ErrorKind::NotFound);
         assert_eq!(error.message, "function \"f\" has no generation 9 to roll back to: kept are 1, 2");

@@ -53,7 +53,7 @@ async fn a_guest_that_eats_memory_is_told_its_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_panic_is_told_with_its_own_words() {
+async fn a_panic_is_reported_with_its_message() {
     let error = deed("trap").await;
     assert!(error.to_string().contains("on purpose") && error.to_string().contains("unreachable"), "{error}");
 }
@@ -81,7 +81,7 @@ async fn output_is_bounded_where_it_is_emitted_and_where_it_is_put_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_batch_keeps_its_words_and_its_instance() {
+async fn a_refused_batch_keeps_its_message_and_its_instance() {
     let engine = engine();
     let mut instance = instance(&hostile(&engine).await, "\"refuse\"");
     for _ in 0..3 {
@@ -117,7 +117,7 @@ async fn an_instance_that_leaks_is_replaced_before_its_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_that_are_refused_are_the_caller_s_to_mend() {
+async fn refused_settings_are_a_caller_error() {
     let engine = engine();
     let compiled = hostile(&engine).await;
     let refused = instance(&compiled, "\"configure-refuse\"").prepare().await.unwrap_err();
@@ -208,7 +208,7 @@ async fn a_component_past_the_limit_is_refused_by_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standard_library_gets_an_empty_machine() {
+async fn a_standard_library_sees_an_empty_sandbox() {
     let engine = engine();
     let compiled = engine.compile(component("hostile/hostile-wasi.wasm")).await.unwrap();
     let kept = Arc::new(RecordedLogs::default());
@@ -227,7 +227,7 @@ async fn a_standard_library_gets_an_empty_machine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guest_that_waits_is_sent_away() {
+async fn a_guest_that_blocks_is_stopped() {
     let engine = engine();
     let compiled = engine.compile(component("hostile/hostile-wasi.wasm")).await.unwrap();
     let limits = Limits { wall: Duration::from_millis(100), ..Limits::default() };

@@ -67,7 +67,7 @@ pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("not so after 30 s: {what}");
+    panic!("timed out after 30 s: {what}");
 }
 
 pub async fn state(host: &Host, wanted: State) -> DeploymentStatus {

@@ -149,7 +149,7 @@ async fn copytruncate_and_truncation_are_noticed_while_a_log_is_followed() {
 }
 
 #[tokio::test]
-async fn a_writer_that_keeps_a_renamed_log_open_is_heard_to_the_end() {
+async fn a_renamed_log_that_is_still_written_is_read_to_the_end() {
     let node = Node::new();
     let path = node.write("app.log", b"a\n");
     let host = follow(&node, &path, &["a"]).await;
@@ -191,7 +191,7 @@ async fn a_file_that_was_replaced_by_one_with_the_same_long_header_is_read_from_
 }
 
 #[tokio::test]
-async fn positions_of_older_versions_are_gone_on_with() {
+async fn reading_resumes_from_positions_of_older_versions() {
     let node = Node::new();
     let path = node.write("f.log", b"a\nb\nc\n");
     let topic = node.topics.create(SOURCE_POSITIONS_TOPIC, 1, &BTreeMap::new()).await.unwrap();

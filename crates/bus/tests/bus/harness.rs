@@ -89,5 +89,5 @@ pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("not so after 20 s: {what}");
+    panic!("timed out after 20 s: {what}");
 }

@@ -27,7 +27,7 @@ async fn events_arrive_whole_in_the_partition_of_their_key() {
 }
 
 #[tokio::test]
-async fn an_event_that_comes_again_is_known() {
+async fn a_repeated_event_is_deduplicated() {
     let harness = Harness::new().await;
     let one = event("1", json!(null));
     assert_eq!(
@@ -41,7 +41,7 @@ async fn an_event_that_comes_again_is_known() {
 }
 
 #[tokio::test]
-async fn after_a_restart_events_are_still_known() {
+async fn deduplication_survives_a_restart() {
     let harness = Harness::new().await;
     let events: Vec<_> = (0..50).map(|id| event(&id.to_string(), json!("x".repeat(100)))).collect();
     put(&harness.buses, &events).await.unwrap();
@@ -62,7 +62,7 @@ async fn two_requests_with_the_same_event_write_it_once() {
 }
 
 #[tokio::test]
-async fn what_was_not_written_is_not_known() {
+async fn a_failed_write_does_not_count_for_deduplication() {
     let harness = Harness::new().await;
     harness.topics.fail_next(Operation::Append, 1, ErrorKind::Unavailable);
     let one = [event("1", json!(1))];
@@ -93,7 +93,7 @@ async fn a_bus_that_is_not_there_is_named() {
 }
 
 #[tokio::test]
-async fn a_bus_made_again_knows_nothing() {
+async fn a_recreated_bus_forgets_event_ids() {
     let harness = Harness::new().await;
     let one = [event("1", json!(1))];
     put(&harness.buses, &one).await.unwrap();

@@ -54,7 +54,7 @@ fn cut(range: Range<usize>) -> Vec<u8> {
 }
 
 #[test]
-fn a_batch_that_lies_is_refused_with_kafkas_code_and_nothing_of_it_is_kept() {
+fn a_malformed_batch_is_refused_with_kafkas_code_and_not_stored() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "target"]);
@@ -145,7 +145,7 @@ fn a_bomb_is_not_inflated_and_its_reader_says_which_batch_it_is() {
 }
 
 #[test]
-fn a_compressed_batch_that_lies_about_its_records_is_told_by_whoever_reads_it() {
+fn a_malformed_compressed_batch_is_reported_by_its_readers() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let mut connection = Connection::open(&node);

@@ -43,7 +43,7 @@ fn a_broken_line_is_named_and_goes_the_way_of_the_policy() {
     deployment(&node, "connector", "strict", |row| row["state"] == "finished");
     let read = node.ok(&["topic", "consume", "strict"]);
     let last = "{\"n\":2,\"name\":\"b\"}\n{\"n\":3,\"name\":\"c\"}\n";
-    assert!(read.ends_with(last), "a file that was written anew is read anew, at least once and in order: {read}");
+    assert!(read.ends_with(last), "a rewritten file is read again, at least once and in order: {read}");
     bystander.unharmed(&node);
 }
 
@@ -148,7 +148,7 @@ fn a_topic_deleted_under_its_readers_stops_each_with_that_cause() {
 }
 
 #[test]
-fn a_topic_deleted_under_its_writers_is_told_or_made_again() {
+fn a_topic_deleted_under_its_writers_is_reported_or_recreated() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);

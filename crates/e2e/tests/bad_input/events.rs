@@ -88,7 +88,7 @@ fn what_is_no_cloud_event_is_refused_by_the_attribute_that_is_wrong() {
 }
 
 #[test]
-fn a_rule_that_can_not_be_is_refused_by_its_field() {
+fn an_invalid_rule_is_refused_with_the_field_name() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["bus", "create", "shop"]);

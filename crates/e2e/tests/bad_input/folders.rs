@@ -22,7 +22,7 @@ fn not_served(data: &Path, kafka: &str, http: &str, code: i32, words: &[&str]) {
 const ANY: &str = "127.0.0.1:0";
 
 #[test]
-fn a_folder_or_port_in_use_is_named_and_who_has_it_goes_on() {
+fn a_folder_or_port_in_use_is_reported_and_its_owner_keeps_running() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let folder = tempfile::tempdir().unwrap();
@@ -33,7 +33,7 @@ fn a_folder_or_port_in_use_is_named_and_who_has_it_goes_on() {
     let taken = ["another process uses the port", "choose another port"];
     not_served(folder.path(), &node.kafka, ANY, 1, &[&taken[..], &["can't listen on", &node.kafka]].concat());
     not_served(folder.path(), ANY, &node.http, 1, &[&node.http, "HTTP"]);
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is touched before the ports are had");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is written before ports are bound");
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
     not_served(&file, ANY, ANY, 1, &[file.to_str().unwrap(), "Not a directory"]);
@@ -150,7 +150,7 @@ fn append(node: &Node, value: &str) -> (u16, String) {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_in_words_loses_nothing_and_takes_them_again_when_there_is_room() {
+fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     let mut disk = None;
     let runner = |folder: &Path| {
         let made = SmallDisk::mount(&folder.join("data"), "48m");

@@ -21,7 +21,7 @@ fn serves(node: &Node) {
 }
 
 #[test]
-fn frames_that_are_none_close_their_connection_and_say_why() {
+fn malformed_frames_close_their_connection_with_a_reason() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let topic_cut_short = request(api::METADATA, 4, &Body::default().i32(1).i16(10).raw(b"few"));
@@ -147,7 +147,7 @@ fn hostile_counts_reserve_nothing() {
 }
 
 #[test]
-fn half_open_connections_cost_little_and_are_let_go() {
+fn half_open_connections_are_cheap_and_get_closed() {
     let node = Node::start(&["connections.max.idle.ms=4000"]);
     let mut bystander = Bystander::start(&node);
     let before = resident_bytes(&node);

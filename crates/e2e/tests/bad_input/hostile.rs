@@ -112,7 +112,7 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -
         match read_frame(&mut stream) {
             Ok(Some(answer)) => {
                 let correlation = i32::from_be_bytes(answer[..4].try_into().unwrap());
-                let (_, made) = awaited.remove(&correlation).expect("an answer to what was asked, once");
+                let (_, made) = awaited.remove(&correlation).expect("one response for each request");
                 met.answered += 1;
                 met.wrong_answered += u64::from(!made.is_whole);
             }
@@ -132,7 +132,7 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -
 fn send(address: &str, count: u64, seed: u64) -> FrameResults {
     let (shapes, apis) = (Shapes::read(), served(address));
     let lacks = AMONG.iter().find(|api| !apis.iter().any(|(key, _)| key == *api));
-    assert_eq!(lacks, None, "it is not told of, and so not sent");
+    assert_eq!(lacks, None, "it is not advertised, so not sent");
     let without_shape = apis.iter().find(|of| shapes.make(**of, 0, false, &mut Draw(seed)).is_none());
     assert_eq!(without_shape, None, "it has no shape, and is not sent");
     let parts = std::thread::scope(|scope| {

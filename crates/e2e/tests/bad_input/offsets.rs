@@ -115,7 +115,7 @@ fn an_offset_or_partition_that_is_not_there_has_kafkas_code() {
 }
 
 #[test]
-fn a_person_who_names_an_offset_that_is_not_there_is_told_which_are() {
+fn an_offset_out_of_range_is_reported_with_the_valid_range() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "short"]);

@@ -16,7 +16,7 @@ fn ask(node: &Node, method: &str, path: &str, headers: &str) -> String {
 }
 
 #[test]
-fn no_route_does_what_a_page_of_another_site_asks() {
+fn every_route_refuses_cross_site_requests() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "orders"]);
     let own = format!("host: {}", node.http);

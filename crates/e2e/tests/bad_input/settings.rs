@@ -173,7 +173,7 @@ fn settings_of_a_connector_that_are_wrong_are_all_named() {
 }
 
 #[test]
-fn a_schema_that_is_none_is_refused_as_the_registry_refuses() {
+fn an_invalid_schema_gets_the_registrys_error() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     let register = |content: &str, words: &[&str]| {

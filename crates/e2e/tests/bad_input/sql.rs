@@ -4,7 +4,7 @@ use crate::harness::{file, post, refused, rows, says};
 use millstream_e2e::{Bystander, Node};
 
 #[test]
-fn a_statement_that_can_not_be_is_refused_in_words() {
+fn an_invalid_statement_is_refused_with_a_reason() {
     let node = Node::start(&["sql.memory.bytes=64000000"]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "raw"]);

@@ -110,19 +110,19 @@ fn refuses(endpoint: &str, words: &[&str]) {
 }
 
 #[test]
-fn a_store_that_knows_not_the_keys_is_told_and_harms_nobody() {
+fn rejected_store_credentials_are_reported_and_harmless() {
     let store = Refusing::start("403 Forbidden", "SignatureDoesNotMatch");
     refuses(&store.endpoint, &["403", "SignatureDoesNotMatch"]);
 }
 
 #[test]
-fn a_store_that_asks_to_slow_down_is_told_and_harms_nobody() {
+fn a_throttling_store_is_reported_and_harmless() {
     let store = Refusing::start("503 Service Unavailable", "SlowDown");
     refuses(&store.endpoint, &["503", "SlowDown"]);
 }
 
 #[test]
-fn a_store_that_is_not_there_is_told_and_harms_nobody() {
+fn an_unreachable_store_is_reported_and_harmless() {
     // The listener is dropped immediately, so nothing listens on this port.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     refuses(&format!("http://{address}"), &["Connection refused"]);

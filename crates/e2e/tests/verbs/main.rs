@@ -66,7 +66,7 @@ fn every_verb_and_every_option_of_it_is_run() {
         });
     });
     let missing = line.missing();
-    assert!(missing.is_empty(), "nothing ran these to a good end; add them to a scenario:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "no test ran these successfully; add them to a scenario:\n{}", missing.join("\n"));
 }
 
 #[test]

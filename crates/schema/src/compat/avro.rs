@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_within_itself_is_compared_once() {
+    fn a_recursive_type_is_compared_once() {
         let list = |extra: &str| {
             parse(&format!(r#"{{"type":"record","name":"L","fields":[{{"name":"next","type":["null","L"]}}{extra}]}}"#))
         };
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn another_language_never_follows() {
+    fn another_schema_type_is_never_compatible() {
         let json = Schema::parse(SchemaType::Json, "{}", &[], &MemorySchemas::new()).expect("valid");
         assert!(!Compatibility::check(Level::Backward, &json, &[parse("\"int\"")]).is_compatible());
     }

@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_within_itself_is_compared_once() {
+    fn a_recursive_schema_is_compared_once() {
         let tree = |leaf: &str| {
             parse(&format!(
                 r##"{{"$defs":{{"t":{{"type":"object","additionalProperties":false,"properties":{{"l":{{"$ref":"#/$defs/t"}},"v":{leaf}}}}}}},"$ref":"#/$defs/t"}}"##

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_never_hides_where_a_record_lies() {
+    fn a_field_never_shadows_a_metadata_column() {
         let schemas = MemorySchemas::new();
         let text = r#"{"type":"object","properties":{"a":{"type":"integer"},"_offset":{"type":"string"},"_key":{},"_key_":{}}}"#;
         schemas.register("t-value", SchemaType::Json, text, &[]).expect("a schema");

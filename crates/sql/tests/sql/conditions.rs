@@ -50,7 +50,7 @@ async fn a_condition_sees_what_a_query_sees() {
 }
 
 #[tokio::test]
-async fn what_is_no_condition_is_refused_in_words() {
+async fn an_invalid_condition_is_refused_with_a_reason() {
     let harness = Harness::new();
     harness.topic("orders", 1, Some(ORDERS)).await;
     for (condition, words) in [

@@ -25,7 +25,7 @@ async fn long_topic() -> Harness {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_lies_at_an_end_is_found_without_a_full_scan() {
+async fn first_and_last_records_are_found_without_a_full_scan() {
     let harness = long_topic().await;
     for (sql, expected) in [
         ("SELECT max(_offset) AS a FROM t", json!([{"a": 1999}])),

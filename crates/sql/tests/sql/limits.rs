@@ -6,7 +6,7 @@ use millstream_types::ErrorKind;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_column_that_is_not_there_is_named_with_what_there_is() {
+async fn an_unknown_column_error_lists_the_available_columns() {
     let harness = flights().await;
     let error = harness.fails("SELECT flite FROM flights").await;
     assert_eq!(error.kind(), ErrorKind::Invalid);
@@ -19,7 +19,7 @@ async fn a_column_that_is_not_there_is_named_with_what_there_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_is_not_there_is_named_with_what_there_is() {
+async fn an_unknown_topic_error_lists_the_available_topics() {
     let harness = flights().await;
     let error = harness.fails("SELECT * FROM flight").await;
     assert_eq!(error.kind(), ErrorKind::NotFound);
@@ -30,7 +30,7 @@ async fn a_topic_that_is_not_there_is_named_with_what_there_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_parse_says_where() {
+async fn a_syntax_error_has_its_position() {
     let harness = flights().await;
     let text = harness.fails("SELECT * FORM flights WHERE (").await.to_string();
     assert!(text.starts_with("the statement can't be parsed: ") && text.contains("Line: 1"), "{text}");
@@ -38,7 +38,7 @@ async fn what_does_not_parse_says_where() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_levels_are_an_error_and_not_the_end() {
+async fn deep_nesting_is_an_error_and_not_a_crash() {
     let harness = flights().await;
     let deep = |open: &str, middle: &str, close: &str| {
         format!("SELECT {}{middle}{}", open.repeat(10_000), close.repeat(10_000))

@@ -12,7 +12,7 @@ fn peak() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_expression_makes_more_than_a_query_may_have() {
+async fn no_expression_exceeds_the_query_memory_limit() {
     let harness = Harness::limited(Limits { memory_bytes_max: 16 << 20, ..Limits::default() });
     harness.topic("t", 1, None).await;
     let records: Vec<_> = (0..100).map(|n| (n, None, Some(&b"some text"[..]))).collect();

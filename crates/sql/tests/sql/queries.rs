@@ -76,7 +76,7 @@ async fn records_left_out_are_counted_once_for_each_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn conditions_on_where_records_lie_prune_what_is_read() {
+async fn conditions_on_metadata_columns_prune_reads() {
     let harness = flights().await;
     let table: [(&str, usize, &[(i32, i64)]); 9] = [
         ("_partition = 1", 2, &[(1, 0)]),
@@ -160,7 +160,7 @@ async fn a_query_reads_the_same_records_wherever_it_names_a_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_retention_takes_under_a_query_does_not_end_it() {
+async fn retention_during_a_query_does_not_fail_it() {
     let harness = Harness::limited(Limits { read_bytes_max: 1, ..Limits::default() });
     harness.topic("t", 1, None).await;
     for n in 0..20 {

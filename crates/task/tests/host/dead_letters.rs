@@ -16,7 +16,7 @@ async fn all_done(node: &Node, end: i64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_letter_that_is_too_large_is_written_without_its_value() {
+async fn an_oversized_dead_letter_is_written_without_its_value() {
     for spec in specs() {
         let node = Node::new();
         node.topic("in", 1).await;

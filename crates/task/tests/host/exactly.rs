@@ -110,7 +110,7 @@ async fn a_write_that_failed_is_undone_with_all_since_the_last_commit_and_done_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_whose_answer_is_lost_is_found_out() {
+async fn a_commit_with_a_lost_response_is_detected() {
     for (operation, kind) in [
         (Operation::End, ErrorKind::Unavailable),
         (Operation::Ended, ErrorKind::Timeout),
@@ -239,7 +239,7 @@ async fn what_can_not_be_committed_at_the_end_of_a_run_is_undone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_a_deployment_over_fences_its_last_run_and_undoes_what_that_left_open() {
+async fn a_takeover_fences_the_previous_run_and_aborts_its_transaction() {
     let node = Node::new();
     node.topic("in", 1).await;
     let _stuck = node.start();
@@ -316,7 +316,7 @@ async fn random_failures(seed: u64) {
 
 /// `MILLSTREAM_SEEDS` sets the number of seeds.
 #[tokio::test(start_paused = true)]
-async fn whatever_fails_the_outputs_are_what_came_in_once_and_in_order() {
+async fn outputs_are_exactly_once_and_ordered_under_any_failure() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(60);
     for seed in 0..seeds {
         random_failures(seed).await;

@@ -124,7 +124,7 @@ async fn under_fail_the_search_ends_at_the_first_record_to_blame() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_work_later_is_tried_again_until_it_does() {
+async fn transient_errors_are_retried_until_success() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["a"]).await;
@@ -253,7 +253,7 @@ async fn a_panic_in_an_operator_fails_its_deployment_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deploy_that_came_between_is_a_conflict() {
+async fn a_concurrent_deploy_is_a_conflict() {
     let node = Node::new();
     let host = node.start();
     let first = host.deploy(key(), spec(json!({}))).await.unwrap();

@@ -91,7 +91,7 @@ pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("not so after 200 s: {what}");
+    panic!("timed out after 200 s: {what}");
 }
 
 /// Waits until the deployment has a state, and returns its status.

@@ -190,7 +190,7 @@ async fn what_does_not_pass_validation_is_not_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sink_that_gathers_is_given_again_what_it_held() {
+async fn a_buffering_sink_gets_its_uncommitted_records_again() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();

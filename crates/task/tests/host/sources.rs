@@ -146,7 +146,7 @@ async fn positions_survive_the_loss_of_their_topic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_goes_on_where_its_records_are_in_the_log() {
+async fn a_source_resumes_after_its_last_written_record() {
     let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 3})).await.unwrap();
@@ -159,7 +159,7 @@ async fn a_source_goes_on_where_its_records_are_in_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_that_may_pass_makes_a_new_worker_where_the_log_is() {
+async fn a_transient_error_restarts_the_worker_at_the_written_position() {
     let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
     numbers.polls_to_fail.store(2, Ordering::SeqCst);
     node.topics.fail_next(Operation::Append, 3, ErrorKind::Unavailable);
