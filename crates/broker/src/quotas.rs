@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn who_used_too_much_waits_until_the_rate_is_right() {
+    fn a_client_over_its_quota_is_throttled() {
         let (image, quotas) = (image(&[(&[("user", None)], PRODUCER_BYTE_RATE, 1_000.0)]), Quotas::default());
         let charge = |bytes: f64, now| quotas.charge(&image, client("u", "c"), (Used::Produced, bytes), now);
         // A burst of 10 seconds at 1,000 bytes each is allowed.

@@ -304,12 +304,12 @@ async fn a_write_of_unknown_outcome_is_decided_by_the_log() {
     node.log().await.fault(Fault::Fail(LogError::Unknown("no answer".into())));
     assert!(node.commit(3).await.is_err());
     node.handle.fetch_as_admin(GROUP, None).await.unwrap();
-    assert_eq!(node.fetched("t"), 2, "the log had it not");
+    assert_eq!(node.fetched("t"), 2, "not in the log");
     node.commit(4).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_when_leadership_goes_is_sent_away() {
+async fn waiters_fail_when_leadership_is_lost() {
     let node = Node::new().await;
     let index = node.handle.partition_of(GROUP).await.unwrap();
     let joining = node.handle.join(join(""));

@@ -84,7 +84,7 @@ fn the_first_member_has_everything_at_once() {
 }
 
 #[test]
-fn a_partition_is_given_on_only_when_it_was_given_back() {
+fn a_partition_is_reassigned_only_after_revocation() {
     let mut harness = harness();
     let topic = harness.test_cluster.make("t", 4);
     harness.beat(joins("a", &["t"])).unwrap();
@@ -108,7 +108,7 @@ fn a_partition_is_given_on_only_when_it_was_given_back() {
 }
 
 #[test]
-fn who_does_not_give_back_in_time_is_out() {
+fn a_member_that_revokes_too_late_is_removed() {
     let mut harness = harness();
     let topic = harness.test_cluster.make("t", 2);
     harness.beat(joins("a", &["t"])).unwrap();
@@ -225,7 +225,7 @@ fn a_heartbeat_that_contradicts_itself_is_refused() {
 }
 
 #[test]
-fn who_subscribes_to_nothing_yet_is_a_member_all_the_same() {
+fn a_member_may_have_an_empty_subscription() {
     let mut harness = harness();
     for (member, makes_ids) in [("a", true), ("b", false)] {
         let beaten = harness.beat(ConsumerHeartbeatRequest { makes_ids, ..joins(member, &[]) }).unwrap();
@@ -243,7 +243,7 @@ fn a_member_of_version_0_is_given_an_id() {
 }
 
 #[test]
-fn who_leaves_gives_its_partitions_to_the_others() {
+fn partitions_of_a_leaving_member_are_reassigned() {
     let mut harness = harness();
     let topic = pair(&mut harness);
     assert_eq!(harness.beat(still("b", -1)).unwrap().epoch, -1);

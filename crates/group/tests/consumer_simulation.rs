@@ -331,7 +331,7 @@ impl Simulation {
         let before = self.harness.shard.describe_consumer(GROUP);
         self.harness.reload();
         if is_settled {
-            assert_eq!(self.harness.shard.describe_consumer(GROUP).ok(), before.ok(), "what is read back is what was");
+            assert_eq!(self.harness.shard.describe_consumer(GROUP).ok(), before.ok(), "replay restores the same state");
         }
         // All connections of the node are closed.
         for client in &mut self.clients {
@@ -402,7 +402,7 @@ impl Simulation {
     fn check_converged(&self) {
         let max = self.harness.config.consumer.members_max;
         let Ok(group) = self.harness.shard.describe_consumer(GROUP) else {
-            assert!(self.clients.iter().all(|client| !client.is_alive), "somebody lives, and there is no group");
+            assert!(self.clients.iter().all(|client| !client.is_alive), "live members exist without a group");
             return;
         };
         let alive = self.clients.iter().filter(|client| client.is_alive).count().min(max);
@@ -414,7 +414,7 @@ impl Simulation {
         assert_eq!(group.state, GroupState::Stable);
         let given: usize = group.members.iter().flat_map(|member| member.assignment.values()).map(BTreeSet::len).sum();
         let all: i32 = TOPICS.iter().map(|name| self.harness.partitions_of(name)).sum();
-        assert_eq!(given, usize::try_from(all).unwrap(), "every partition is somebody's");
+        assert_eq!(given, usize::try_from(all).unwrap(), "every partition has an owner");
         for member in &group.members {
             let client = self.clients.iter().find(|client| client.member == member.member && client.is_alive).unwrap();
             assert_eq!((client.epoch, &client.owned), (member.epoch, &member.assignment), "client and server agree");

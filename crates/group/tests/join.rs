@@ -105,7 +105,7 @@ fn a_rebalance_waits_for_an_id_that_was_given_out() {
 }
 
 #[test]
-fn a_join_that_can_not_be_is_refused_and_makes_no_group() {
+fn an_invalid_join_creates_no_group() {
     let mut harness = harness();
     let table = [
         ("group", JoinRequest { group: String::new(), ..join_of("") }, Error::InvalidGroupId),
@@ -186,7 +186,7 @@ fn a_new_member_makes_a_stable_group_rebalance() {
 }
 
 #[test]
-fn who_does_not_come_back_in_time_is_out() {
+fn a_member_that_rejoins_too_late_is_removed() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);
     let second = harness.join(JoinRequest { protocols: protocols(&["range"]), ..join_of(&ids[1]) });

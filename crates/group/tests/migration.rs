@@ -134,7 +134,7 @@ fn group_type(harness: &Harness) -> GroupType {
 }
 
 #[test]
-fn a_live_classic_group_goes_over_member_by_member() {
+fn a_live_classic_group_upgrades_member_by_member() {
     let mut harness = desk_with(Migration::Bidirectional);
     let (old, _) = mixed(&mut harness);
     assert_eq!(group_type(&harness), GroupType::Consumer);
@@ -283,7 +283,7 @@ fn a_classic_member_that_does_not_come_again_in_time_is_out() {
 }
 
 #[test]
-fn a_static_member_goes_over_by_a_restart() {
+fn a_static_member_upgrades_by_restarting() {
     let mut harness = desk_with(Migration::Bidirectional);
     harness.test_cluster.make("t", 2);
     let named = JoinRequest { instance: Some("i".into()), ..classic("", &[]) };
@@ -354,7 +354,7 @@ fn the_last_new_member_goes_back_and_nobody_has_to_join_again() {
 }
 
 #[test]
-fn a_full_group_does_not_go_back_for_who_is_refused() {
+fn a_rejected_join_does_not_downgrade_a_full_group() {
     let consumer = ConsumerConfig { members_max: 2, ..ConsumerConfig::default() };
     let mut harness = Harness::new(Config { consumer, ..Config::default() });
     mixed_with_static(&mut harness);

@@ -113,7 +113,7 @@ fn an_epoch_that_is_not_the_members_is_fenced_but_for_the_one_before() {
     assert_eq!(
         beat(&mut harness, joins("a", &["t"])).unwrap().assignment,
         Some(of(topic, &[0, 1])),
-        "who joins again is told all"
+        "a rejoin gets a full response"
     );
 }
 
@@ -138,7 +138,7 @@ fn a_silent_member_is_removed_and_the_group_stays() {
     let described = harness.shard.describe_share(GROUP).unwrap();
     assert_eq!((described.state, described.epoch, described.members.len()), (GroupState::Empty, 4, 0));
     harness.advance(100 * 24 * 3_600_000);
-    assert!(harness.shard.describe_share(GROUP).is_ok(), "how far it is does not expire");
+    assert!(harness.shard.describe_share(GROUP).is_ok(), "share offsets do not expire");
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn members_are_given_different_records_whole_batches_of_them() {
 }
 
 #[test]
-fn a_limit_that_is_to_be_kept_is() {
+fn a_strict_record_limit_is_enforced() {
     let mut partition = SharePartition::new(0, limits());
     let strict = AcquireRequest { keeps_limit: true, ..wish("a", 5) };
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 4, 1)]);
@@ -79,7 +79,7 @@ fn many_records_are_told_in_pieces_that_are_acknowledged_together() {
 }
 
 #[test]
-fn what_is_accepted_is_over_and_the_start_moves_over_it() {
+fn accepting_records_advances_the_start_offset() {
     let mut partition = SharePartition::new(0, limits());
     acquire(&mut partition, &wish("a", 20), 0);
     let write = settle(&mut partition, "a", &say(5, 9, ACCEPT));
@@ -94,7 +94,7 @@ fn what_is_accepted_is_over_and_the_start_moves_over_it() {
 }
 
 #[test]
-fn what_is_released_is_delivered_again_until_it_was_too_often() {
+fn released_records_are_redelivered_up_to_the_limit() {
     let mut partition = SharePartition::new(0, limits());
     for count in 1..=3 {
         let strict = AcquireRequest { keeps_limit: true, ..wish("a", 1) };
@@ -107,7 +107,7 @@ fn what_is_released_is_delivered_again_until_it_was_too_often() {
 }
 
 #[test]
-fn what_is_given_up_is_buried_first_where_there_is_a_topic_for_it() {
+fn records_are_dead_lettered_before_archiving() {
     let mut partition = SharePartition::new(0, Limits { buries: true, deliveries_max: 1, ..limits() });
     acquire(&mut partition, &wish("a", 10), 0);
     let said = Acknowledgement::parse(&[(0, 1, vec![REJECT]), (2, 4, vec![RELEASE]), (5, 6, vec![0])], true).unwrap();
@@ -117,7 +117,7 @@ fn what_is_given_up_is_buried_first_where_there_is_a_topic_for_it() {
     let expired = partition.expire(1_000).unwrap();
     assert_eq!(expired.buried, [buried(7, 9, Cause::DeliveredTooOften)]);
     partition.written(write.ticket, false, 1_000);
-    assert_eq!(partition.in_flight(), [batch(0, 9, Delivery::Acquired, 1)], "what is not buried is not given up");
+    assert_eq!(partition.in_flight(), [batch(0, 9, Delivery::Acquired, 1)], "archiving waits for the dead letter");
     let again = partition.expire(2_000).unwrap();
     assert_eq!(again.buried, [buried(0, 6, Cause::DeliveredTooOften)]);
 }
@@ -157,7 +157,7 @@ fn what_a_member_that_is_gone_had_was_delivered_and_is_given_up_in_the_end() {
 }
 
 #[test]
-fn what_a_member_has_not_it_can_not_acknowledge_and_nothing_of_that_request_counts() {
+fn acknowledging_unowned_records_fails_the_whole_request() {
     let mut partition = SharePartition::new(0, limits());
     acquire(&mut partition, &wish("a", 10), 0);
     acquire(&mut partition, &wish("b", 10), 0);
@@ -213,7 +213,7 @@ fn a_record_that_is_acknowledged_twice_at_once_is_its_members_still() {
 }
 
 #[test]
-fn what_could_not_be_written_is_its_members_still() {
+fn records_stay_acquired_after_a_failed_write() {
     let mut partition = SharePartition::new(0, limits());
     acquire(&mut partition, &wish("a", 10), 0);
     let write = partition.acknowledge("a", &say(0, 9, ACCEPT), 0).unwrap().unwrap();
@@ -240,7 +240,7 @@ fn after_a_crash_what_is_not_settled_is_available_again() {
 }
 
 #[test]
-fn what_was_compacted_away_is_given_up() {
+fn compacted_records_are_archived() {
     let mut partition = SharePartition::new(0, limits());
     acquire(&mut partition, &wish("a", 30), 0);
     let write = partition.release("a").unwrap();
@@ -285,7 +285,7 @@ fn a_limit_that_ends_between_two_batches_brings_no_further_one() {
 }
 
 #[test]
-fn what_was_aborted_is_not_given() {
+fn aborted_records_are_not_delivered() {
     let mut partition = SharePartition::new(0, limits());
     let read = Read { from: 0, batches: &[0..10, 10..20, 20..30], aborted: &[10..20] };
     assert_eq!(partition.acquire(&wish("a", 100), &read, 0), [acquired(0, 9, 1), acquired(20, 29, 1)]);

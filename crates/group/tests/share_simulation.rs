@@ -308,7 +308,7 @@ impl Simulation {
     fn store(&mut self, write: &StateWrite) {
         for one in &write.buried {
             for offset in one.first..=one.last {
-                assert_eq!(self.buried.insert(offset, one.cause), None, "{offset} is buried twice");
+                assert_eq!(self.buried.insert(offset, one.cause), None, "{offset}: two dead letters");
                 self.seen.buried += 1;
             }
         }

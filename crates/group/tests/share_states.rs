@@ -289,7 +289,7 @@ fn a_snapshot_tells_nothing_that_is_not_stored() {
 }
 
 #[test]
-fn whoever_waits_is_sent_away_where_the_partition_is_not_led_any_more() {
+fn waiters_fail_when_leadership_is_lost() {
     let mut shard = shard();
     shard.write(&key(), write_of(1, 11, Vec::new()), Waiter(2), AT);
     shard.read(&key(), 5, Waiter(3), AT);

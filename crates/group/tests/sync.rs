@@ -87,7 +87,7 @@ fn an_assignment_stored_too_late_is_not_given_out() {
 }
 
 #[test]
-fn a_sync_that_can_not_be_is_refused() {
+fn an_invalid_sync_is_refused() {
     let mut harness = harness();
     let (leader, _) = completing(&mut harness);
     let good = SyncRequest {
@@ -183,7 +183,7 @@ fn a_member_whose_sync_waits_is_not_silent() {
 }
 
 #[test]
-fn who_does_not_sync_in_time_is_out_though_it_sends_heartbeats() {
+fn heartbeats_do_not_extend_the_sync_timeout() {
     let mut harness = harness();
     let (leader, follower) = completing(&mut harness);
     let waiting = harness.sync(&follower, 1, &[]);
@@ -260,7 +260,7 @@ fn members_are_there_after_a_reload_and_silent_ones_go() {
 }
 
 #[test]
-fn whoever_waits_when_the_group_is_unloaded_is_sent_away() {
+fn waiters_fail_when_the_group_is_unloaded() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);
     let joining = harness.join(join_of(&ids[0]));

@@ -126,7 +126,7 @@ fn a_marker_that_could_not_be_written_ends_nothing() {
 }
 
 #[test]
-fn what_is_read_from_the_log_is_what_was() {
+fn replay_restores_the_same_state() {
     let mut before = shard();
     let mut log = Vec::new();
     for (by, offset) in [(1, 10), (2, 20)] {
@@ -165,7 +165,7 @@ fn a_transaction_may_commit_for_a_group_with_members_only_as_one_of_them() {
 }
 
 #[test]
-fn who_waits_for_a_marker_when_the_coordinator_goes_is_told() {
+fn marker_waiters_fail_when_the_coordinator_unloads() {
     let mut shard = shard();
     commit(&mut shard, 7, 5);
     let waiting = shard.end_transaction(producer(7), WAITER);

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_giant_never_waits_and_the_others_wait_for_it() {
+    fn the_oldest_large_frame_has_priority() {
         let budget = Budget::new(100);
         let (mut first, mut second) = (has(&budget, true, 50), has(&budget, true, 50));
         assert!(is_there(&mut grow(&mut first, 1_000)), "somebody has to go on");
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_while_it_waits_leaves_nothing_behind() {
+    fn a_cancelled_waiter_leaks_no_budget() {
         let budget = Budget::new(10);
         let first = has(&budget, false, 10);
         let [mut second, mut third, mut fourth] = [(); 3].map(|()| budget.begin(false));
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_ever_whatever_frames_want_and_wherever_they_stop() {
+    fn the_budget_never_deadlocks() {
         let budget = Budget::new(1_000);
         std::thread::scope(|scope| {
             for thread in 0..4 {

@@ -363,7 +363,7 @@ mod tests {
         for (last, open) in [(1, 2), (9, 3)] {
             (0..open).for_each(|_| seats.leave(0, address(last)));
         }
-        assert!(seats.addresses.is_empty() && seats.all.open == 0, "nothing is left of who is gone");
+        assert!(seats.addresses.is_empty() && seats.all.open == 0, "closed connections leave no state");
     }
 
     #[test]
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_refused_or_waits_is_not_counted() {
+    fn refused_and_waiting_connections_are_not_counted() {
         let limits = ConnectionLimits { max: 1, rate: 2, per_address: 1, ..ConnectionLimits::default() };
         let mut seats = seats(limits, &[ANY]);
         assert_eq!(seats.admit(0, address(1), NOW), Taken);

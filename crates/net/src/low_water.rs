@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_told_of_when_so_many_are_here_and_when_fewer_are_asked_for() {
+    fn readiness_follows_the_low_water_mark() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut far = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (near, _) = listener.accept().unwrap();

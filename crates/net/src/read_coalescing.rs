@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_stopped_is_not_busy() {
+    async fn a_stopped_sender_is_not_busy() {
         let mut gather = ReadCoalescer::new();
         bring(&mut gather, WINDOW, 90_000, 1_000).await;
         gather.stopped();

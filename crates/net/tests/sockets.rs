@@ -112,7 +112,7 @@ async fn an_oversize_or_negative_frame_closes_its_connection_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_half_open_connection_is_let_go() {
+async fn a_half_open_connection_is_closed() {
     let node = Node::start_with(
         |config| config.idle = Some(Duration::from_millis(50)),
         |_, content| Box::pin(async { echo(content) }),

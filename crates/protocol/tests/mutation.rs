@@ -146,7 +146,7 @@ fn no_mutated_frame_panics_or_takes_much_memory() {
 
 fn taken_by(frame: Bytes) -> usize {
     let before = TAKEN.get();
-    assert!(decode(frame).is_ok(), "the frame is dear but valid");
+    assert!(decode(frame).is_ok(), "the frame is costly but valid");
     TAKEN.get() - before
 }
 
@@ -165,7 +165,7 @@ fn dear(api: ApiKey, version: i16, element: &[u8], count: usize, tail: &[u8]) ->
 }
 
 #[test]
-fn the_dearest_frames_take_a_small_multiple_of_their_size() {
+fn worst_case_frames_allocate_a_small_multiple_of_their_size() {
     let _ = decode(Bytes::new());
     let count = 100_000;
     let frames = [
@@ -177,7 +177,7 @@ fn the_dearest_frames_take_a_small_multiple_of_their_size() {
         let len = frame.len();
         let taken = taken_by(frame);
         assert!(taken <= FACTOR * len, "{taken} for {len}");
-        assert!(taken > 8 * len, "{taken} for {len}: it is not dear, the test tests nothing");
+        assert!(taken > 8 * len, "{taken} for {len}: too cheap to exercise the memory limit");
     }
 }
 

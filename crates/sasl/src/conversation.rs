@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn who_exists_is_not_told() {
+    fn failures_do_not_reveal_whether_a_user_exists() {
         let mut client = Client::new(None);
         assert_eq!(client.chooses(1, "SCRAM-SHA-256"), Verdict::Chosen);
         assert!(matches!(client.asks(&Request::Authenticate(b"n,,n=a,r=b")), Verdict::Challenge(_)));
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_in_for_ever_does_not_come_in_again() {
+    fn a_session_without_expiry_cannot_reauthenticate() {
         let mut client = Client::new(None);
         assert_eq!(client.logs_in("a"), is_in(0));
         client.now_ms += 10_000;

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn nobodys_salt_is_always_the_same_and_no_proof_fits_it() {
+    fn an_unknown_user_has_a_stable_salt_and_no_valid_proof() {
         let nobody = |user| Credential::of_nobody(Scram::Sha512, user, b"the server's");
         assert_eq!(nobody("a"), nobody("a"));
         assert_ne!(nobody("a").salt, nobody("b").salt);

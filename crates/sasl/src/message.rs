@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused_without_a_panic() {
+    fn malformed_messages_are_refused_without_a_panic() {
         for token in [
             &b""[..],
             b"n",

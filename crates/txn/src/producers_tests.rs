@@ -206,7 +206,7 @@ fn markers_are_checked_as_kafka_does() {
     let zombie = Marker { coordinator_epoch: 1, ..bumped };
     let fenced = Err(Error::CoordinatorFenced { producer: PID, sent: 1, current: 2 });
     assert_eq!(producers.check_marker(&zombie, Bumping), fenced);
-    assert_eq!(producers.check_marker(&marker(8, 0, Outcome::Abort), Classic), Ok(()), "of nobody known");
+    assert_eq!(producers.check_marker(&marker(8, 0, Outcome::Abort), Classic), Ok(()), "unknown producer");
 }
 
 #[test]

@@ -236,7 +236,7 @@ fn every_end_gets_kafkas_answer() {
 }
 
 #[test]
-fn who_is_not_the_current_producer_adds_nothing() {
+fn only_the_current_producer_adds_partitions() {
     let mut harness = Harness::at_epoch(1);
     assert_eq!(harness.add(me(0), &[0]), fenced(0, 1));
     let stranger = Identity { producer: ProducerId(99), ..me(1) };
@@ -449,7 +449,7 @@ fn one_step_at_a_time() {
 }
 
 #[test]
-fn who_waits_when_the_coordinator_goes_is_sent_away() {
+fn waiters_fail_when_the_coordinator_unloads() {
     let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
     let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::Bumping };

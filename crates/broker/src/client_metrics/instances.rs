@@ -183,12 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn a_client_comes_no_more_often_than_it_is_told_to() {
+    fn push_interval_is_enforced() {
         let (metrics, mut instances) = (Metrics::new(), Instances::default());
         assert_eq!(client(&mut instances, &metrics, 1).ask(at(100)), Ok(()));
         assert_eq!(client(&mut instances, &metrics, 1).ask(at(101)), Err(Refused::TooSoon));
         let client = client(&mut instances, &metrics, 2);
-        assert_eq!(client.ask(at(101)), Ok(()), "clients are asked for something else now");
+        assert_eq!(client.ask(at(101)), Ok(()), "the subscription has changed");
         client.misled();
         assert_eq!(client.ask(at(101)), Ok(()));
         assert_eq!(client.may_push(false, at(102)), Ok(()), "it has just asked");
@@ -219,7 +219,7 @@ mod tests {
         assert!(metrics.export().contains("kafka_client_metric{"));
         assert_eq!(client.may_push(true, at(1)), Ok(()));
         client.keep(&metrics, "c", vec![point("a", 1.0, false)]);
-        assert!(!metrics.export().contains("kafka_client_metric{"), "who has gone is not told of");
+        assert!(!metrics.export().contains("kafka_client_metric{"), "a terminated client is not reported");
         assert_eq!(client.may_push(true, at(20)), Err(Refused::Ended));
     }
 
@@ -245,7 +245,7 @@ mod tests {
             instances.client(&metrics, Uuid::from_u128(number), 1, asked).may_push(false, now).unwrap();
         }
         assert_eq!(instances.0.len(), INSTANCES_MAX);
-        assert!(!instances.0.contains_key(&Uuid::from_u128(0)), "who was silent longest makes room");
+        assert!(!instances.0.contains_key(&Uuid::from_u128(0)), "the longest idle client is evicted");
         let points = (0..SERIES_PER_INSTANCE_MAX + 3).map(|number| point(&number.to_string(), 1.0, false));
         let client = client(&mut instances, &metrics, 1);
         client.keep(&metrics, "c", points.collect());

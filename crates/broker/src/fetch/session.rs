@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_always_told_and_so_is_its_end() {
+    fn errors_and_their_recovery_are_always_reported() {
         let mut sessions = Sessions::new(10);
         let first = sessions.open(request(0, 0, &[1]), 7, NOW).unwrap();
         assert!(sessions.answered(&first, &key(1), outcome(5, 0)));
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn beginning_anew_ends_the_session_named() {
+    fn a_full_fetch_closes_the_named_session() {
         let mut sessions = Sessions::new(10);
         sessions.open(request(0, 0, &[1]), 7, NOW).unwrap();
         assert_eq!(sessions.open(request(7, 0, &[1]), 8, NOW).unwrap().session, 8);

@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_renews_locks_has_to_ask_for_nothing_at_all() {
+    fn a_lock_renewal_must_fetch_no_records() {
         for (records, is_refused) in [(0, false), (1, true), (-1, true)] {
             let mut request = ShareFetchRequest { is_renew_ack: true, ..ShareFetchRequest::default() };
             let asked = &mut request.message;

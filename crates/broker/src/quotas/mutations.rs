@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_bucket_holds_may_be_overdrawn_once_and_is_refused_until_it_is_back() {
+    fn an_overdrawn_bucket_rejects_until_it_refills() {
         let (image, quotas) = (image(&[(&[("user", None)], CONTROLLER_MUTATION_RATE, 2.0)]), Quotas::default());
         let take = |partitions, now| seconds(quotas.mutate(&image, client("u", "c"), (partitions, true), now));
         // The bucket has 22 tokens. Taking 30 leaves a debt of 8.

@@ -64,7 +64,7 @@ fn the_first_request_acknowledges_nothing_and_the_last_is_given_nothing() {
 }
 
 #[test]
-fn there_are_so_many_sessions_and_no_more() {
+fn session_count_is_limited() {
     let mut sessions = begun(&[0]);
     assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok());
     assert_eq!(sessions.fetch(&member("c"), request(0, &[0]), CONNECTION), Err(Refused::TooMany));

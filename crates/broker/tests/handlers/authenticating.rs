@@ -58,7 +58,7 @@ async fn nothing_is_answered_before_the_client_is_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_not_let_in_is_told_after_a_while_and_closed() {
+async fn failed_authentication_is_delayed_and_closes() {
     for (mechanism, tried, told) in [
         ("PLAIN", &b"\0alice\0two"[..], "Authentication failed: Invalid username or password"),
         ("PLAIN", b"\0bob\0one", "Authentication failed: Invalid username or password"),
@@ -85,7 +85,7 @@ async fn who_is_not_let_in_is_told_after_a_while_and_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_chooses_twice_is_told_so_and_closed() {
+async fn a_second_handshake_fails_and_closes() {
     let node = node(None).await;
     node.ask(1, &handshake("PLAIN")).await;
     let Answer::Last(parts, _) = node.send(1, &handshake("PLAIN")).await else { panic!("the last answer") };
@@ -95,7 +95,7 @@ async fn who_chooses_twice_is_told_so_and_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bare_tokens_of_old_clients_are_answered_barely() {
+async fn raw_sasl_tokens_get_raw_responses() {
     let node = node(None).await;
     let context = connection(7, true);
     let send = |bytes: Bytes| node.service.handle(&context, Frame { bytes, more: false });

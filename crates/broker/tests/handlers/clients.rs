@@ -86,7 +86,7 @@ async fn create(node: &Node, version: i16, name: &'static str, partitions: i32) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_changes_more_partitions_than_its_quota_is_refused_and_waits() {
+async fn partition_mutations_over_the_quota_are_throttled() {
     let throttled = ResponseError::ThrottlingQuotaExceeded.code();
     let near = |seconds: i32, told: i32| (seconds * 1_000 - 200..=seconds * 1_000).contains(&told);
     let node = Node::start().await;

@@ -239,7 +239,7 @@ async fn a_topic_that_is_named_again_is_told_of_where_it_was_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fewer_than_no_bytes_are_refused_where_there_is_something_to_read() {
+async fn negative_max_bytes_is_refused_when_records_exist() {
     let node = ready().await;
     node.produce("t", batch(&["a"])).await;
     for (offset, expected) in [(0, E::UnknownServerError.code()), (1, 0)] {

@@ -61,7 +61,7 @@ async fn what_was_produced_is_fetched_in_the_oldest_and_the_newest_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_can_not_be_read_has_its_code() {
+async fn fetch_errors_have_kafka_codes() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     node.produce("t", batch(&["a"])).await;
@@ -183,7 +183,7 @@ async fn elect(node: &Node, epoch: i32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_of_a_cut_log_is_told_where_it_parted() {
+async fn a_fetch_reports_the_diverging_epoch() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     node.produce("t", batch(&["a", "b"])).await;

@@ -31,7 +31,7 @@ async fn offsets_are_given_in_order_by_name_and_by_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_there_has_its_code() {
+async fn unknown_partitions_return_error_codes() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     assert_eq!(code_of(&node, "nope", 0, Some(batch(&["a"]))).await, E::UnknownTopicOrPartition.code());

@@ -31,7 +31,7 @@ async fn node() -> Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_is_given_to_one_member_and_is_done_when_that_says_so() {
+async fn a_record_is_acquired_by_one_member_until_acknowledged() {
     let node = node().await;
     node.produce("t", batch(&["a", "b", "c"])).await;
     let (mut one, mut other) = (Member::new("one", 1), Member::new("other", 2));
@@ -243,7 +243,7 @@ async fn what_was_acknowledged_survives_a_kill() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_is_delivered_so_often_and_then_given_up() {
+async fn delivery_attempts_are_limited() {
     let node = node().await;
     node.produce("t", batch(&["poison"])).await;
     let mut one = Member::new("one", 1);
@@ -286,7 +286,7 @@ async fn letters(node: &Node, topic: &str) -> Vec<(Option<String>, Vec<String>)>
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_given_up_goes_to_the_groups_topic_first() {
+async fn archived_records_go_to_the_dead_letter_topic_first() {
     let node = node().await;
     node.topic("dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
     let named = ("errors.deadletterqueue.topic.name", "dlq.t");
@@ -318,7 +318,7 @@ async fn what_is_given_up_goes_to_the_groups_topic_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_letter_that_its_topic_does_not_take_goes_without_its_record_and_holds_nobody_up() {
+async fn a_rejected_dead_letter_is_written_without_its_record() {
     let node = node().await;
     let takes = ("errors.deadletterqueue.group.enable", "true");
     node.topic("dlq.small", 1, &[takes, ("max.message.bytes", "600")]).await;

@@ -91,7 +91,7 @@ async fn records_and_offsets_of_one_transaction_after_another_are_there_together
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_an_id_over_undoes_what_was_open_and_fences_who_had_it() {
+async fn a_new_producer_aborts_and_fences_the_old_one() {
     let node = Node::start().await;
     node.topic("in", 1, &[]).await;
     node.topic("out", 1, &[]).await;

@@ -180,7 +180,7 @@ impl Shared {
                 let holder = Holder { member: wish.member.to_string(), until: now_ms + LOCK_MS, ticket: None };
                 let before = open.holders.insert(offset, holder);
                 assert!(before.is_none(), "{offset} is {before:?}'s and given to {}", wish.member);
-                assert!(!self.durable.is_over(offset), "{offset} is given again, and somebody was done with it");
+                assert!(!self.durable.is_over(offset), "{offset} is redelivered after it was acknowledged");
                 assert!(!aborted.iter().any(|batch| batch.contains(&offset)), "{offset} was aborted");
                 let count = open.counts.entry(offset).or_default();
                 *count += 1;
@@ -270,7 +270,7 @@ impl Shared {
             match self.durable.fate(offset) {
                 Some(Delivery::Acknowledged) => {}
                 Some(Delivery::Archived) => {
-                    assert!(self.letters.contains(&offset), "{offset} is gone without a letter")
+                    assert!(self.letters.contains(&offset), "{offset} has no dead-letter record")
                 }
                 other => panic!("{offset} of {} is {other:?} in the end", self.key),
             }

@@ -74,7 +74,7 @@ async fn a_negative_or_too_large_length_is_told() {
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_let_go() {
+async fn an_idle_peer_is_disconnected() {
     let (mut near, mut far) = tokio::io::duplex(64);
     far.write_all(&[0, 0]).await.expect("written");
     let mut reader = FrameReader::new(1_000, Waits { idle: Some(Duration::from_millis(20)), ..FOR_EVER }, memory());
@@ -134,7 +134,7 @@ async fn a_large_frame_that_nobody_holds_lends_its_buffer_to_the_next() {
 }
 
 #[tokio::test]
-async fn a_reader_to_whom_nothing_comes_has_no_buffer() {
+async fn an_idle_reader_has_no_buffer() {
     let (mut near, mut far) = tokio::io::duplex(1 << 20);
     let mut reader = FrameReader::new(1_000, FOR_EVER, memory());
     for _ in 0..3 {
@@ -206,7 +206,7 @@ async fn the_last_half_of_the_budget_is_given_for_what_really_came() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frame_that_does_not_go_on_ends_and_gives_back_what_it_had() {
+async fn a_stalled_frame_times_out_and_frees_its_memory() {
     for sent in [3, 4, 10, 4 + SHARED_BYTES, 4 + (1 << 20)] {
         let (mut near, mut far) = tokio::io::duplex(8 << 20);
         let memory = memory_of(5 << 20);

@@ -111,7 +111,7 @@ async fn a_slow_reader_gets_all_of_it_and_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn a_reader_that_stops_reading_is_let_go() {
+async fn a_stalled_reader_is_disconnected() {
     let content = pattern(32 << 20);
     let whole = Bytes::from(frame(&content));
     let node = Node::start_with(

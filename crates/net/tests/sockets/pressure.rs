@@ -35,7 +35,7 @@ async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to
         third.write_all(&frame(b"me too")).await.unwrap();
         until(|| node.metric(DELAYED) == Some(1)).await;
         assert_eq!(node.metric(CREATED), Some(2));
-        assert!(is_served(&mut second).await, "those that have a place notice nothing");
+        assert!(is_served(&mut second).await, "admitted connections are unaffected");
         drop(first);
         assert_eq!(read_frame(&mut third).await.unwrap(), b"me too");
     }
@@ -75,7 +75,7 @@ async fn a_connection_over_the_limit_of_its_address_is_closed_and_the_others_sta
         }
         drop(has);
         until(|| node.metric("connectioncount{listener=\"TEST\"}") == Some(0)).await;
-        assert!(is_served(&mut node.connect().await).await, "a place that was left is had again");
+        assert!(is_served(&mut node.connect().await).await, "a freed quota slot is reused");
     }
 }
 
@@ -197,7 +197,7 @@ async fn a_thousand_peers_that_send_half_a_frame_keep_nobody_waiting() {
 }
 
 #[tokio::test]
-async fn a_frame_that_does_not_go_on_is_let_go_and_who_waited_for_its_memory_is_served() {
+async fn a_stalled_frame_is_dropped_and_unblocks_waiters() {
     let node = Node::start_with(
         |config| {
             config.budget = Budget::new(1 << 20);

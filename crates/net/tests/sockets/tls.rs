@@ -273,7 +273,7 @@ async fn files_that_can_not_be_used_are_named_with_what_is_expected() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_not_known_yet_may_only_send_little() {
+async fn unauthenticated_peers_have_a_small_frame_limit() {
     let node = Node::start_with(
         |config| config.authenticates = Some(100),
         |_, content| {

@@ -65,7 +65,7 @@ fn no_seed_breaks_a_promise() {
 }
 
 #[test]
-fn a_seed_runs_alike_twice() {
+fn a_seed_is_deterministic() {
     for seed in seeds().step_by(100) {
         assert_eq!(run(seed).trace(), run(seed).trace(), "seed {seed}");
     }
