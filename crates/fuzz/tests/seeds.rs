@@ -49,7 +49,7 @@ fn mutated(seeds: &[Vec<u8>], random: &SeededRandom) -> Vec<u8> {
 }
 
 #[test]
-fn every_entry_keeps_its_promise_for_its_seeds_and_what_is_near_them() {
+fn fuzz_targets_pass_on_seeds_and_their_mutations() {
     for target in TARGETS {
         let seeds = (target.seeds)();
         assert!(!seeds.is_empty(), "{} has no seeds", target.name);

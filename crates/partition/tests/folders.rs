@@ -158,7 +158,7 @@ async fn a_folder_that_fails_takes_its_own_partitions_offline_and_comes_back() {
         }
     }
     node.decide(&new_topic(6)).await;
-    assert_ne!(node.folder_of(6), "disk2", "nothing is begun where nothing can be written");
+    assert_ne!(node.folder_of(6), "disk2", "no log is created in an unwritable folder");
     node.write(6, "a").await.unwrap();
     disk.set_fault_in(Path::new("disk2"), None);
     assert_eq!(node.partitions.revive_now().await, 2);
@@ -189,7 +189,7 @@ fn new_topic(number: u128) -> Vec<Record> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_is_taken_away_is_missed_and_not_written_into_the_void() {
+async fn a_removed_disk_is_detected_and_takes_no_writes() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, topics(3)).await;
     for number in 0..3 {
@@ -199,7 +199,7 @@ async fn a_disk_that_is_taken_away_is_missed_and_not_written_into_the_void() {
     let gone = node.by_folder(3)["disk3"][0];
     disk.set_fault_in(Path::new("disk3"), Some(Fault::Missing));
     node.runtime.clock.sleep(std::time::Duration::from_secs(4)).await;
-    assert_eq!(node.failed(), ["disk3"], "it is missed though nobody wrote");
+    assert_eq!(node.failed(), ["disk3"], "the loss is detected without a write");
     assert!(node.write(gone, "lost").await.is_err());
     node.kill().await;
 
@@ -210,7 +210,7 @@ async fn a_disk_that_is_taken_away_is_missed_and_not_written_into_the_void() {
     assert_ne!(node.folder_of(3), "disk3");
     node.write(3, "b").await.unwrap();
     node.runtime.clock.sleep(std::time::Duration::from_secs(4)).await;
-    assert!(node.of(gone).is_err(), "it is not begun anew elsewhere");
+    assert!(node.of(gone).is_err(), "it is not recreated elsewhere");
     disk.set_fault_in(Path::new("disk3"), None);
     node.runtime.clock.sleep(std::time::Duration::from_secs(4)).await;
     assert_eq!((node.folder_of(gone).as_str(), node.read(gone).await), ("disk3", vec!["a".to_owned()]));
@@ -313,7 +313,7 @@ async fn a_topic_made_again_while_a_folder_was_away_is_told_from_the_old_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_wrong_with_the_settings_is_no_reason_to_go_on_with_less() {
+async fn invalid_folder_settings_are_fatal() {
     let disk = Arc::new(SimDisk::new());
     start(&disk, &FOLDERS, topics(1)).await.stop().await;
     let meta = disk.read(Path::new("disk2/meta.properties")).await.unwrap();

@@ -103,7 +103,7 @@ async fn several_batches_of_one_producer_in_one_append_follow_each_other() {
     assert!(node.t0().append(both, options).await.unwrap().duplicate);
     let gap = vec![sequenced(9, 0, 2, &["c"]), sequenced(9, 0, 4, &["e"])];
     assert!(node.t0().append(gap, options).await.is_err());
-    assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b"]), "all of an append or nothing of it");
+    assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b"]), "an append must be atomic");
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,7 +219,7 @@ async fn a_disk_without_room_for_a_large_batch_refuses_writes_until_it_has_room(
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_of_the_node_go_on_where_the_log_starts_now() {
+async fn internal_readers_resume_at_the_new_log_start() {
     let node = Node::start(&disk(), image(&[("segment.bytes", "100")])).await;
     for value in ["a", "b", "c"] {
         node.append(batch(&[value])).await.unwrap();
@@ -282,7 +282,7 @@ async fn a_batch_that_fits_no_segment_does_not_fail_those_beside_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_waits_wakes_when_there_is_something_to_read() {
+async fn waiting_readers_wake_on_new_records() {
     let node = Node::start(&disk(), image(&[])).await;
     let handle = node.t0();
     let (waited, appended) = tokio::join!(handle.readable(Offset(0)), node.append(batch(&["a"])));

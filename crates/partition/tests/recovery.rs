@@ -180,7 +180,7 @@ fn log_bytes_read(disk: &SimDisk) -> u64 {
 }
 
 #[tokio::test]
-async fn what_was_kept_and_the_log_after_it_say_what_the_whole_log_says() {
+async fn checkpoint_plus_log_tail_equals_a_full_replay() {
     let mut kept = 0;
     for seed in 0..seeds() {
         let disk = Arc::new(SimDisk::new());
@@ -205,7 +205,7 @@ async fn what_was_kept_and_the_log_after_it_say_what_the_whole_log_says() {
 }
 
 #[tokio::test]
-async fn what_was_kept_and_is_missing_cut_or_flipped_is_done_without() {
+async fn a_missing_or_corrupt_producer_checkpoint_is_ignored() {
     for damage in 0..4 {
         for rolls in [false, true] {
             let disk = Arc::new(SimDisk::new());
@@ -276,7 +276,7 @@ async fn a_start_after_a_kill_reads_what_was_written_since_the_checkpoint() {
 }
 
 #[tokio::test]
-async fn what_a_power_cut_took_is_not_known_of_producers_either() {
+async fn producer_state_omits_records_lost_in_a_power_cut() {
     for seed in 0..seeds() {
         let disk = Arc::new(SimDisk::new());
         let mut world = Simulation::new(seed);

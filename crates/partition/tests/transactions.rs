@@ -76,7 +76,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn only_who_was_verified_begins_a_transaction() {
+async fn only_a_verified_producer_begins_a_transaction() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     let refused = node.append_with(part(1, 0, 0, "x"), None).await.unwrap_err();
     assert!(matches!(refused, Error::Producer { source: TxnError::NotInTransaction { .. }, .. }), "{refused}");
@@ -115,7 +115,7 @@ async fn readers_of_committed_records_stop_before_what_is_open_and_skip_what_was
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_committed_records_wakes_when_the_transaction_ends() {
+async fn read_committed_waiters_wake_when_the_transaction_ends() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     let handle = node.t0();
     node.write(1, 0, 0).await;
@@ -161,7 +161,7 @@ async fn open_and_aborted_transactions_survive_kill_and_restart() {
 }
 
 #[tokio::test]
-async fn what_a_power_cut_leaves_of_aborts_is_what_it_leaves_of_the_log() {
+async fn aborted_transactions_match_the_log_after_a_power_cut() {
     for seed in 0..40u64 {
         let disk = Arc::new(SimDisk::new());
         let node = Node::start(&disk, image(&[])).await;

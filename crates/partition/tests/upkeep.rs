@@ -170,7 +170,7 @@ async fn a_log_whose_disk_failed_comes_back_by_itself() {
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(error.to_string().contains("reopened automatically"), "{error}");
         node.runtime.clock.sleep(Duration::from_secs(30)).await;
-        assert!(before.is_same(&node.t0()), "not while the disk takes nothing");
+        assert!(before.is_same(&node.t0()), "not while disk writes fail");
         assert_eq!(values(&node.t0(), 0).await.len(), 3, "it is read all the while");
         disk.set_fault(None);
         node.runtime.clock.sleep(Duration::from_secs(4)).await;
@@ -181,7 +181,7 @@ async fn a_log_whose_disk_failed_comes_back_by_itself() {
         assert!(node.append(sequenced(7, 0, 3, &["b"])).await.unwrap().duplicate);
         assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "a", "a", "b"]));
         let refused = before.delete_records(Offset(1)).await.unwrap_err();
-        assert!(matches!(refused, Error::Closed { .. }), "who has the old one is sent to look again: {refused}");
+        assert!(matches!(refused, Error::Closed { .. }), "a stale partition handle must be refused: {refused}");
         node.stop().await;
         let node = Node::start(&disk, image(&[])).await;
         assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "a", "a", "b"]));
@@ -281,7 +281,7 @@ fn stored_in(node: &Node) -> Option<Codec> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_door_asks_what_the_topic_asks() {
+async fn batch_validation_follows_the_topic_config() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[("compression.type", "uncompressed")])).await;
     assert_eq!(stored_in(&node), Some(Codec::None));
     assert!(!node.t0().door_rules().walk_compressed);

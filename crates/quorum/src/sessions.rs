@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_that_stood_still_blames_nobody() {
+    fn a_paused_controller_expires_no_sessions() {
         let mut sessions = Sessions::default();
         sessions.heartbeat(ONE, EPOCH, at(0));
         sessions.stood_still(at(10_000));

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_the_broker_stay_the_batchs() {
+    fn log_append_time_is_preserved() {
         let before = batch(Codec::None).restamped(TimestampType::LogAppendTime, 900);
         let after = rewritten(&before, &HOW, "ac");
         assert_eq!(after.timestamp_type(), TimestampType::LogAppendTime);

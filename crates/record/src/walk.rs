@@ -190,7 +190,7 @@ mod tests {
     proptest! {
         /// The fast path returns the same result as parsing, or nothing, also after a byte was changed or removed.
         #[test]
-        fn to_look_over_records_is_to_read_them(
+        fn scanning_records_agrees_with_decoding_them(
             records in vec((-10_000..10_000i64, option::of(vec(any::<u8>(), 0..200)), option::of(vec(any::<u8>(), 0..200)), prop::bool::weighted(0.05)), 1..100),
             place: sample::Index,
             byte: u8,

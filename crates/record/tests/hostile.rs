@@ -191,7 +191,7 @@ fn a_compacted_topic_takes_no_record_without_key() {
 }
 
 #[test]
-fn every_record_that_its_topic_does_not_take_is_told() {
+fn every_rejected_record_is_reported() {
     let rules = ValidationRules { keys_required: true, timestamps: Some(0..=10), ..ValidationRules::client(1 << 20) };
     let mut builder = BatchBuilder::new(Codec::None);
     for (time, key) in [(1, None), (1, Some(b"k".as_slice())), (11, Some(b"k"))] {
@@ -217,7 +217,7 @@ fn a_compressed_batch_that_nobody_can_read_is_found_by_its_time() {
 }
 
 #[test]
-fn a_largest_timestamp_that_lies_is_put_right() {
+fn a_wrong_max_timestamp_is_corrected() {
     let good = batch(Codec::None);
     let lying = changed(&good, 35, &i64::MAX.to_be_bytes());
     assert_eq!(check(lying, &ValidationRules::client(1 << 20)).unwrap(), std::slice::from_ref(&good));

@@ -76,7 +76,7 @@ fn mutated(mutation: &Mutation) -> Bytes {
 }
 
 #[test]
-fn no_changed_batch_panics_the_door_or_a_reader() {
+fn mutated_batches_never_panic_validation_or_reads() {
     let config = Config { cases: CASES, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let (taken, refused, read) = (Cell::new(0u32), Cell::new(0u32), Cell::new(0u32));

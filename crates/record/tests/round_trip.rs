@@ -26,7 +26,7 @@ fn columns(records: &[Record]) -> Columns {
 
 proptest! {
     #[test]
-    fn what_is_built_passes_the_door_and_is_read(records in proptest::collection::vec(record(), 1..40), codec in 0u8..5) {
+    fn built_batches_validate_and_round_trip(records in proptest::collection::vec(record(), 1..40), codec in 0u8..5) {
         let wanted = columns(&records);
         let batch = encode(&wanted, Codec::from_id(codec).unwrap()).unwrap();
         let mut rules = ValidationRules::client(1 << 24);
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn no_flipped_bit_passes_the_door(records in proptest::collection::vec(record(), 1..4), bit in any::<proptest::sample::Index>(), codec in 0u8..5) {
+    fn every_flipped_bit_fails_validation(records in proptest::collection::vec(record(), 1..4), bit in any::<proptest::sample::Index>(), codec in 0u8..5) {
         let batch = encode(&columns(&records), Codec::from_id(codec).unwrap()).unwrap();
         let mut bytes = batch.bytes().to_vec();
         let bit = bit.index(bytes.len() * 8);

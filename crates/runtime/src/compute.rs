@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_is_told_to_the_caller() {
+    async fn a_panic_is_reported_to_the_caller() {
         assert_eq!(Compute::threads().run(async { panic!("on purpose") }).await, Err::<(), _>(Lost::Panicked));
     }
 

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_not_told() {
+    fn secrets_are_redacted() {
         let given = ["sasl.users=ann:guess", "listener.name.plaintext.max.connections=7", "broker.rack=r"];
         let settings = load(&given).unwrap();
         let told = |name: &str| {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn listening_to_others_has_to_be_a_decision() {
+    fn a_public_listener_requires_opt_in() {
         let error = load(&["listeners=PLAINTEXT://0.0.0.0:9092"]).unwrap_err().to_string();
         assert!(error.contains("listeners listens at 0.0.0.0:9092"), "{error}");
         assert!(load(&["listeners=PLAINTEXT://0.0.0.0:9092", "allow.unauthenticated.remote=true"]).is_ok());
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_open_to_others_once_it_knows_who_they_are() {
+    fn an_authenticated_listener_may_be_public() {
         let tls = ["ssl.keystore.location=key.pem", "ssl.truststore.location=ca.pem"];
         let with = |set: &[&str]| load(&[&tls[..], set].concat());
         for listener in ["SASL_PLAINTEXT", "SASL_SSL"] {

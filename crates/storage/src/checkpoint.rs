@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_from_a_newer_version() {
+    fn damage_is_distinguished_from_a_newer_version() {
         let negative = &b"0\nlog-start-offset -1\nrecovery-point-offset 0\n"[..];
         for damaged in [&b""[..], b"\xff\0", b"garbage", b"0\n", &[0; 60], negative] {
             assert!(matches!(Checkpoint::parse(damaged), Err(Unusable::Damaged(_))), "{damaged:?}");

@@ -152,7 +152,7 @@ async fn what_is_below_a_snapshot_survives_a_power_cut() {
 }
 
 #[tokio::test]
-async fn a_damaged_index_is_found_and_made_anew() {
+async fn a_damaged_index_is_detected_and_rebuilt() {
     let node = Node::new(config()).await;
     let (path, _) = node.disk.files().into_iter().find(|(path, _)| is_index(path)).unwrap();
     assert!(node.disk.flip(&path, 1, 0xff));

@@ -55,7 +55,7 @@ async fn change(log: &Log, random: &SeededRandom, epoch: &mut i32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_is_what_the_log_is_whatever_became_of_that_meanwhile() {
+async fn a_copy_matches_a_log_that_changed_meanwhile() {
     let mut looks = 0;
     for seed in 0..200 {
         let (random, disk, mut epoch) = (SeededRandom::new(seed), Arc::new(SimDisk::new()), 0);
@@ -84,7 +84,7 @@ async fn a_copy_is_what_the_log_is_whatever_became_of_that_meanwhile() {
         let bounds = (log.log_start(), log.log_end());
         let known = KnownProducers { snapshot: Bytes::from_static(b"snapshot"), kept: Bytes::from_static(b"kept") };
         let left = copy.finish(known).await.unwrap();
-        assert!(log.append(&[batch(0)], LeaderEpoch(epoch)).await.is_err(), "it takes nothing any more");
+        assert!(log.append(&[batch(0)], LeaderEpoch(epoch)).await.is_err(), "it accepts no more appends");
         // The copy must survive a power failure completely.
         let disk = Arc::new(disk.after_power_cut(|_| 0));
         assert!(is_whole_copy(&*disk, &folder).await.unwrap() && disk.exists(&left).await.unwrap());

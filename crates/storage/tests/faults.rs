@@ -174,7 +174,7 @@ async fn a_segment_that_was_synced_is_not_scanned_after_a_kill() {
 }
 
 #[tokio::test]
-async fn an_index_that_lies_costs_time_and_not_truth() {
+async fn reads_stay_correct_with_a_corrupt_index() {
     for damage in [&[0xff; 64][..], &[0, 0, 0, 1, 0, 0, 0, 9][..], &[1, 2, 3][..]] {
         let mut node = Node::new();
         let log = node.open(Recovery::CLEAN).await;
@@ -265,7 +265,7 @@ async fn a_full_disk_refuses_and_then_goes_on() {
 }
 
 #[tokio::test]
-async fn a_log_that_a_full_disk_kept_from_being_begun_is_begun_later() {
+async fn log_creation_can_be_retried_after_a_full_disk() {
     let node = Node::new();
     let folder = Path::new("data/t-0");
     node.disk.create_dir_all(folder).await.unwrap();

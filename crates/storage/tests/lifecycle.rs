@@ -137,7 +137,7 @@ async fn when_all_is_old_an_empty_segment_keeps_the_end() {
 }
 
 #[tokio::test]
-async fn what_is_more_than_retention_bytes_goes() {
+async fn segments_beyond_retention_bytes_are_deleted() {
     let (_, _, log) = open(TopicConfig { retention_bytes: 2500, retention_ms: -1, ..config() }).await;
     append(&log, 0..40).await;
     let before = log.size();
@@ -275,7 +275,7 @@ async fn flush_is_due_by_records() {
 }
 
 #[tokio::test]
-async fn a_deleted_log_frees_its_name_and_its_readers_end_in_peace() {
+async fn a_deleted_log_frees_its_name_and_readers_end_cleanly() {
     let (disk, runtime, log) = open(config()).await;
     append(&log, 0..5).await;
     let reading = log.read(Offset(0), Offset(5), 1 << 20, true).await.unwrap().records.unwrap();

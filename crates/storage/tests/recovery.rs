@@ -108,7 +108,7 @@ async fn a_recovery_point_where_no_batch_ends_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn an_index_that_does_not_fit_is_made_anew() {
+async fn an_inconsistent_index_is_rebuilt() {
     for (path, damage) in [INDEX, TIMES].into_iter().flat_map(|path| (0..5).map(move |damage| (path, damage))) {
         let mut node = Node::new();
         node.fill_and_kill(SYNCED, AFTER).await;
@@ -127,7 +127,7 @@ async fn an_index_that_does_not_fit_is_made_anew() {
 }
 
 #[tokio::test]
-async fn without_epochs_of_what_is_below_all_is_checked() {
+async fn missing_epochs_force_a_full_scan() {
     let mut node = Node::new();
     node.fill_and_kill(SYNCED, AFTER).await;
     node.disk.remove_file(Path::new("data/t-0/leader-epoch-checkpoint")).await.unwrap();
@@ -165,7 +165,7 @@ async fn damage_below_the_recovery_point_is_not_served() {
 }
 
 #[tokio::test]
-async fn what_was_kept_of_the_producers_is_of_the_log_as_it_is() {
+async fn the_producer_checkpoint_matches_the_current_log() {
     let mut node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, 5, LeaderEpoch(0)).await;
@@ -180,11 +180,11 @@ async fn what_was_kept_of_the_producers_is_of_the_log_as_it_is() {
     log.truncate_to(Offset(3 * RECORDS)).await.unwrap();
     fill(&log, 9, LeaderEpoch(1)).await;
     node.background_ends().await;
-    assert_eq!(node.open(Recovery::KILLED).await.kept_producers(), None, "it was of records that are gone");
+    assert_eq!(node.open(Recovery::KILLED).await.kept_producers(), None, "it covered truncated records");
 }
 
 #[tokio::test]
-async fn what_was_kept_of_records_that_a_power_cut_took_is_gone_for_good() {
+async fn a_checkpoint_of_records_lost_in_a_power_cut_is_discarded() {
     let node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, 5, LeaderEpoch(0)).await;
@@ -203,7 +203,7 @@ async fn what_was_kept_of_records_that_a_power_cut_took_is_gone_for_good() {
 }
 
 #[tokio::test]
-async fn what_was_kept_with_many_logs_is_there_after_a_power_cut() {
+async fn grouped_checkpoints_survive_a_power_cut() {
     let node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, 5, LeaderEpoch(0)).await;

@@ -85,7 +85,7 @@ async fn a_sound_log_has_no_damage_and_all_of_it_was_read() {
 async fn a_flipped_bit_is_named_by_file_and_offset_and_only_its_batch_is_not_served() {
     let world = Harness::new().await;
     let at = world.flip(1, 80, 1);
-    assert_eq!(world.served().await.len(), 40, "nobody knows yet");
+    assert_eq!(world.served().await.len(), 40, "not detected yet");
     let scrubbed = world.scrub().await;
     let [damage] = scrubbed.damages.as_slice() else { panic!("{scrubbed:?}") };
     assert_eq!(damage.path, world.closed[1].log);
@@ -121,7 +121,7 @@ async fn batches_after_one_whose_header_is_damaged_are_found_and_served() {
 }
 
 #[tokio::test]
-async fn it_ends_where_it_is_told_to_stop() {
+async fn a_scrub_stops_on_request() {
     let world = Harness::new().await;
     let pace = Pace::new(&world.runtime, world.runtime.tasks.shutdown(), 1.0);
     world.runtime.tasks.stop();

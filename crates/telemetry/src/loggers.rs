@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_comes_after_what_the_process_was_started_with() {
+    fn runtime_levels_follow_the_startup_filter() {
         let set = BTreeMap::from([("millstream_net".to_owned(), "DEBUG"), (ROOT.to_owned(), "FATAL")]);
         assert_eq!(filter("info,millstream_net=warn", &set), "info,millstream_net=warn,millstream_net=debug,error");
         let levels = in_force("info,millstream_net=warn", &set);

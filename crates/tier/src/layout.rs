@@ -92,7 +92,7 @@ mod tests {
     use millstream_types::PartitionIndex;
 
     #[test]
-    fn names_are_as_drawn() {
+    fn object_names_match_the_documented_layout() {
         let id = TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(3));
         let manifest = numbered(&manifests(&Path::from("a/b"), "orders.v1", id), 42);
         assert_eq!(manifest.as_ref(), "a/b/orders.v1/AAAAAAAAAAAAAAAAAAAAAQ/3/manifest/00000000000000000042.json");

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_programs_say_is_read() {
+    fn fuzzer_output_is_parsed() {
         let coverage = coverage("covered 10 of 40 in 3 of 4\nnot reached: x::y\n").unwrap();
         assert_eq!(coverage, Coverage { edges: (10, 40), functions: (3, 4) });
         let row = Row { name: "batches".into(), seconds: 2, executions: 7_000, coverage, broken: 0 };

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_a_jar_is_told() {
+    fn an_invalid_jar_is_reported() {
         assert!(entries(b"PK\x05\x06").is_err());
         assert!(entries(b"no zip file").is_err());
     }

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_that_points_up_is_found() {
+    fn an_upward_dependency_is_found() {
         let rows =
             table("| 0 | `types` | words | - |\n| 2 | `net` | sockets | 0 |\n| 4 | `broker` | handlers | 0, 2 |\n");
         assert!(arrow(&rows, "broker", false, "net").is_ok());
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_an_opening_is_found() {
+    fn a_missing_module_comment_is_found() {
         let mut breaches = String::new();
         check_file("crates/a/src/utils.rs", "fn f() {}\n", &mut breaches);
         assert_eq!(breaches.lines().count(), 2);

@@ -60,7 +60,7 @@ fn the_same_registration_again_changes_nothing() {
 }
 
 #[test]
-fn registrations_that_can_not_be_are_refused() {
+fn invalid_registrations_are_refused() {
     let image = one_broker();
     let other = registration(1, 2, None);
     let alive = Register { predecessor_alive: true, ..other.clone() };
@@ -112,7 +112,7 @@ fn leadership_moves_when_a_broker_goes_and_stays_when_it_comes_back() {
     fence_now(&mut image, 3);
     assert_eq!(state(&image, 0), (-1, 3, vec![3]), "the last in sync stays listed: only it has everything");
     unfence(&mut image, 2);
-    assert_eq!(state(&image, 0), (-1, 3, vec![3]), "who is not in sync is not elected");
+    assert_eq!(state(&image, 0), (-1, 3, vec![3]), "only ISR members are elected");
     unfence(&mut image, 3);
     assert_eq!(state(&image, 0), (3, 4, vec![3]));
 }

@@ -115,7 +115,7 @@ fn options_that_contradict_each_other_are_refused() {
 }
 
 #[test]
-fn remote_storage_is_turned_off_by_who_says_that_what_is_there_is_deleted() {
+fn disabling_remote_storage_requires_delete_on_disable() {
     let mut image = with_topic();
     let off = || change("remote.storage.enable", Set("false".into()));
     let says = || change("remote.log.delete.on.disable", Set("true".into()));
@@ -239,7 +239,7 @@ fn a_value_that_a_broker_can_not_have_is_a_bad_request_as_in_kafka() {
 }
 
 #[test]
-fn brokers_have_topics_keep_no_more_on_their_disks_than_at_all() {
+fn local_retention_cannot_exceed_total_retention() {
     let image = one_broker();
     let set = |name: &str, value: &str| change(name, Set(value.into()));
     let alter = |changes: &[Alter]| incremental_alter(&image, &Resource::Broker(None), changes, false);
@@ -255,12 +255,12 @@ fn brokers_have_topics_keep_no_more_on_their_disks_than_at_all() {
     assert_eq!(
         other.unwrap().records.len(),
         1,
-        "what a node was started with keeps nobody from changing something else"
+        "startup options must not block changes to other options"
     );
 }
 
 #[test]
-fn a_value_is_kept_as_it_counts() {
+fn values_are_stored_normalized() {
     let mut image = with_topic();
     alter(
         &mut image,
@@ -297,7 +297,7 @@ fn the_finest_of_several_options_for_one_default_wins() {
 }
 
 #[test]
-fn a_broker_keeps_to_what_it_allows_to_groups() {
+fn broker_group_defaults_stay_within_their_bounds() {
     let given = BTreeMap::from([("group.share.min.assignment.interval.ms".to_owned(), "100".to_owned())]);
     let mut image = with_topic().on_node(None, given.into()).unwrap();
     let (all, name) = (Resource::Broker(None), "group.share.assignment.interval.ms");

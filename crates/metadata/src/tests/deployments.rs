@@ -43,7 +43,7 @@ fn a_first_deploy_is_generation_one() {
 }
 
 #[test]
-fn what_is_deleted_begins_again() {
+fn a_deleted_deployment_starts_over() {
     let mut image = Image::default();
     assert!(matches!(delete(&image, "function", "f"), Err(Error::UnknownDeployment { .. })));
     let stored = put(&image, deployment(1, 1));

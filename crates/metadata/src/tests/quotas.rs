@@ -26,7 +26,7 @@ fn reason(whose: Parts<'_>, key: &str, value: f64) -> String {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_in_words() {
+fn invalid_quotas_are_refused_with_a_reason() {
     let user: Parts<'_> = &[("user", Some("u"))];
     let table: [(Parts<'_>, &str, f64, &str); 12] = [
         (&[], PRODUCER_BYTE_RATE, 1.0, "is empty"),
@@ -86,7 +86,7 @@ fn quotas_are_taken_away_and_an_entity_without_any_is_gone() {
     set(&mut image, whose, PRODUCER_BYTE_RATE, Some(5.0));
     set(&mut image, whose, REQUEST_PERCENTAGE, Some(0.5));
     let again = alter(&image, &parts(whose), &[(PRODUCER_BYTE_RATE.to_owned(), Some(5.0))], false).unwrap();
-    assert_eq!(again.records, [], "what is so already is not written again");
+    assert_eq!(again.records, [], "an unchanged quota is not written again");
     let only_checked = alter(&image, &parts(whose), &[(PRODUCER_BYTE_RATE.to_owned(), None)], true).unwrap();
     assert_eq!(only_checked.records, []);
     let mut restored = Image::default();

@@ -114,7 +114,7 @@ fn the_latest_version_may_be_meant() {
 }
 
 #[test]
-fn what_is_referenced_stays_and_what_is_not_there_is_not_referenced() {
+fn references_must_exist_and_block_deletion() {
     let mut image = Image::default();
     add(&mut image, "base", "1");
     let mut using = request("user", "2");

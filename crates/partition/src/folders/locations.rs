@@ -110,7 +110,7 @@ mod tests {
         let mut places = ReplicaLocations::new(&Record::default(), 3, |_| None);
         let chosen: Vec<usize> = (0..4).map(|number| places.choose(replica(number), &[true; 3])).collect();
         assert_eq!(chosen, [0, 1, 2, 0]);
-        assert_eq!(places.choose(replica(4), &[true, false, true]), 2, "not where nothing can be written");
+        assert_eq!(places.choose(replica(4), &[true, false, true]), 2, "a failed folder is never chosen");
         places.forget(replica(0));
         places.forget(replica(3));
         assert_eq!(places.choose(replica(5), &[true; 3]), 0);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_counts_more_than_what_was_known() {
+    fn the_location_on_disk_overrides_the_recorded_one() {
         let (here, away) = (DirectoryId(Uuid::from_u128(8)), DirectoryId(Uuid::from_u128(9)));
         let record = Record {
             replicas: [(replica(0), here), (replica(1), away), (replica(2), here)].into(),

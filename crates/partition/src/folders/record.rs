@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_is_told_from_what_is_newer() {
+    fn damage_is_distinguished_from_a_newer_format() {
         assert!(Record::parse(b"1\n").unwrap_err().contains("this Millstream knows 0"));
         for line in ["replica x", "directory x", "replica a 1 b", "elsewhere"] {
             let problem = Record::parse(format!("0\n{line}\n").as_bytes()).unwrap_err();

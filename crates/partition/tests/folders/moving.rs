@@ -105,7 +105,7 @@ async fn a_replica_moves_with_all_that_is_known_of_it_while_it_is_written() {
     assert_eq!(log.opening().segments_checked, 0, "nothing was to be recovered");
     assert_eq!(log.epochs(), before.epochs());
     let again = append(sequenced(5, 0, 0, &["s0"])).await.unwrap();
-    assert!(again.duplicate && again.base_offset == first.base_offset, "all that a retry is told by went with it");
+    assert!(again.duplicate && again.base_offset == first.base_offset, "the producer state moved with the replica");
     assert_eq!((names(&disk, "data").await, names(&disk, "disk3").await), (vec![], vec!["t0-0".to_owned()]));
     let record = disk.read(Path::new("data/millstream.folders")).await.unwrap();
     let meta = disk.read(Path::new("disk3/meta.properties")).await.unwrap();
@@ -254,7 +254,7 @@ async fn a_topic_that_is_deleted_on_its_way_leaves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_deleted_or_compacted_before_or_during_a_move_stays_so() {
+async fn a_move_preserves_deletion_and_compaction() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
     for number in 0..30 {

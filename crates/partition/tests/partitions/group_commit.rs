@@ -28,7 +28,7 @@ fn is_out_of_order(answer: &Result<Appended, Error>) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_lets_the_others_in_and_writes_for_all() {
+async fn the_first_appender_writes_for_the_whole_group() {
     let node = Node::start(&disk(), image(&[])).await;
     let handle = node.t0();
     let first = handle.begin_append(vec![batch(&["a"])], client()).unwrap();
@@ -41,7 +41,7 @@ async fn the_first_lets_the_others_in_and_writes_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_goes_away_before_its_write_leaves_it_to_a_task() {
+async fn a_cancelled_appender_leaves_its_write_to_a_task() {
     let node = Node::start(&disk(), image(&[])).await;
     let handle = node.t0();
     drop(handle.begin_append(vec![batch(&["a"])], client()).unwrap());
@@ -68,7 +68,7 @@ async fn a_gap_is_refused_and_what_fits_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_beside_its_first_try_is_told_where_that_went() {
+async fn a_retry_in_the_same_group_gets_the_original_offset() {
     let node = Node::start(&disk(), image(&[])).await;
     node.append(batch(&["before"])).await.unwrap();
     let twice = vec![sequenced(9, 0, 0, &["a"]), sequenced(9, 0, 0, &["a"]), sequenced(9, 0, 1, &["b"])];

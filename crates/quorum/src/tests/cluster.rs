@@ -488,6 +488,6 @@ fn a_node_that_was_away_for_long_catches_up_from_a_snapshot() {
     });
     life(6, &disks[2], async |runtime| {
         let node = crate::Service::open(&runtime, settings(&Arc::new(Net::default()), 3)).await.unwrap();
-        assert!(node.image().topic_count() >= 100, "what it was sent is its own after a restart");
+        assert!(node.image().topic_count() >= 100, "the received snapshot survives a restart");
     });
 }

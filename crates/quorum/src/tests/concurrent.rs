@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_many_that_want_one_name_one_gets_it() {
+async fn one_concurrent_create_of_a_name_wins() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::real();
     let handle = Service::start(&runtime, config(folder.path())).await.unwrap();
@@ -28,7 +28,7 @@ async fn of_many_that_want_one_name_one_gets_it() {
 }
 
 #[test]
-fn who_is_answered_reads_what_was_decided() {
+fn callers_read_their_own_writes() {
     let disk = Arc::new(SimDisk::new());
     life(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
@@ -43,7 +43,7 @@ fn who_is_answered_reads_what_was_decided() {
 }
 
 #[test]
-fn a_decision_that_changes_nothing_waits_for_what_it_rests_on() {
+fn a_no_op_decision_waits_for_earlier_ones_to_commit() {
     let disk = Arc::new(SimDisk::new());
     life(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
@@ -113,7 +113,7 @@ async fn ten_thousand_topics_are_made_in_seconds() {
 }
 
 #[test]
-fn after_a_stop_decisions_are_told_so() {
+fn decisions_fail_after_a_stop() {
     let disk = Arc::new(SimDisk::new());
     life(1, &disk, async |runtime| {
         let handle = Service::start(&runtime, config(DATA)).await.unwrap();

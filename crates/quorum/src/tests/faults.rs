@@ -65,7 +65,7 @@ fn a_flipped_byte_in_the_middle_is_reported_with_its_place() {
 }
 
 #[test]
-fn after_a_clean_stop_even_the_last_byte_is_watched() {
+fn a_corrupt_last_byte_is_detected_after_a_clean_stop() {
     let disk = Arc::new(SimDisk::new());
     life(1, &disk, async |runtime| start(&runtime).await.stop().await.unwrap());
     let last = usize::try_from(len(&disk, &log_path())).unwrap() - 1;

@@ -120,7 +120,7 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
-    fn the_log_holds_what_it_was_told_to_hold(steps in prop::collection::vec(steps(), 1..40)) {
+    fn the_log_matches_its_model(steps in prop::collection::vec(steps(), 1..40)) {
         let disk = Arc::new(SimDisk::new());
         let mut model = Model::default();
         let crashes = |step: &Step| matches!(step, Step::Crash { .. });

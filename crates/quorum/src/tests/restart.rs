@@ -177,7 +177,7 @@ fn a_restart_from_a_snapshot_keeps_everything_and_lets_old_files_go() {
     assert_eq!(names.iter().filter(|name| name.ends_with(".snapshot")).count(), 1, "{names:?}");
     assert!(
         !names.iter().any(|name| name.ends_with("00000000000000000001.log")),
-        "the first file should have been let go: {names:?}"
+        "the first file should have been purged: {names:?}"
     );
 }
 

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_as_many_as_is_said_and_leave_files_for_logs() {
+    fn the_connection_limit_leaves_file_descriptors_for_logs() {
         let limits = load(&[]).connection_limits(Some(1_000)).unwrap();
         assert_eq!((limits.max, limits.per_address), (750, 2_147_483_647));
         let limits = load(&["max.connections=20", "max.connection.creation.rate=3", "max.connections.per.ip=0"]);

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_told_of_again_after_its_first_data_is_the_same() {
+    fn an_abort_reported_again_is_the_same_transaction() {
         let mut passed = Transactions::default();
         passed.expect([txn(A, 10, 130)]);
         assert!(passed.pass_data(A, true, Offset(12)));

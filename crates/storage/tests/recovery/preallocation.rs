@@ -12,13 +12,13 @@ use std::time::Duration;
 const FAST: i64 = 2_000;
 
 #[tokio::test]
-async fn a_log_that_comes_to_rest_ends_with_its_records() {
+async fn an_idle_log_trims_its_preallocation() {
     let node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, FAST, LeaderEpoch(0)).await;
-    assert!(node.len(FIRST) > log.size(), "it is ahead");
+    assert!(node.len(FIRST) > log.size(), "preallocated");
     log.rest().await.unwrap();
-    assert!(node.len(FIRST) > log.size(), "it grew since this was asked last");
+    assert!(node.len(FIRST) > log.size(), "it grew since the previous check");
     log.rest().await.unwrap();
     assert_eq!(node.len(FIRST), log.size());
     fill(&log, 1, LeaderEpoch(0)).await;
@@ -26,7 +26,7 @@ async fn a_log_that_comes_to_rest_ends_with_its_records() {
 }
 
 #[tokio::test]
-async fn a_log_that_is_closed_or_rolled_ends_with_its_records() {
+async fn closing_or_rolling_trims_the_preallocation() {
     let node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, FAST, LeaderEpoch(0)).await;
@@ -41,7 +41,7 @@ async fn a_log_that_is_closed_or_rolled_ends_with_its_records() {
 
 /// Uses a real disk, which can allocate space after the end of a file.
 #[tokio::test]
-async fn space_is_set_aside_while_a_log_grows_and_given_back() {
+async fn space_is_preallocated_during_growth_and_released() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::real();
     let id = id(folder.path());

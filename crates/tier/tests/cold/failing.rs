@@ -20,7 +20,7 @@ async fn an_upload_that_fails_is_tried_again_within_the_round() {
 }
 
 #[tokio::test]
-async fn a_store_that_goes_on_refusing_is_said_and_then_waited_for() {
+async fn persistent_store_failures_are_reported_and_back_off() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
     harness.faults.puts("segments/", usize::MAX, Fault::Refuse);
@@ -35,7 +35,7 @@ async fn a_store_that_goes_on_refusing_is_said_and_then_waited_for() {
 }
 
 #[tokio::test]
-async fn a_round_waits_after_a_failure_and_an_order_does_not() {
+async fn rounds_back_off_after_a_failure_but_explicit_requests_do_not() {
     let mut harness = Harness::new(&[]).await;
     let config = millstream_tier::Config {
         backoff_min: std::time::Duration::from_secs(3_600),

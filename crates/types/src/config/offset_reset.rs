@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_refused() {
+    fn invalid_values_are_refused() {
         for text in [
             "",
             "none",

@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_kept_as_kafka_tells_it() {
+    fn values_are_normalized_as_in_kafka() {
         for (name, given, kept) in [
             ("retention.ms", " +05 ", "5"),
             ("preallocate", " TRUE", "true"),

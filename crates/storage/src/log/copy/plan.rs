@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grew_was_closed_or_went_is_done_and_nothing_else() {
+    fn the_plan_covers_only_grown_closed_and_deleted_segments() {
         let log = [wanted(10, 100, true), wanted(20, 0, true), wanted(30, 50, false)];
         let mut copied = BTreeMap::new();
         let [first, empty, active] = [Offset(10), Offset(20), Offset(30)];
