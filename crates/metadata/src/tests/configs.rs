@@ -252,11 +252,7 @@ fn local_retention_cannot_exceed_total_retention() {
     let given = BTreeMap::from([("log.local.retention.ms".to_owned(), "604800001".to_owned())]);
     let image = image.on_node(None, std::sync::Arc::new(given)).unwrap();
     let other = incremental_alter(&image, &Resource::Broker(None), &[set("log.index.interval.bytes", "5")], false);
-    assert_eq!(
-        other.unwrap().records.len(),
-        1,
-        "startup options must not block changes to other options"
-    );
+    assert_eq!(other.unwrap().records.len(), 1, "startup options must not block changes to other options");
 }
 
 #[test]

@@ -51,7 +51,9 @@ impl Settings {
 fn overrides(text: &str) -> Result<HashMap<IpAddr, usize>, SettingsError> {
     let wrong = |expected| SettingsError::Value { name: OVERRIDES, value: text.to_owned(), expected };
     let mut found = HashMap::new();
-    for (host, count) in address_counts(text).map_err(|why| wrong(format!("ADDRESS:COUNT pairs separated by commas: {why}")))? {
+    for (host, count) in
+        address_counts(text).map_err(|why| wrong(format!("ADDRESS:COUNT pairs separated by commas: {why}")))?
+    {
         let addresses = (host, 0).to_socket_addrs();
         let addresses = addresses.map_err(|error| {
             wrong(format!("ADDRESS:COUNT with an address, or a host that can be looked up: {host}: {error}"))
