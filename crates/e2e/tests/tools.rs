@@ -113,6 +113,12 @@ const CALLS: &[Call] = &[
         &["Completed updating"],
     ),
     call(CONFIGS, "@ --describe --entity-type users --entity-name ann", &["'ann' are SCRAM-SHA-256=iterations=4096"]),
+    // While the node has a user, its HTTP API needs a login.
+    call(
+        CONFIGS,
+        "@ --alter --entity-type users --entity-name ann --delete-config SCRAM-SHA-256",
+        &["Completed updating"],
+    ),
     call(
         METRICS,
         "@ --alter --name m --metrics org.apache.kafka.producer. --interval 5000",

@@ -114,7 +114,11 @@ async function main() {
   await job('search everything', async () => {
     await open('cluster')
     await page.keyboard.press('/')
-    await page.getByPlaceholder('Topics, groups').fill('bill')
+    await page.getByPlaceholder('Topics, groups').fill('bil')
+    // The names are loaded when the search opens.
+    await page.getByRole('dialog').getByText('Consumer group', { exact: true }).waitFor()
+    await page.keyboard.type('l')
+    await page.getByRole('dialog').locator('[data-selected]').waitFor()
     await page.keyboard.press('Enter')
     await page.getByRole('heading', { name: 'billing' }).waitFor()
   })

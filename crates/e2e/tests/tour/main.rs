@@ -124,8 +124,8 @@ impl Tour {
             return;
         }
         self.node = Some(process);
-        let said: Vec<String> = (0..3).map_while(|_| lines.next()?.ok()).collect();
-        assert_eq!(said.len(), 3, "`{typed}` did not start:\n{}", self.log());
+        let said: Vec<String> = (0..4).map_while(|_| lines.next()?.ok()).collect();
+        assert_eq!(said.len(), 4, "`{typed}` did not start:\n{}", self.log());
         if let Some(printed) = printed {
             assert_eq!(said.join("\n"), printed.trim_end(), "what `{typed}` prints is not what the README says");
         }
