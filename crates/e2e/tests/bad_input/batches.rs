@@ -126,7 +126,7 @@ fn a_bomb_is_not_inflated_and_its_reader_says_which_batch_it_is() {
         let topic = format!("bomb-{codec}");
         node.ok(&["topic", "create", &topic, "--config", "max.message.bytes=20000000"]);
         let bomb = batch(codec, &[&plain]);
-        assert!(bomb.len() < 16 << 20, "{codec} makes {} bytes of it", bomb.len());
+        assert!(bomb.len() < 16 << 20, "{codec} compresses the bomb to {} bytes", bomb.len());
         // The log does not decompress records and takes offsets from the batch header.
         let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce(&topic, 0, &bomb)));
         assert_eq!(code, 0, "{message}");

@@ -15,7 +15,7 @@ fn not_served(data: &Path, kafka: &str, http: &str, code: i32, words: &[&str]) {
     let output = command.output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{error}");
-    assert!(output.stdout.is_empty(), "it does not say that it listens");
+    assert!(output.stdout.is_empty(), "the node must not report that it is listening");
     says(&error, words);
 }
 
@@ -79,7 +79,7 @@ fn a_folder_of_another_version_or_node_is_refused_and_left_as_it_is() {
     not_served(&data, ANY, ANY, 1, &["metadata", log.file_name().unwrap().to_str().unwrap()]);
     std::fs::write(&log, &bytes).unwrap();
     other.restart();
-    assert!(other.ok(&["topic", "list"]).contains("kept"), "it is whole after all that");
+    assert!(other.ok(&["topic", "list"]).contains("kept"), "the topic survives the refused starts");
     bystander.unharmed(&node);
     assert!(node.stop());
 }
@@ -188,7 +188,7 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     let kept = bystander.read_back(&node);
     let unique: BTreeSet<u64> = kept.iter().copied().collect();
     assert_eq!(unique.len(), kept.len(), "nothing is there twice");
-    assert!(kept.is_sorted(), "what it sent is in its order");
+    assert!(kept.is_sorted(), "the records are in the order in which they were sent");
     assert!(seen.acked.iter().all(|number| unique.contains(number)), "nothing acknowledged is lost");
     let values = node.ok(&["topic", "consume", "target"]);
     node.kill_and_restart();
@@ -219,7 +219,7 @@ fn metadata_on_a_full_disk_is_refused_in_words_and_is_whole_after_a_restart() {
         (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
     });
     says(&error, &["No space left on device"]);
-    assert_eq!(node.ok(&["topic", "consume", "target"]), "before\n", "what is there is served all the while");
+    assert_eq!(node.ok(&["topic", "consume", "target"]), "before\n", "existing records stay readable");
     disk.free();
     node.kill();
     node.restart();
