@@ -19,6 +19,7 @@ import sys
 import time
 
 import broker
+import memory
 from broker import DIR, HERE, PEERS
 
 sys.path.insert(0, str(PEERS))
@@ -114,7 +115,8 @@ def cell(values):
 
 def run(args):
     KAFKA.sh("install")
-    ours, theirs, machine = samples(millstream, args), samples(kafka, args), measure.machine()
+    with memory.kept():
+        ours, theirs, machine = samples(millstream, args), samples(kafka, args), measure.machine()
     names = [*(f"{row}: CPU s/GiB" for row in ROWS), f"failover of {args.partitions:,} partitions: s"]
     lines = [f"Taken {datetime.date.today()} on {machine['cores']} cores of {machine['cpu']}; records per row: {args.records:,}, passes: {args.passes}.",
              "", "| row | Apache Kafka | Millstream | ratio | goal | |", "|---|---:|---:|---:|---:|---|"]
