@@ -7,7 +7,7 @@ mod snapshot;
 use crate::access::AccessState;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
-use crate::{Error, Map};
+use crate::{Error, Map, Pages};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId, LeaderEpoch, PartitionIndex, ProducerId,
@@ -110,7 +110,7 @@ pub struct Topic {
     pub id: TopicId,
     pub name: Arc<str>,
     /// Partitions by index, without gaps.
-    pub partitions: Vec<Partition>,
+    pub partitions: Pages<Partition>,
     /// Set if the topic keeps its replication factor when brokers are added.
     pub fixed_replication: bool,
     /// Options that are set for this topic, as text.

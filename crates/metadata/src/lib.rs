@@ -22,6 +22,7 @@ mod join;
 pub mod leaders;
 mod log_reports;
 mod map;
+mod pages;
 pub mod partitions;
 mod placement;
 pub mod producer_ids;
@@ -42,6 +43,7 @@ pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
 pub use log_reports::ReportLogs;
 pub use map::Map;
+pub use pages::Pages;
 pub use record::LogReport;
 pub use record::{
     BrokerConfigRecord, BrokerRecord, CLUSTER_LISTENER, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,

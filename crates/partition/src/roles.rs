@@ -117,6 +117,7 @@ impl Roles {
             let before = self.applied.insert(topic.id, topic.clone());
             for index in ours(&shared.config, topic) {
                 match open(&shared, TopicPartition::new(topic.id, index)) {
+                    Some(_) if before.as_ref().is_some_and(|before| is_unchanged(before, topic, index)) => {}
                     Some(replica) => has_new_leaders |= give_role(&shared, &replica.0),
                     None => changes.assigned.push((topic.clone(), index)),
                 }
@@ -211,6 +212,12 @@ fn is_assigned(shared: &Shared, id: TopicPartition) -> bool {
 
 pub(crate) fn is_ours(config: &Config, topic: &Topic, index: PartitionIndex) -> bool {
     topic.partition(index).is_some_and(|partition| partition.replicas.contains(&config.local))
+}
+
+/// Returns whether two versions of a topic share their options and the state of a partition.
+fn is_unchanged(before: &Topic, now: &Topic, index: PartitionIndex) -> bool {
+    let states = before.partition(index).zip(now.partition(index));
+    Arc::ptr_eq(&before.config, &now.config) && states.is_some_and(|(before, now)| std::ptr::eq(before, now))
 }
 
 fn ours<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + 'a {

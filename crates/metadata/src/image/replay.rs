@@ -3,11 +3,11 @@
 use super::{
     Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic, collision_key,
 };
-use crate::Error;
 use crate::record::{
     BrokerConfigRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord, GroupConfigRecord, PartitionChange,
     PartitionRecord, Record, SchemaRecord, ScramCredentialRecord, TopicConfigRecord, TopicRecord,
 };
+use crate::{Error, Pages};
 use millstream_sasl::Scram;
 use millstream_types::{BrokerEpoch, BrokerId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
@@ -102,7 +102,7 @@ impl Image {
         let name: Arc<str> = record.name.as_str().into();
         self.names.insert(name.clone(), record.id);
         self.collisions.insert(collision_key(&name), record.id);
-        let (id, partitions, overrides) = (record.id, Vec::new(), BTreeMap::new());
+        let (id, partitions, overrides) = (record.id, Pages::default(), BTreeMap::new());
         let topic = Topic { id, name, partitions, fixed_replication: false, overrides, config };
         self.topics.insert(record.id, Arc::new(topic));
         Ok(())

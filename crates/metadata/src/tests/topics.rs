@@ -169,7 +169,8 @@ fn partitions_are_only_added() {
     let grown = create_partitions(&image, &grow(5));
     assert_eq!(commit(&mut image, grown), 5);
     let after = &image.topic_named("t").unwrap().partitions;
-    assert_eq!((after.len(), &after[..3]), (5, &before[..]));
+    assert_eq!(after.len(), 5);
+    assert!(after.iter().take(3).eq(&before));
 }
 
 #[test]
@@ -184,6 +185,6 @@ fn added_partitions_may_be_assigned() {
     let grown = create_partitions(&image, &Grow { assignments: to(&[&[2], &[1]]), ..grow(5) });
     commit(&mut image, grown);
     let leaders: Vec<i32> =
-        image.topic_named("t").unwrap().partitions[3..].iter().map(|partition| partition.leader.0).collect();
+        image.topic_named("t").unwrap().partitions.iter().skip(3).map(|partition| partition.leader.0).collect();
     assert_eq!(leaders, [2, 1]);
 }
