@@ -133,6 +133,10 @@ impl Disk for PatientDisk {
         self.disk.exists(path).await
     }
 
+    async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.disk.birth(path).await
+    }
+
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.disk.space(path).await
     }

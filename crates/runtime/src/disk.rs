@@ -89,6 +89,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the available and the total space of the disk that contains `path`.
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)>;
 
+    /// Returns a number that a file gets when it is created. The file keeps it when it is renamed, and a copy gets another
+    /// one. `None` if the disk has no such numbers.
+    async fn birth(&self, _path: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Reads a whole small file.
     async fn read(&self, path: &Path) -> io::Result<Bytes> {
         let file = self.open(path, OpenMode::Read).await?;

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -162,6 +162,16 @@ impl Disk for RealDisk {
     async fn exists(&self, path: &Path) -> io::Result<bool> {
         let path = path.to_owned();
         blocking(move || path.try_exists()).await
+    }
+
+    // The birth time is better than the inode number, which a restored file can inherit from the deleted original and
+    // which some network file systems change with each mount.
+    async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
+        let path = path.to_owned();
+        let file = blocking(move || std::fs::metadata(path)).await?;
+        let time = file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let nanos = time.and_then(|time| u64::try_from(time.as_nanos()).ok()).filter(|nanos| *nanos > 0);
+        Ok(Some(nanos.unwrap_or(file.ino())))
     }
 
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {

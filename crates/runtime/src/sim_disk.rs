@@ -41,6 +41,8 @@ pub enum Fault {
 pub struct SimDisk {
     tree: Mutex<Tree>,
     nature: Arc<DiskProperties>,
+    /// Number of copies that led to this disk. It serves as the birth number of all files.
+    copies: u64,
 }
 
 impl SimDisk {
@@ -60,7 +62,13 @@ impl SimDisk {
     #[must_use]
     pub fn after_power_cut(&self, draw: impl FnMut(u64) -> u64) -> Self {
         let nature = Arc::new(DiskProperties { slow: self.nature.slow, ..DiskProperties::default() });
-        Self { tree: Mutex::new(self.tree.lock().after_crash(&nature, draw)), nature }
+        Self { tree: Mutex::new(self.tree.lock().after_crash(&nature, draw)), nature, copies: self.copies }
+    }
+
+    /// Returns a disk to which all files were copied, as by a backup program.
+    #[must_use]
+    pub fn copied(&self) -> Self {
+        Self { copies: self.copies + 1, ..self.after_power_cut(|len| len) }
     }
 
     /// Simulates a power failure in place. Only files that are still open keep the previous state.
@@ -177,6 +185,11 @@ impl Disk for SimDisk {
 
     async fn exists(&self, path: &Path) -> io::Result<bool> {
         Ok(self.nature.check_there(path).is_ok() && self.tree.lock().get(path).is_some())
+    }
+
+    async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.nature.check_there(path)?;
+        self.tree.lock().get(path).map(|_| Some(self.copies)).ok_or_else(|| not_found(path))
     }
 
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
