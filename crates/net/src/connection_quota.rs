@@ -266,6 +266,15 @@ impl ListenerQuota {
         self.places.freed.notify_waiters();
     }
 
+    /// Takes a slot for a connection from `address`. Returns `None` if the connection is refused or would have to wait.
+    #[must_use]
+    pub fn try_take(&self, address: IpAddr, clock: &dyn Clock) -> Option<ConnectionPermit> {
+        let address = address.to_canonical();
+        let admission = self.places.seats.lock().admit(self.listener, address, clock.elapsed());
+        (admission == Admission::Taken)
+            .then(|| ConnectionPermit { places: self.places.clone(), listener: self.listener, address })
+    }
+
     /// Waits for a free slot for a connection from `address`, or returns why the connection is refused. Calls `waits`
     /// if it has to wait.
     pub(crate) async fn take(
