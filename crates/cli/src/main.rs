@@ -16,6 +16,9 @@ use error::Error;
 use millstream_runtime::take_short_turns;
 use std::process::ExitCode;
 
+/// Stack size of an I/O thread. These threads plan no queries, but they can drop compiled ones, which is recursive.
+const STACK_BYTES: usize = 16 << 20;
+
 fn main() -> ExitCode {
     let args = Args::parse();
     match run(args) {
@@ -38,6 +41,7 @@ fn run(args: Args) -> Result<(), Error> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .thread_stack_size(STACK_BYTES)
         .on_thread_start(take_short_turns)
         .build()
         .map_err(Error::from)?;

@@ -271,8 +271,11 @@ impl ListenerQuota {
     pub fn try_take(&self, address: IpAddr, clock: &dyn Clock) -> Option<ConnectionPermit> {
         let address = address.to_canonical();
         let admission = self.places.seats.lock().admit(self.listener, address, clock.elapsed());
-        (admission == Admission::Taken)
-            .then(|| ConnectionPermit { places: self.places.clone(), listener: self.listener, address })
+        (admission == Admission::Taken).then(|| ConnectionPermit {
+            places: self.places.clone(),
+            listener: self.listener,
+            address,
+        })
     }
 
     /// Waits for a free slot for a connection from `address`, or returns why the connection is refused. Calls `waits`

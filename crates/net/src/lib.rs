@@ -29,7 +29,9 @@ mod wire;
 
 pub use budget::Budget;
 pub use config::ListenerConfig;
-pub use connection_quota::{AddressRates, ConnectionLimits, ConnectionPermit, ConnectionQuota, ListenerQuota, address_counts};
+pub use connection_quota::{
+    AddressRates, ConnectionLimits, ConnectionPermit, ConnectionQuota, ListenerQuota, address_counts,
+};
 pub use connections::Adopted;
 pub use error::Error;
 pub use handler::{Answer, Authentication, ConnectionContext, Frame, Handler, Part};

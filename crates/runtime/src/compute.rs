@@ -6,8 +6,9 @@ use std::future::Future;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Stack size of a compute thread. Complex query plans and parsers recurse deeply.
-const STACK_BYTES: usize = 16 << 20;
+/// Stack size of a compute thread. The SQL engine limits statements and plans to a size whose recursion fits into it. Only the pages
+/// that a thread touches use memory. Frames are several times larger without optimization.
+const STACK_BYTES: usize = if cfg!(debug_assertions) { 1 << 30 } else { 256 << 20 };
 /// Unix niceness of the compute threads, which gives I/O threads priority.
 const NICENESS: i32 = 5;
 
