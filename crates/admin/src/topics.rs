@@ -113,7 +113,7 @@ async fn alter(
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
-    check_not_internal(&name)?;
+    node.topics.check_writable(&name)?;
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -30,3 +30,4 @@ pub use config::{Config, NodeOption};
 pub use error::Error;
 pub use replication::LeaderClient;
 pub use service::{Deps, Service};
+pub use topics::view_refusal;

@@ -34,6 +34,22 @@ pub(crate) fn check_not_own(name: &str) -> Result<(), Failure> {
     Err(Failure::new(ResponseError::InvalidTopicException, message))
 }
 
+/// Returns the reason why only the node may write to a topic or delete it, if the topic holds the rows of a materialized
+/// view. A view is a stream with the name of its topic, whose spec has the member `view`.
+#[must_use]
+pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
+    let spec = image.deployment("stream", name)?.value.get("spec")?;
+    spec.get("view")?.is_object().then(|| {
+        format!("{name:?} is a materialized view; write to the topics that it reads, or use DROP MATERIALIZED VIEW")
+    })
+}
+
+/// Refuses to change the records of a topic that only the node writes.
+pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
+    check_not_own(name)?;
+    view_refusal(image, name).map_or(Ok(()), |message| Err(Failure::new(ResponseError::InvalidTopicException, message)))
+}
+
 /// Returns the topic with that name.
 pub(crate) fn named<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, Failure> {
     image

@@ -5,6 +5,7 @@ mod arithmetic;
 mod comparison;
 mod decimal_text;
 mod difference;
+mod finite;
 mod interval_product;
 mod json_members;
 mod json_order;
@@ -59,6 +60,10 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     // These parse a type from a string without a limit of depth, so that one call could overflow the stack.
     for name in ["arrow_cast", "arrow_try_cast"] {
         state.deregister_udf(name)?;
+    }
+    for name in finite::PARTIAL {
+        let function = finite::Finite(state.udf(name)?);
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }
     for (name, aliases) in SCALAR_NAMES {
         let function = state.udf(name)?.as_ref().clone();

@@ -29,6 +29,8 @@ pub(crate) struct Batch {
     pub bounds: Bounds,
     /// Set instead of `records` if batches are damaged.
     pub damage: Option<Damage>,
+    /// End of the last range of offsets in the read whose records compaction has removed.
+    pub gaps_end: Option<Offset>,
 }
 
 /// Range of records that cannot be read because their batches are damaged.
@@ -55,13 +57,14 @@ impl Input {
                 let damage = Damage { offsets: offsets.start.max(from)..offsets.end.max(from + 1), message };
                 let bounds = context.topics.bounds(self.partition).await.map_err(|error| self.explain(error))?;
                 let (records, next, epoch) = (Columns::default(), damage.offsets.end, LeaderEpoch::NONE);
-                return Ok(Batch { records, next, epoch, bounds, damage: Some(damage) });
+                return Ok(Batch { records, next, epoch, bounds, damage: Some(damage), gaps_end: None });
             }
             Err(error) => return Err(self.explain(error)),
         };
         if fetched.bounds.log_start > from {
             return Err(self.lost(from, fetched.bounds));
         }
+        let gaps_end = fetched.gaps_end(from);
         let (mut records, mut next, mut epoch) = (Columns::default(), from, LeaderEpoch::NONE);
         'read: for bytes in fetched.batches {
             let batches = split(bytes).map_err(|error| self.corrupt(next, &error))?;
@@ -77,7 +80,7 @@ impl Input {
                 }
             }
         }
-        Ok(Batch { records, next, epoch, bounds: fetched.bounds, damage: None })
+        Ok(Batch { records, next, epoch, bounds: fetched.bounds, damage: None, gaps_end })
     }
 
     /// Checks that retention has not deleted records between `from` and the log start.

@@ -54,4 +54,4 @@ pub use stateful::{
     InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
 };
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
-pub use topics::{Bounds, CommittedOffset, Fetched, TopicView, Topics, check_not_internal};
+pub use topics::{Bounds, CommittedOffset, Compaction, Fetched, TopicView, Topics, check_not_internal};

@@ -1,7 +1,7 @@
 //! Preparation of a deployment before its tasks start: creates its topics, and commits an initial offset for each
 //! partition.
 
-use crate::{CommittedOffset, Error, StartAt, TopicView, Topics, check_not_internal};
+use crate::{CommittedOffset, Error, StartAt, TopicView, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 
@@ -56,9 +56,9 @@ pub(crate) fn known(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<TopicView>
     inputs.iter().map(now).collect()
 }
 
-/// Creates any missing topics that a deployment writes to. Refuses internal topics.
+/// Creates any missing topics that a deployment writes to. Refuses internal topics and those of materialized views.
 pub(crate) async fn make_topics(topics: &dyn Topics, names: &[String], partitions: i32) -> Result<(), Error> {
-    names.iter().try_for_each(|name| check_not_internal(name))?;
+    names.iter().try_for_each(|name| topics.check_writable(name))?;
     for name in names.iter().filter(|name| topics.topic(name).is_none()) {
         match topics.create(name, partitions, &BTreeMap::new()).await {
             Ok(_) => {}

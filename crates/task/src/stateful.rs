@@ -10,6 +10,7 @@ mod outputs;
 mod run;
 mod store;
 mod task;
+mod tombstones;
 
 use crate::context::Halt;
 use crate::ledger::{Ends, ends};

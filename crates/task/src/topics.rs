@@ -3,7 +3,7 @@
 use crate::{Error, Producer};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_record::Columns;
+use millstream_record::{Columns, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,6 +68,34 @@ pub struct Fetched {
     pub bounds: Bounds,
 }
 
+impl Fetched {
+    /// Returns the end of the last range of offsets from `from` on whose records compaction has removed.
+    #[must_use]
+    pub fn gaps_end(&self, from: Offset) -> Option<Offset> {
+        let (mut next, mut end) = (from, None);
+        // The reader reports batches that are malformed.
+        for batch in self.batches.iter().filter_map(|bytes| split(bytes.clone()).ok()).flatten() {
+            let is_aborted = batch.is_transactional() && batch.record_count() == 0;
+            if batch.record_count() <= batch.last_offset_delta() && !is_aborted && batch.next_offset() > from {
+                end = Some(batch.next_offset());
+            } else if batch.base_offset() > next {
+                end = Some(batch.base_offset());
+            }
+            next = next.max(batch.next_offset());
+        }
+        end
+    }
+}
+
+/// State of the compaction of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Compaction {
+    /// Below this offset every key has only its last record.
+    pub cleaned_to: Offset,
+    /// `delete.retention.ms`.
+    pub tombstone_retention: Duration,
+}
+
 /// Committed offset of a group in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
@@ -98,6 +126,20 @@ pub trait Topics: Send + Sync + 'static {
     /// Deletes a topic. A port for readers keeps the default, which refuses.
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
         Err(Error::new(ErrorKind::Unauthorized, format!("topic {:?} can't be deleted by a reader", topic.name)))
+    }
+
+    /// Checks that clients and deployments may write to the topic of this name, or delete it.
+    ///
+    /// # Errors
+    /// `Invalid` if the topic is internal or belongs to a materialized view.
+    fn check_writable(&self, name: &str) -> Result<(), Error> {
+        check_not_internal(name)
+    }
+
+    /// Returns the state of a partition's compaction, or `None` if its topic is not compacted.
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
+        let _ = partition;
+        Ok(None)
     }
 
     /// Returns the current readable range of a partition.

@@ -9,7 +9,7 @@ use crate::ports::Node;
 use axum::Json;
 use axum::extract::{Path, State};
 use millstream_record::Columns;
-use millstream_task::{Error, TopicView, check_not_internal};
+use millstream_task::{Error, TopicView};
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -93,7 +93,7 @@ pub async fn produce(
     Path(name): Path<String>,
     Body(produce): Body<Produce>,
 ) -> Answer<Json<Appended>> {
-    check_not_internal(&name)?;
+    node.topics.check_writable(&name)?;
     let topic = topic(&node, &name)?;
     let encoder = match produce.schema {
         Some(encode) => Encoder::new(&name, encode, node.lookup.clone())?,

@@ -48,7 +48,7 @@ impl Broker {
     ) -> Result<Offset, Failure> {
         call.access.topic(Operation::Delete, topic)?;
         let handle = self.partition(topic, partition)?;
-        crate::topics::check_not_own(topic)?;
+        crate::topics::check_writable(&self.image(), topic)?;
         if crate::topics::is_internal(topic) {
             let message = format!("records of the internal topic {topic:?} can't be deleted by offset");
             return Err(Failure::new(ResponseError::InvalidTopicException, message));

@@ -175,7 +175,7 @@ impl Broker {
             return Err(Refused { log_start: None, ..refuse_batch(error.clone()) });
         }
         let options = AppendOptions { guard, ..*options.map_err(Clone::clone)? };
-        topics::check_not_own(&topic.name)?;
+        topics::check_writable(&self.image(), &topic.name)?;
         if topics::is_internal(&topic.name) {
             let message = format!("only brokers write to {:?}", topic.name);
             return Err(Failure::new(ResponseError::InvalidTopicException, message).into());

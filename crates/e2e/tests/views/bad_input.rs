@@ -1,8 +1,9 @@
 //! Statements that are refused, and inputs that change or break under a view.
 
 use crate::shop::{Shop, order, produce};
-use millstream_e2e::Node;
+use millstream_e2e::{Node, clients_folder};
 use serde_json::json;
+use std::process::Command;
 
 const COUNT: &str = "AS SELECT count(*) AS n FROM orders";
 
@@ -90,4 +91,33 @@ fn a_view_continues_after_poison_rows_and_its_state_limit() {
     shop.expect_failure("big", "big%20000%state_bytes");
     shop.sql(&groups(20_000_000));
     assert_eq!(shop.rows("SELECT count(*), sum(n) FROM big"), ["2000,2003"]);
+}
+
+/// Writes to the topic `v`, deletes its records and deletes it. Prints the name of each error.
+const FOREIGN_CHANGES: &str = "
+import sys
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+config = {'bootstrap.servers': sys.argv[1]}
+producer, admin = Producer(config), AdminClient(config)
+producer.produce('v', key='{}', value='{}', on_delivery=lambda error, _: print(error.name()))
+producer.flush()
+for change in [lambda: admin.delete_records([TopicPartition('v', 0, 1)]), lambda: admin.delete_topics(['v'])]:
+    for done in change().values():
+        print(done.exception().args[0].name())
+";
+
+#[test]
+fn only_a_view_changes_its_topic() {
+    let node = Node::start(&[]);
+    let shop = Shop::create(&node);
+    shop.sql(&format!("CREATE MATERIALIZED VIEW v {COUNT}"));
+    let mut python = Command::new(clients_folder().join("python/bin/python"));
+    let refused = python.args(["-c", FOREIGN_CHANGES, &node.kafka]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&refused.stdout), "TOPIC_EXCEPTION\n".repeat(3), "{refused:?}");
+    assert!(!produce(&node.http, &["v", "--raw"], "{}|{\"n\":7}\n"));
+    assert!(node.fails(&["topic", "delete", "v"]).contains("use DROP MATERIALIZED VIEW"));
+    assert_eq!(shop.rows("SELECT * FROM v"), ["0"]);
+    node.ok(&["stream", "delete", "v"]);
+    node.ok(&["topic", "delete", "v"]);
 }

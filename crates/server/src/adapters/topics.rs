@@ -12,7 +12,9 @@ use millstream_partition::{AppendOptions, Error as PartitionError, Origin, Parti
 use millstream_quorum::Handle as Quorum;
 use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_runtime::Runtime;
-use millstream_task::{Bounds, CommittedOffset, Error, Fetched, Producer, TopicView, Topics};
+use millstream_task::{
+    Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics, check_not_internal,
+};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -158,6 +160,21 @@ impl Topics for LogTopics {
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
         let deleted = self.quorum.ask(Delete { topic: TopicRef::Id(topic.id) }).await;
         deleted.map(drop).map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
+
+    fn check_writable(&self, name: &str) -> Result<(), Error> {
+        check_not_internal(name)?;
+        let refusal = millstream_broker::view_refusal(&self.quorum.image(), name);
+        refusal.map_or(Ok(()), |message| Err(Error::new(ErrorKind::Invalid, message)))
+    }
+
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
+        let handle = self.partition(partition).await?;
+        let config = handle.config();
+        Ok(config.compact.then(|| Compaction {
+            cleaned_to: handle.log().cleaned_to().unwrap_or(Offset::ZERO),
+            tombstone_retention: Duration::from_millis(u64::try_from(config.delete_retention_ms).unwrap_or(0)),
+        }))
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {

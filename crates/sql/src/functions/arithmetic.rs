@@ -1,6 +1,7 @@
-//! Arithmetic on integers and decimals that fails on overflow, and on floats that fails on a division by zero, as in
-//! PostgreSQL. DataFusion's wraps around, and returns infinity, which JSON shows as null.
+//! Arithmetic that fails on overflow and on a division by zero, as in PostgreSQL. DataFusion's wraps around, or returns
+//! an infinity.
 
+use super::finite::first_undefined;
 use crate::Error;
 use arrow::array::{Array, ArrayRef, AsArray, Datum, Float64Array};
 use arrow::compute::cast;
@@ -22,8 +23,7 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 use std::sync::Arc;
 
-/// Replaces `+`, `-` and `*` on integers and decimals, and `/` and `%` on floats, by [`Checked`]. Runs after type
-/// coercion.
+/// Replaces `+`, `-` and `*` on numbers, and `/` and `%` on floats, by [`Checked`]. Runs after type coercion.
 #[derive(Debug)]
 pub(super) struct Arithmetic;
 
@@ -53,10 +53,10 @@ impl AnalyzerRule for Arithmetic {
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return Ok(Transformed::no(expr)) };
-    let (divides, is_known) = (matches!(op, Operator::Divide | Operator::Modulo), is_nonzero(&right));
+    let (divides, is_known) = (matches!(op, Operator::Divide | Operator::Modulo), is_safe_divisor(&right));
     if matches!(op, Operator::Plus | Operator::Minus | Operator::Multiply) || (divides && !is_known) {
         let (of_left, of_right) = (type_of(&left, schema)?, type_of(&right, schema)?);
-        let is_checked = |side: &DataType| if divides { side.is_floating() } else { is_exact(side) };
+        let is_checked = |side: &DataType| side.is_floating() || (!divides && is_exact(side));
         if is_checked(&of_left) && is_checked(&of_right) {
             let result = BinaryTypeCoercer::new(&of_left, &op, &of_right).get_result_type()?;
             return Ok(Transformed::yes(Checked::join(*left, op, *right, result)));
@@ -65,12 +65,12 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     Ok(Transformed::no(Expr::BinaryExpr(BinaryExpr { left, op, right })))
 }
 
-/// Returns whether an expression is a constant other than zero, so that a division by it needs no check.
-fn is_nonzero(expr: &Expr) -> bool {
+/// Returns whether an expression is a constant of at least 1 in magnitude, so that a division by it needs no check.
+fn is_safe_divisor(expr: &Expr) -> bool {
     match expr {
-        Expr::Cast(Cast { expr, .. }) => is_nonzero(expr),
+        Expr::Cast(Cast { expr, .. }) => is_safe_divisor(expr),
         Expr::Literal(value, _) => {
-            matches!(value.cast_to(&DataType::Float64), Ok(ScalarValue::Float64(Some(value))) if value != 0.0)
+            matches!(value.cast_to(&DataType::Float64), Ok(ScalarValue::Float64(Some(value))) if value.abs() >= 1.0)
         }
         _ => false,
     }
@@ -186,7 +186,18 @@ impl ScalarUDFImpl for Checked {
                 Operator::Modulo => |left, right| without_zero(left, right, rem(left, right)?),
                 _ => mul,
             };
-            apply(&left, &right, |left, right| kernel(left, right).map_err(out_of_range))
+            let result = apply(&left, &right, |left, right| kernel(left, right).map_err(out_of_range))?;
+            let results = match &result {
+                ColumnarValue::Array(results) => results.clone(),
+                ColumnarValue::Scalar(one) => one.to_array()?,
+            };
+            match first_undefined(&[left, right], &results)?.as_deref() {
+                Some([left, right]) => {
+                    let reason = format!("{left:?} {op} {right:?} is out of range for a float; scale the values down");
+                    Err(Error::Invalid { reason }.into())
+                }
+                _ => Ok(result),
+            }
         })
     }
 }

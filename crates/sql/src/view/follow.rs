@@ -150,8 +150,13 @@ impl Follower {
             () = self.runtime.clock.sleep(TOPOLOGY_INTERVAL) => return Ok((0, Columns::default())),
         };
         let (partition, from) = self.positions[at];
-        let (records, next) =
-            decode(self.topics.read(partition, from, self.context.limits.read_bytes_max).await?, from)?;
+        let fetched = self.topics.read(partition, from, self.context.limits.read_bytes_max).await?;
+        if self.delivered.is_some() && fetched.gaps_end(from).is_some() {
+            let message =
+                format!("changes of {:?} were compacted before this client read them; follow it again", self.topic());
+            return Err(Error::Log { kind: ErrorKind::Unavailable, message });
+        }
+        let (records, next) = decode(fetched, from)?;
         self.positions.remove(at);
         self.positions.push_back((partition, next));
         Ok((partition.partition.0, records))

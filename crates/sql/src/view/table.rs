@@ -61,6 +61,20 @@ impl ViewTable {
         self.spec.view.as_ref().map_or(&[], |view| &view.key_columns)
     }
 
+    /// Checks that retention has deleted no rows. The view's task does so too, but not while it is paused.
+    async fn check_complete(&self) -> Result<(), Error> {
+        for partition in self.table.topic.topic_partitions() {
+            if self.table.context.log.bounds(partition).await?.log_start.0 > 0 {
+                let name = &self.spec.name;
+                let reason = format!(
+                    "the topic of the materialized view {name:?} has lost records through retention; run `millstream stream reset {name} --to earliest`"
+                );
+                return Err(Error::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the value that `filter` requires of a column, if equal values of its type have equal encodings.
     fn required(&self, column: &str, filter: &Expr) -> Option<ArrayRef> {
         let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
@@ -117,6 +131,7 @@ impl TableProvider for ViewTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         self.table.context.materialized.check_current(&self.spec.name)?;
+        self.check_complete().await?;
         let projection = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
         if !self.has_key() {
             return self.table.scan(state, Some(&projection), &[], limit).await;

@@ -41,6 +41,8 @@ pub(super) struct Log {
     batches: Vec<Batch>,
     /// Offsets of damaged batches.
     pub(super) damaged: Range<i64>,
+    /// End of the last compaction; `None` if the log is not compacted.
+    pub(super) cleaned_to: Option<i64>,
 }
 
 impl Log {
@@ -76,6 +78,11 @@ impl Log {
         self.start = self.start.max(offset.min(self.end));
         let start = self.start;
         self.batches.retain(|batch| batch.last() >= start);
+    }
+
+    pub(super) fn compact(&mut self, offsets: Range<i64>) {
+        self.batches.retain(|batch| !offsets.contains(&batch.last()));
+        self.cleaned_to = Some(offsets.end);
     }
 
     pub(super) fn append(&mut self, records: &Columns, fate: TxnState) -> Offset {

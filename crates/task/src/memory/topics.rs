@@ -2,7 +2,7 @@
 
 use super::log::{Log, TxnState};
 use super::producer::{Holder, MemoryProducer};
-use crate::{Bounds, CommittedOffset, Error, Fetched, Producer, TopicView, Topics};
+use crate::{Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
@@ -95,6 +95,14 @@ impl MemoryTopics {
         }
         drop(state);
         self.tick();
+    }
+
+    /// Removes the batches that end at these offsets, like compaction with a `delete.retention.ms` of one minute.
+    pub fn compact(&self, topic: &str, partition: i32, offsets: Range<i64>) {
+        let mut state = self.state.lock();
+        if let Some(log) = state.partition(topic, partition).and_then(|at| state.logs.get_mut(&at)) {
+            log.compact(offsets);
+        }
     }
 
     /// Damages the batches at these offsets.
@@ -239,6 +247,11 @@ impl Topics for MemoryTopics {
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
         self.delete_topic(&topic.name);
         Ok(())
+    }
+
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
+        let cleaned_to = self.state.lock().log(partition)?.cleaned_to;
+        Ok(cleaned_to.map(|to| Compaction { cleaned_to: Offset(to), tombstone_retention: Duration::from_secs(60) }))
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {

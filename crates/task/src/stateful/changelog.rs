@@ -7,6 +7,7 @@
 //! | `c` | [`Checkpoint`] as JSON | last in every transaction |
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
+use super::tombstones::TombstoneWatch;
 use crate::context::Context;
 use crate::input::Input;
 use crate::{DeploymentKey, Error, Topics};
@@ -44,6 +45,9 @@ pub(super) struct Checkpoint {
     pub inputs: Vec<(TopicId, Vec<Offset>)>,
     /// Topic of the first output.
     pub output: TopicId,
+    /// Watch of each partition of each input. Only tables have them.
+    #[serde(default)]
+    pub tombstones: Vec<Vec<TombstoneWatch>>,
 }
 
 fn topic_name(key: &DeploymentKey) -> String {

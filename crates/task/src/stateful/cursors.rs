@@ -1,12 +1,13 @@
 //! Positions of a stateful task in its input partitions, and the order in which it processes their records.
 
 use super::InputPartition;
+use super::tombstones::TombstoneWatch;
 use crate::Error;
 use crate::input::Batch;
 use crate::ledger::InputPosition;
 use crate::outlet::Outlet;
 use millstream_record::Columns;
-use millstream_types::{LeaderEpoch, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::time::Duration;
 
 /// Reader of one partition, with the records that are read but not processed.
@@ -20,6 +21,10 @@ pub(super) struct Cursor {
     pub is_idle: Option<bool>,
     /// Event time that the operator reported after the last batch.
     pub event_time: Option<i64>,
+    /// Set for a table before its first read, or from a checkpoint.
+    pub tombstones: Option<TombstoneWatch>,
+    /// `delete.retention.ms` at the last read, if the partition belongs to a compacted table.
+    pub tombstone_retention: Option<Duration>,
     buffer: Option<Batch>,
     /// Number of records of `buffer` that were taken.
     taken: usize,
@@ -42,6 +47,8 @@ impl Cursor {
             position,
             is_idle: None,
             event_time: None,
+            tombstones: None,
+            tombstone_retention: None,
             buffer: None,
             taken: 0,
             end: offset,
@@ -55,8 +62,11 @@ impl Cursor {
         if self.buffer.is_some() {
             return Ok(());
         }
+        let batch = match self.is_table {
+            true => self.read_table().await?,
+            false => self.outlet.input.read(&self.outlet.job.context, self.position.offset).await?,
+        };
         let context = &self.outlet.job.context;
-        let batch = self.outlet.input.read(context, self.position.offset).await?;
         self.end = batch.bounds.high_watermark;
         self.outlet.progress.note(|task| task.see_end(self.end));
         self.read_at = context.runtime.clock.elapsed();
@@ -65,6 +75,29 @@ impl Cursor {
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
         Ok(())
+    }
+
+    /// Reads changes of a table. Fails if compaction can have removed a tombstone among them.
+    async fn read_table(&mut self) -> Result<Batch, Error> {
+        let (context, input, from) = (&self.outlet.job.context, &self.outlet.input, self.position.offset);
+        let compaction = context.topics.compaction(input.partition).await.map_err(|error| input.explain(error))?;
+        let started = context.runtime.clock.now();
+        let batch = input.read(context, from).await?;
+        let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
+        let watch = self.tombstones.get_or_insert(TombstoneWatch::new(started, cleaned_to));
+        watch.observe(started, from, batch.bounds.high_watermark);
+        self.tombstone_retention = compaction.map(|compaction| compaction.tombstone_retention);
+        if let Some((gaps_end, retention)) = batch.gaps_end.zip(self.tombstone_retention)
+            && watch.can_have_missed(context.runtime.clock.now(), gaps_end, retention)
+        {
+            let message = format!(
+                "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed: reset it to read the table again",
+                input.name(),
+                retention.as_millis()
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        Ok(batch)
     }
 
     pub fn is_behind(&self) -> bool {
@@ -92,7 +125,7 @@ impl Cursor {
         let mut records = Columns::default();
         (self.taken..stop.unwrap_or(all.len())).for_each(|at| records.push_from(all, at));
         let next = stop.map_or(buffer.next, |at| Offset(all.offsets[at]));
-        let part = Batch { records, next, epoch: buffer.epoch, bounds: buffer.bounds, damage: None };
+        let part = Batch { records, next, damage: None, ..*buffer };
         match stop {
             Some(at) => self.taken = at,
             None => self.buffer = None,

@@ -20,7 +20,7 @@ pub(super) async fn prepare(
     for output in &plan.outputs {
         check_not_internal(&output.topic)?;
         if let Some(checkpoint) = checkpoint.filter(|_| is_view && ids.is_empty()) {
-            check_results(context, output, checkpoint.output)?;
+            check_results(context, output, checkpoint.output).await?;
         }
         ids.push(match context.topics.topic(&output.topic) {
             None => context.topics.create(&output.topic, output.partitions, &output.configs).await?.id,
@@ -32,10 +32,13 @@ pub(super) async fn prepare(
 }
 
 /// Checks that the topic of a view still has all results, and that every key stays in its partition.
-pub(super) fn check_results(context: &Context, output: &StatefulOutput, id: TopicId) -> Result<(), Error> {
+pub(super) async fn check_results(context: &Context, output: &StatefulOutput, id: TopicId) -> Result<(), Error> {
     let change = match context.topics.topic(&output.topic).filter(|topic| topic.id == id) {
-        Some(topic) if topic.partitions == output.partitions => return Ok(()),
-        Some(_) => "got more partitions",
+        Some(topic) if topic.partitions != output.partitions => "got more partitions",
+        Some(topic) => match is_truncated(context, &topic).await? {
+            true => "has lost records through retention",
+            false => return Ok(()),
+        },
         None => "was deleted",
     };
     let message =
@@ -43,18 +46,29 @@ pub(super) fn check_results(context: &Context, output: &StatefulOutput, id: Topi
     Err(Error::new(ErrorKind::Invalid, message))
 }
 
+async fn is_truncated(context: &Context, topic: &TopicView) -> Result<bool, Error> {
+    for partition in topic.topic_partitions() {
+        if context.topics.bounds(partition).await?.log_start > Offset::ZERO {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Removes all results. Consumers of a compacted topic get tombstones; any other topic is created again.
 async fn clear(context: &Context, output: &StatefulOutput, topic: &TopicView) -> Result<TopicId, Error> {
     let is_compacted = output.configs.get("cleanup.policy").is_some_and(|policy| policy == "compact");
-    let has_grown = topic.partitions != output.partitions;
+    let is_unusable = topic.partitions != output.partitions || is_truncated(context, topic).await?;
     for partition in topic.topic_partitions() {
         let bounds = context.topics.bounds(partition).await?;
-        if is_compacted && !has_grown {
+        if is_compacted && !is_unusable {
             let reader = RangeReader::new(topic.name.clone(), partition, bounds.log_start..bounds.high_watermark);
             delete_keys(context, partition, reader).await?;
-        } else if has_grown || bounds.high_watermark > Offset::ZERO {
+        } else if is_unusable || bounds.high_watermark > Offset::ZERO {
             context.topics.delete(topic).await?;
-            return Ok(context.topics.create(&topic.name, output.partitions, &topic.configs).await?.id);
+            let mut configs = topic.configs.clone();
+            configs.extend(output.configs.clone());
+            return Ok(context.topics.create(&topic.name, output.partitions, &configs).await?.id);
         }
     }
     Ok(topic.id)

@@ -5,6 +5,7 @@ use super::changelog::Checkpoint;
 use super::cursors::{Cursor, take_oldest, wake_together};
 use super::outputs::check_results;
 use super::store::Store;
+use super::tombstones::TombstoneWatch;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt};
 use crate::context::Halt;
 use crate::input::{Batch, Input};
@@ -97,10 +98,23 @@ impl StatefulTask<'_> {
                 };
                 let outlet = self.outlet(Input { topic: topic.name.clone(), partition, bytes_max }, offset);
                 let id = InputPartition { input, partition: partition.partition.0 };
-                self.cursors.push(Cursor::new(id, is_table, outlet, offset));
+                let mut cursor = Cursor::new(id, is_table, outlet, offset);
+                cursor.tombstones = self.stored_watch(id);
+                self.cursors.push(cursor);
             }
         }
         Ok(())
+    }
+
+    fn stored_watch(&self, id: InputPartition) -> Option<TombstoneWatch> {
+        let of_input = self.store.committed.as_ref()?.tombstones.get(id.input)?;
+        of_input.get(usize::try_from(id.partition).ok()?).copied()
+    }
+
+    /// Returns whether a checkpoint is due without input, to record that a compacted table is still read to its end.
+    fn has_outdated_watch(&self, cursor: &Cursor) -> bool {
+        let Some((watch, retention)) = cursor.tombstones.zip(cursor.tombstone_retention) else { return false };
+        self.stored_watch(cursor.id).is_none_or(|stored| watch.has_outdated(&stored, retention))
     }
 
     fn outlet(&self, input: Input, committed: Offset) -> Outlet {
@@ -204,12 +218,15 @@ impl StatefulTask<'_> {
         let runtime = &self.job.context.runtime;
         let (output, changes) = self.store.flush(runtime.clock.now()).await?;
         self.write(&output).await?;
+        let is_dirty = is_dirty || self.cursors.iter().any(|cursor| self.has_outdated_watch(cursor));
         if !is_dirty && output.is_empty() && changes.batches.is_empty() {
             return Ok(self.store.call(|operator| operator.commit()).await?);
         }
         let mut inputs: Vec<_> = self.inputs.iter().map(|topic| (topic.id, Vec::new())).collect();
         self.cursors.iter().for_each(|cursor| inputs[cursor.id.input].1.push(cursor.position.offset));
-        let checkpoint = Checkpoint { id: runtime.random.next_u64(), inputs, output: self.output };
+        let mut tombstones: Vec<Vec<TombstoneWatch>> = vec![Vec::new(); inputs.len()];
+        self.cursors.iter().for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones));
+        let checkpoint = Checkpoint { id: runtime.random.next_u64(), inputs, output: self.output, tombstones };
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream, and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
         let mut shown: Vec<&Cursor> = self.cursors.iter().collect();
@@ -228,7 +245,7 @@ impl StatefulTask<'_> {
     async fn write(&self, records: &Columns) -> Result<(), Halt> {
         let (topic, context, outlet) = (&self.job.outputs[0], &self.job.context, &self.cursors[0].outlet);
         if self.plan.mode == StatefulMode::View {
-            check_results(context, &self.plan.outputs[0], self.output)?;
+            check_results(context, &self.plan.outputs[0], self.output).await.map_err(halt)?;
         }
         let now = context.runtime.clock.now().0;
         let refused = outlet.writer().write(&Write { topic, records, keyless: 0, timestamp: &|_| now }).await?;

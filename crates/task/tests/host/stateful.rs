@@ -106,7 +106,7 @@ impl Kind for Counters {
         let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
         let (operators, idle) = (self.operators.clone(), self.idle.clone());
         Ok(Work::Stateful(StatefulPlan {
-            inputs: ["in", "more"].map(|topic| StatefulInput { topic: topic.into(), is_table: false }).into(),
+            inputs: ["in", "more"].map(|topic| StatefulInput { topic: topic.into(), is_table: topic == "more" }).into(),
             outputs: vec![StatefulOutput { topic: "out".into(), partitions: 1, configs }],
             mode: StatefulMode::View,
             policy,
@@ -264,4 +264,37 @@ async fn a_deleted_input_or_output_needs_a_reset() {
     fails_with(&host, "with the results was deleted").await;
     host.reset(&key(), ResetTo::Earliest).await.unwrap();
     expect(&node, json!({"b": 2})).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_that_retention_has_deleted_need_a_reset() {
+    let (node, host, _) = start().await;
+    node.produce("in", 0, &["a"]).await;
+    expect(&node, json!({"a": 1})).await;
+    node.topics.delete_before("out", 0, Offset(1));
+    fails_with(&host, "has lost records").await;
+    host.reset(&key(), ResetTo::Earliest).await.unwrap();
+    expect(&node, json!({"a": 1})).await;
+    state(&host, &key(), State::Running).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_table_that_is_compacted_during_a_long_pause_needs_a_reset() {
+    let (node, host, _) = start().await;
+    node.topics.compact("more", 0, 0..0);
+    for (round, pause_seconds) in [(0, 5), (1, 61)] {
+        // The time without input does not count as lag.
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        host.pause(&key()).await.unwrap();
+        state(&host, &key(), State::Paused).await;
+        node.produce("more", 0, &["removed"]).await;
+        node.produce("more", 0, &["a"]).await;
+        node.topics.compact("more", 0, 2 * round..2 * round + 1);
+        tokio::time::sleep(Duration::from_secs(pause_seconds)).await;
+        host.resume(&key()).await.unwrap();
+        expect(&node, json!({"a": 1})).await;
+    }
+    fails_with(&host, "deleted rows can have been missed").await;
+    host.reset(&key(), ResetTo::Earliest).await.unwrap();
+    expect(&node, json!({"a": 2})).await;
 }
