@@ -106,7 +106,7 @@ impl RouteDescriptions {
 
     fn act(&self) -> About {
         About::new(format!(
-            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`.",
+            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`. `restart-failed` restarts only the failed tasks and lists them in `restarted`.",
             self.kind
         ))
         .takes_any("application/json", json!({"to": "earliest"}))
@@ -138,10 +138,15 @@ struct Reset {
 
 async fn act(node: &Node, caller: &Caller, key: DeploymentKey, verb: &str, body: &[u8]) -> Answer<Json<Value>> {
     require_stored(node, caller, &key)?;
+    let mut answer = json!({"name": key.name});
     match verb {
         "pause" => drop(node.host.pause(&key).await?),
         "resume" => drop(node.host.resume(&key).await?),
         "restart" => drop(node.host.restart(&key).await?),
+        "restart-failed" => {
+            let tasks = node.host.restart_failed(&key).await?;
+            answer["restarted"] = json!(tasks);
+        }
         "rollback" => {
             let rollback: Rollback = if body.is_empty() { Rollback::default() } else { parse(body)? };
             let history = node.host.deployment(&key).map(|stored| stored.history).unwrap_or_default();
@@ -157,13 +162,13 @@ async fn act(node: &Node, caller: &Caller, key: DeploymentKey, verb: &str, body:
         }
         other => {
             return Err(not_found(format!(
-                "unknown action {other:?}: expected pause, resume, restart, rollback or reset"
+                "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback or reset"
             )));
         }
     }
     audit(caller, verb, &key);
-    let generation = node.host.deployment(&key).map(|deployment| deployment.generation);
-    Ok(Json(json!({"name": key.name, "generation": generation})))
+    answer["generation"] = json!(node.host.deployment(&key).map(|deployment| deployment.generation));
+    Ok(Json(answer))
 }
 
 fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> Answer<T> {

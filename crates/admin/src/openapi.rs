@@ -12,7 +12,7 @@ use utoipa::openapi::{ComponentsBuilder, InfoBuilder, OpenApiBuilder, Paths, Ref
 /// Descriptions of the path parameters.
 const PARAMETERS: [(&str, &str); 6] = [
     ("name", "Name of the topic, group, bus, user, token, connector type or deployment."),
-    ("verb", "Action: pause, resume, restart, rollback or reset."),
+    ("verb", "Action: pause, resume, restart, restart-failed, rollback or reset."),
     ("id", "Schema id."),
     ("subject", "Subject name; by convention the topic name followed by `-value` or `-key`."),
     ("version", "Version number, or `latest`."),

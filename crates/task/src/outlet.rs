@@ -92,7 +92,7 @@ impl Outlet {
         let (last, end) = (offsets.end + -1, offsets.end);
         if self.job.policy == ErrorPolicy::Fail {
             let message = format!(
-                "offsets {} to {last} of {name} are damaged: {message}; no later record is processed. To continue after them, set the error policy of {deployment:?} to skip or dead-letter{}",
+                "offsets {} to {last} of {name} are damaged: {message}; no later record of the partition is processed. To continue after them, set the error policy of {deployment:?} to skip or dead-letter{}",
                 offsets.start,
                 self.reset_hint(end)
             );
@@ -147,7 +147,7 @@ impl Outlet {
         let at = Offset(input.offsets[stop.input as usize]);
         let (kind, name) = (self.job.key.kind.word(), &self.job.key.name);
         let message = format!(
-            "the record at offset {at} of {} can't be processed: {}; no later record is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
+            "the record at offset {at} of {} can't be processed: {}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
             self.input.name(),
             stop.message,
             self.reset_hint(at + 1)

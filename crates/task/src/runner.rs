@@ -1,4 +1,5 @@
 //! Runs one deployment: plans it, creates its topics, and starts and supervises its tasks until it is stopped.
+//! A task that fails stops alone, unless it breaks the transaction that it shares with the others.
 
 use crate::context::{Backoff, Context, Halt};
 use crate::input::Input;
@@ -15,7 +16,7 @@ use crate::transaction::Transaction;
 use crate::{Deployment, Error, Kind, Plan, SourcePlan, StartAt, State, TopicView, Work};
 use futures::FutureExt;
 use millstream_runtime::{Shutdown, Tasks};
-use millstream_types::{ErrorKind, LeaderEpoch, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::Future;
@@ -50,6 +51,12 @@ struct Operation<'a> {
     inputs: &'a [TopicView],
     crew: &'a RunningTasks,
     transaction: Option<Arc<Transaction>>,
+}
+
+impl Operation<'_> {
+    fn input(&self, topic: &TopicView, partition: TopicPartition) -> Input {
+        Input { topic: topic.name.clone(), partition, bytes_max: self.plan.batch_bytes_max }
+    }
 }
 
 impl RunningTasks {
@@ -181,11 +188,13 @@ impl Runner {
         Ok(Some(Arc::new(self.retry(begin).await?)))
     }
 
-    /// Runs tasks from the last commit until they are stopped or fail. The board shows the error of the previous
-    /// attempt until this attempt has run for a while.
+    /// Runs tasks from the last commit until they are stopped, all of them have failed, or the transaction breaks. The
+    /// board shows the error of the previous attempt until this attempt has run for a while.
     async fn attempt(&self, operation: &Operation<'_>, is_first: bool) -> Result<Infallible, Halt> {
         let Operation { job, inputs, crew, transaction, .. } = operation;
         let mut started = BTreeSet::new();
+        // Tasks that failed and left the transaction intact.
+        let mut contained: BTreeSet<String> = BTreeSet::new();
         self.start_tasks(operation, inputs, &mut started).await?;
         if let Some(transaction) = transaction.clone() {
             let (interval, shutdown) = (job.commit_interval, crew.tasks.shutdown());
@@ -195,14 +204,48 @@ impl Runner {
             self.board.state(State::Running);
         }
         loop {
-            self.watch(crew).await?;
+            let is_restart = self.watch(crew).await?;
+            // A task that fails during a write breaks the transaction first, so its state is read before that check.
+            let failed = self.failed_tasks();
+            if let (true, Some(transaction)) = (is_restart, transaction) {
+                // A failed task continues from its committed offset, which must cover all that it has written.
+                transaction.commit().await;
+            }
             if let Some(error) = transaction.as_ref().and_then(|transaction| transaction.broken()) {
+                // These tasks did not break the transaction, and the next attempt starts them with the others.
+                contained.iter().for_each(|task| self.board.task(task).state(State::Starting));
                 return Err(Halt::Again(error));
             }
-            self.board.state(State::Running);
+            contained = failed;
             let now = start::known(self.context.topics.as_ref(), inputs);
+            if is_restart {
+                self.restart_tasks(operation, &now, &std::mem::take(&mut contained)).await?;
+            }
+            self.require_working_task()?;
+            self.board.state(State::Running);
             self.start_tasks(operation, &now, &mut started).await?;
         }
+    }
+
+    /// Starts the named tasks again at their committed offsets.
+    async fn restart_tasks(
+        &self,
+        operation: &Operation<'_>,
+        inputs: &[TopicView],
+        names: &BTreeSet<String>,
+    ) -> Result<(), Halt> {
+        for topic in inputs {
+            for partition in topic.topic_partitions() {
+                let input = operation.input(topic, partition);
+                if !names.contains(&input.name()) {
+                    continue;
+                }
+                if let Some(position) = self.board.task(&input.name()).status().committed {
+                    self.start_task(operation, input, position).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Starts a task for each partition without one.
@@ -212,7 +255,6 @@ impl Runner {
         inputs: &[TopicView],
         started: &mut BTreeSet<TopicPartition>,
     ) -> Result<(), Halt> {
-        let Operation { job, plan, crew, transaction, .. } = operation;
         let all = inputs.iter().flat_map(|topic| topic.topic_partitions().map(move |partition| (topic, partition)));
         let new: Vec<(&TopicView, TopicPartition)> =
             all.filter(|(_, partition)| !started.contains(partition)).collect();
@@ -221,32 +263,32 @@ impl Runner {
         }
         let partitions: Vec<TopicPartition> = new.iter().map(|(_, partition)| *partition).collect();
         // A partition that was added later has no records from before the deploy, so it is read from its start.
-        let start_at = if started.is_empty() { plan.start_at } else { StartAt::Earliest };
+        let start_at = if started.is_empty() { operation.plan.start_at } else { StartAt::Earliest };
         let group = self.deployment.key.group();
         let topics = self.context.topics.as_ref();
         let positions = self.retry(|| start::positions(topics, &group, &partitions, start_at)).await?;
         for ((topic, partition), position) in new.into_iter().zip(positions) {
-            let input = Input { topic: topic.name.clone(), partition, bytes_max: plan.batch_bytes_max };
-            let operator = self.retry(|| async { (plan.operator)(partition) }).await?;
-            let progress = self.board.task(&input.name());
-            progress.note(|task| task.commit(position));
-            let shutdown = crew.tasks.shutdown();
-            if let Some(transaction) = transaction {
-                transaction.watch(partition, progress.clone());
-            }
-            let (input, transaction) = (Arc::new(input), transaction.clone());
-            let outlet = Outlet { job: job.clone(), input, progress: progress.clone(), shutdown, transaction };
-            let task = Task {
-                outlet,
-                operator,
-                position,
-                epoch: LeaderEpoch::NONE,
-                committed: position,
-                is_commit_failing: false,
-            };
-            self.spawn(crew, progress, task.run());
+            self.start_task(operation, operation.input(topic, partition), position).await?;
             started.insert(partition);
         }
+        Ok(())
+    }
+
+    async fn start_task(&self, operation: &Operation<'_>, input: Input, position: Offset) -> Result<(), Halt> {
+        let Operation { job, plan, crew, transaction, .. } = operation;
+        let partition = input.partition;
+        let operator = self.retry(|| async { (plan.operator)(partition) }).await?;
+        let progress = self.board.task(&input.name());
+        progress.note(|task| task.commit(position));
+        let shutdown = crew.tasks.shutdown();
+        if let Some(transaction) = transaction {
+            transaction.watch(partition, progress.clone());
+        }
+        let (input, transaction) = (Arc::new(input), transaction.clone());
+        let outlet = Outlet { job: job.clone(), input, progress: progress.clone(), shutdown, transaction };
+        let epoch = LeaderEpoch::NONE;
+        let task = Task { outlet, operator, position, epoch, committed: position, is_commit_failing: false };
+        self.spawn(crew, progress, task.run());
         Ok(())
     }
 
@@ -266,14 +308,18 @@ impl Runner {
             positions: self.positions.clone(),
             plan,
         });
-        for name in job.plan.tasks.clone() {
+        let start = |name: String| {
             let progress = self.board.task(&name);
             let task = SourceTask::new(job.clone(), name, progress.clone(), crew.tasks.shutdown());
             self.spawn(crew, progress, task.run());
-        }
+        };
+        job.plan.tasks.iter().cloned().for_each(start);
         self.board.state(State::Running);
         loop {
-            self.watch(crew).await?;
+            if self.watch(crew).await? {
+                self.failed_tasks().into_iter().for_each(start);
+            }
+            self.require_working_task()?;
             if self.board.status().tasks.iter().all(|task| task.state == State::Finished) {
                 return Ok(());
             }
@@ -288,7 +334,10 @@ impl Runner {
         run: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
         let (clock, ended, shutdown) = (self.context.runtime.clock.clone(), crew.ended.clone(), crew.tasks.shutdown());
-        let grace = self.context.config.stop_grace;
+        let (grace, key) = (self.context.config.stop_grace, self.deployment.key.clone());
+        if progress.status().state == State::Failed {
+            progress.state(State::Starting);
+        }
         crew.tasks.spawn("task", async move {
             let overdue = async {
                 shutdown.requested().await;
@@ -306,21 +355,36 @@ impl Runner {
                 )
             };
             if let Err(error) = outcome.unwrap_or_else(|_| Err(panicked())) {
+                let task = progress.status().task;
+                tracing::warn!(kind = key.kind.word(), name = %key.name, %task, %error, "a task failed");
                 progress.error(State::Failed, &error, clock.now());
             }
             ended.notify_one();
         });
     }
 
-    /// Waits until a task has ended or it is time to check for new partitions. Returns an error if a task has failed.
-    async fn watch(&self, crew: &RunningTasks) -> Result<(), Halt> {
+    /// Waits until a task has ended, it is time to check for new partitions, or a user restarts the failed tasks.
+    /// Returns whether it was the restart.
+    async fn watch(&self, crew: &RunningTasks) -> Result<bool, Halt> {
         tokio::select! {
             biased;
-            () = self.shutdown.requested() => return Err(Halt::Stopped),
-            () = crew.ended.notified() => {}
-            () = self.context.runtime.clock.sleep(self.context.config.topology_interval) => {}
+            () = self.shutdown.requested() => Err(Halt::Stopped),
+            () = crew.ended.notified() => Ok(false),
+            () = self.board.restart_failed.notified() => Ok(true),
+            () = self.context.runtime.clock.sleep(self.context.config.topology_interval) => Ok(false),
         }
-        self.failed().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Fails the deployment if a task has failed and no other task is working.
+    fn require_working_task(&self) -> Result<(), Error> {
+        if self.board.status().has_working_task() {
+            return Ok(());
+        }
+        self.failed().map_or(Ok(()), Err)
+    }
+
+    fn failed_tasks(&self) -> BTreeSet<String> {
+        self.board.status().failed_tasks().into_iter().collect()
     }
 
     /// Returns the error of a failed task.

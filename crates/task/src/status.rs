@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// State of a deployment or a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
@@ -183,6 +184,18 @@ pub struct DeploymentStatus {
     pub tasks: Vec<TaskStatus>,
 }
 
+impl DeploymentStatus {
+    /// Returns the names of the tasks that have failed.
+    #[must_use]
+    pub fn failed_tasks(&self) -> Vec<String> {
+        self.tasks.iter().filter(|task| task.state == State::Failed).map(|task| task.task.clone()).collect()
+    }
+
+    pub(crate) fn has_working_task(&self) -> bool {
+        self.tasks.iter().any(|task| matches!(task.state, State::Starting | State::Running | State::Retrying))
+    }
+}
+
 /// Status of one task as the task updates it. Its lock is held only briefly.
 pub(crate) struct Progress {
     status: Mutex<TaskStatus>,
@@ -263,6 +276,8 @@ pub(crate) struct StatusBoard {
     head: Mutex<DeploymentStatus>,
     tasks: Mutex<BTreeMap<String, Arc<Progress>>>,
     errors: Arc<ErrorLog>,
+    /// Asks the run to restart its failed tasks.
+    pub restart_failed: Notify,
 }
 
 impl StatusBoard {
@@ -282,7 +297,7 @@ impl StatusBoard {
             state_bytes: None,
             tasks: Vec::new(),
         };
-        Self { head: Mutex::new(head), tasks: Mutex::default(), errors }
+        Self { head: Mutex::new(head), tasks: Mutex::default(), errors, restart_failed: Notify::new() }
     }
 
     pub fn note(&self, change: impl FnOnce(&mut DeploymentStatus)) {
@@ -304,6 +319,11 @@ impl StatusBoard {
             head.state = state;
             head.error = Some(error);
         });
+    }
+
+    /// Returns whether the run has ended with an error, unlike a run in which only some tasks have failed.
+    pub fn has_failed(&self) -> bool {
+        self.head.lock().state == State::Failed
     }
 
     /// Shows the run as paused. Its counters remain visible.

@@ -133,7 +133,7 @@ impl Transaction {
     }
 
     /// Commits the progress since the last commit. An error fails the transaction.
-    async fn commit(&self) {
+    pub async fn commit(&self) {
         let _alone = self.gate.write().await;
         let taken = self.ledger.lock().take();
         let Ok(moved) = taken else { return };

@@ -20,7 +20,7 @@ pub enum Verb {
     /// Continue after a pause.
     Resume(Named),
     /// Restart the tasks, for example after a failure.
-    Restart(Named),
+    Restart(Restart),
     /// Return to the settings of an earlier generation.
     Rollback(Rollback),
     /// Move the progress to the earliest or latest record, an offset, or a time.
@@ -35,6 +35,15 @@ pub enum Verb {
 pub struct Named {
     /// The name.
     name: String,
+}
+
+#[derive(ClapArgs)]
+pub struct Restart {
+    /// The name.
+    name: String,
+    /// Restart only the tasks that have failed. The others keep running.
+    #[arg(long)]
+    failed: bool,
 }
 
 #[derive(ClapArgs)]
@@ -81,7 +90,9 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
         Verb::Pause(named) => act(&client, node, &named.name, &at(&named.name), "pause").await,
         Verb::Resume(named) => act(&client, node, &named.name, &at(&named.name), "resume").await,
-        Verb::Restart(named) => act(&client, node, &named.name, &at(&named.name), "restart").await,
+        Verb::Restart(Restart { name, failed }) => {
+            act(&client, node, &name, &at(&name), if failed { "restart-failed" } else { "restart" }).await
+        }
         Verb::Rollback(rollback) => {
             let body = json!({"generation": rollback.generation});
             let answer = client.call(Method::POST, &format!("{}/rollback", at(&rollback.name)), &body).await?;

@@ -78,6 +78,28 @@ impl Host {
         self.put(verbs::restart(&self.existing(key)?)).await
     }
 
+    /// Restarts the tasks that have failed, while the others keep running, and returns their names. A deployment that
+    /// has failed as a whole is restarted as a whole.
+    ///
+    /// # Errors
+    /// `NotFound`, `Conflict` if nothing has failed, or an error of the store.
+    pub async fn restart_failed(&self, key: &DeploymentKey) -> Result<Vec<String>, Error> {
+        let board = self.entry(&self.existing(key)?).board();
+        let status = board.status();
+        if status.state != State::Failed {
+            let (kind, name, state) = (key.kind.word(), &key.name, status.state.word());
+            let message =
+                format!("{kind} {name:?} is {state} and has no failed task: `millstream {kind} restart {name}` restarts all tasks");
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        if status.has_working_task() && !board.has_failed() {
+            board.restart_failed.notify_one();
+            return Ok(status.failed_tasks());
+        }
+        self.restart(key).await?;
+        Ok(status.tasks.into_iter().map(|task| task.task).collect())
+    }
+
     /// Resets the deployment's progress, and restarts its tasks unless it is paused.
     ///
     /// # Errors

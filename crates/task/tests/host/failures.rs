@@ -281,3 +281,58 @@ async fn a_refused_output_doubles_no_other_output() {
         assert_eq!(node.values("out", 0), ["a", &long, "b"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_task_stops_alone_and_restarts_alone() {
+    // With the long commit interval, the restart finds outputs of the failed task that are not committed yet.
+    for guarantee in [json!({}), json!({"exactly": 100}), json!({"exactly": 20_000})] {
+        let node = Node::new();
+        node.topic("in", 2).await;
+        let long = "x".repeat(60);
+        node.produce("in", 0, &["a", &long, "b"]).await;
+        node.topics.set_append_bytes_max(50);
+        let host = node.start();
+        host.deploy(key(), spec(guarantee)).await.unwrap();
+        assert_eq!(state(&host, &key(), State::Failed).await.failed_tasks(), ["in-0"]);
+        let other = || host.status_one(&key()).unwrap().tasks[1].counts.records_in;
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        node.produce("in", 1, &["c"]).await;
+        until("the other task goes on", || other() == 1).await;
+        node.topics.set_append_bytes_max(500);
+        assert_eq!(host.restart_failed(&key()).await.unwrap(), ["in-0"]);
+        until("all is committed", || node.committed(0) == Some(Offset(3))).await;
+        assert_eq!(node.values("out", 0), ["a", &long, "b"]);
+        assert_eq!((node.values("out", 1), other()), (vec!["c".to_owned()], 1), "a restart resets the counters");
+        state(&host, &key(), State::Running).await;
+        assert_eq!(host.restart_failed(&key()).await.unwrap_err().kind, ErrorKind::Conflict);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_tasks_outlive_an_aborted_transaction_beside_a_failed_task() {
+    let node = Node::new();
+    node.topic("in", 2).await;
+    node.produce("in", 0, &["a", "bad"]).await;
+    let host = node.start();
+    host.deploy(key(), spec(json!({"exactly": 100}))).await.unwrap();
+    until("the first record is committed", || node.committed(0) == Some(Offset(1))).await;
+    node.topics.fail_next(Operation::End, 1, ErrorKind::Unavailable);
+    node.produce("in", 1, &["b"]).await;
+    until("the other task commits", || node.committed(1) == Some(Offset(1))).await;
+    assert_eq!(state(&host, &key(), State::Failed).await.failed_tasks(), ["in-0"]);
+    assert_eq!([node.values("out", 0), node.values("out", 1)], [["a"], ["b"]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_restart_of_the_only_task_restarts_the_deployment() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    node.produce("in", 0, &[&"x".repeat(60)]).await;
+    node.topics.set_append_bytes_max(50);
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    state(&host, &key(), State::Failed).await;
+    node.topics.set_append_bytes_max(500);
+    assert_eq!(host.restart_failed(&key()).await.unwrap(), ["in-0"]);
+    until("it is committed", || node.committed(0) == Some(Offset(1))).await;
+}
