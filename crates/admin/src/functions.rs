@@ -6,7 +6,7 @@ use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
 use crate::authorization::Need;
 use crate::deployments::{Deploy, deploy, deploy_about};
-use crate::ports::Node;
+use crate::ports::{Components, Node};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -30,7 +30,8 @@ pub fn routes() -> Api {
                 .status(201)
                 .shows(json!({"hash": hash, "bytes": 86_481})),
         )
-        .post("/v1/functions", create, deploy_about("function", "discount", spec))
+        .post("/v1/functions", create, deploy_about("function", "discount", spec.clone()))
+        .merge(crate::records::dry_run_routes(&spec))
 }
 
 async fn create(
@@ -45,13 +46,7 @@ async fn upload(State(node): State<Arc<Node>>, caller: Caller, request: Request)
     if !caller.may_on_some_topic(Operation::Write) {
         caller.require(Right::Admin)?;
     }
-    let without = || {
-        Refusal(Error::new(
-            ErrorKind::Invalid,
-            "this binary was built without functions; build it with the feature `functions`",
-        ))
-    };
-    let components = node.components.as_ref().ok_or_else(without)?;
+    let components = components(&node)?;
     let limit = node.component_bytes_max;
     let too_large = |_| {
         let message = format!(
@@ -64,4 +59,10 @@ async fn upload(State(node): State<Arc<Node>>, caller: Caller, request: Request)
     let hash = components.put(component).await?;
     caller.changed("upload", &format!("component:{hash}"));
     Ok((StatusCode::CREATED, Json(json!({"hash": hash, "bytes": bytes}))))
+}
+
+/// Returns the port to the components, or an error in a build without functions.
+pub fn components(node: &Node) -> Answer<&Arc<dyn Components>> {
+    let message = "this binary was built without functions; build it with the feature `functions`";
+    node.components.as_ref().ok_or_else(|| Refusal(Error::new(ErrorKind::Invalid, message)))
 }

@@ -16,6 +16,7 @@ mod connectors;
 mod console;
 mod cross_site;
 mod cycles;
+pub mod demo;
 mod deployments;
 mod functions;
 mod groups;
@@ -46,9 +47,9 @@ pub use home::{Connection, Home};
 pub use hosts::Hosts;
 pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use ports::{
-    AlterTopic, BrokerRow, Buses, Cluster, Components, Condition, ConnectorTypes, Format, GroupDetail, GroupMember,
-    GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, PartitionDetail, QueryAnswer, Schemas,
-    SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow,
+    AlterTopic, BrokerRow, Buses, Cluster, Components, Condition, ConnectorTypes, DryRun, Format, GroupDetail,
+    GroupMember, GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, PartitionDetail,
+    QueryAnswer, Schemas, SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow,
 };
 pub use records::{Headers, RequestContent, exact, parse_time};
 pub use traffic::Traffic;
@@ -80,6 +81,7 @@ fn api() -> api::Api {
         .merge(tier::routes())
         .merge(cluster::routes())
         .merge(traffic::routes())
+        .merge(demo::routes())
         .merge(registry::routes())
 }
 

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_metadata::schemas::{Register, Registered};
 use millstream_metadata::{Error as MetadataError, Image};
-use millstream_record::Columns;
+use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
-use millstream_task::{Error, Host, Topics};
+use millstream_task::{Deployment, Error, Host, Topics};
 use millstream_telemetry::Metrics;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -355,6 +355,16 @@ pub trait Components: Send + Sync + 'static {
     async fn put(&self, component: Bytes) -> Result<String, Error>;
     /// Last log lines of a function, each with time, level and message.
     fn logs(&self, function: &str) -> Vec<serde_json::Value>;
+    /// Runs a function that is not deployed over records of `topic`, and writes nothing.
+    async fn dry_run(&self, draft: &Deployment, topic: &str, records: &Columns) -> Result<DryRun, Error>;
+}
+
+/// Results of a function that is not deployed.
+pub struct DryRun {
+    /// One outcome per record, in order. The last ones are missing if the run reached a limit of time or size.
+    pub outcomes: Vec<Outcome>,
+    /// Log lines, as those of [`Components::logs`].
+    pub log: Vec<serde_json::Value>,
 }
 
 /// Output format of query results.

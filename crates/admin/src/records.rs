@@ -2,6 +2,7 @@
 
 mod append;
 mod content;
+mod dry_run;
 mod moment;
 mod reader;
 mod select;
@@ -9,6 +10,7 @@ mod tail;
 mod translate;
 
 pub use self::content::{Headers, RequestContent, exact};
+pub use self::dry_run::routes as dry_run_routes;
 pub use self::moment::parse as parse_time;
 
 use self::reader::{Cursor, Reader};

@@ -2,15 +2,21 @@
 
 use crate::components::ComponentStore;
 use crate::operator::FunctionOperator;
-use crate::{Error, FunctionSpec, Logs};
+use crate::{Error, FunctionSpec, LogLine, Logs};
 use async_trait::async_trait;
+use millstream_record::{Columns, Failure, Outcome};
 use millstream_schema::{Schema, SchemaLookup, Validator, value_subject};
 use millstream_task::{Deployment, DeploymentKind, Kind, Operator, Plan, Topics};
 use millstream_telemetry::Metrics;
-use millstream_types::TopicPartition;
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use millstream_wasm::{Compiled, Engine, InstanceConfig};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// CPU time after which a dry run takes no further record. It also caps the limit for one record.
+const DRY_RUN_CPU_MAX: Duration = Duration::from_secs(5);
+/// Size of the outputs after which a dry run takes no further record.
+const DRY_RUN_BYTES_MAX: usize = 16 << 20;
 
 /// Dependencies of functions.
 #[derive(Clone)]
@@ -47,6 +53,46 @@ impl Functions {
         self.0.components.put(component).await
     }
 
+    /// Runs a function that is not deployed over records of `topic`, and writes nothing. Each record is a batch of its
+    /// own. Returns the log and one outcome per record, in order, until a limit of the dry run is reached.
+    ///
+    /// # Errors
+    /// As for a deployment: the spec, the component or the settings are refused.
+    pub async fn dry_run(
+        &self,
+        draft: &Deployment,
+        topic: &str,
+        records: &Columns,
+    ) -> Result<(Vec<Outcome>, Vec<LogLine>), Error> {
+        let function = &draft.key.name;
+        let spec = FunctionSpec::of(draft, self.0.engine.limits())?;
+        let validator = validator(&self.0, &spec, function, topic)?;
+        let logs = self.0.logs.separate();
+        let mut config = config(&spec, function, logs.sink(function, topic, PartitionIndex(0)));
+        config.limits.cpu = config.limits.cpu.min(DRY_RUN_CPU_MAX);
+        let mut instance = self.compiled(&spec, function).await?.instance(config)?;
+        instance.prepare().await?;
+        let failed = |message| Outcome { outputs: Vec::new(), failures: vec![Failure { input: 0, message }] };
+        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        while outcomes.len() < records.len() && instance.cpu() < DRY_RUN_CPU_MAX && bytes < DRY_RUN_BYTES_MAX {
+            let mut input = Columns::default();
+            input.push_from(records, outcomes.len());
+            let misfit =
+                validator.as_ref().zip(input.values.get(0)).and_then(|(schema, value)| schema.check(value).err());
+            let outcome = match misfit.map(|error| error.to_string()) {
+                Some(message) => failed(message),
+                None => match instance.process(&input).await {
+                    Ok(outcome) => outcome,
+                    Err(error) if error.kind() == ErrorKind::Guest => failed(error.to_string()),
+                    Err(error) => return Err(error.into()),
+                },
+            };
+            bytes += outcome.outputs.iter().map(|output| output.records.payload_bytes()).sum::<usize>();
+            outcomes.push(outcome);
+        }
+        Ok((outcomes, logs.lines(function)))
+    }
+
     async fn compiled(&self, spec: &FunctionSpec, function: &str) -> Result<Compiled, Error> {
         let component = self.0.components.get(spec.hash(function)?).await?;
         Ok(self.0.engine.compile(component).await?)
@@ -60,7 +106,7 @@ impl Functions {
         }
         let compiled = self.compiled(&spec, function).await?;
         // The function validates its own settings before the deployment is stored.
-        let log = self.0.logs.sink(function, "(deploy)", millstream_types::PartitionIndex(0));
+        let log = self.0.logs.sink(function, "(deploy)", PartitionIndex(0));
         compiled.instance(config(&spec, function, log))?.prepare().await?;
         Ok(())
     }

@@ -55,6 +55,11 @@ impl Logs {
         self.rings.lock().retain(|function, _| exists(function));
     }
 
+    /// Returns empty logs with the same clock.
+    pub(crate) fn separate(&self) -> Self {
+        Self::new(self.clock.clone())
+    }
+
     /// Returns the log sink of one task.
     pub(crate) fn sink(&self, function: &str, topic: &str, partition: PartitionIndex) -> Arc<dyn LogSink> {
         Arc::new(Sink { logs: self.clone(), function: function.to_owned(), topic: topic.to_owned(), partition })

@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponents};
-use millstream_record::Columns;
+use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType};
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
-use millstream_task::{Config, DeploymentKey, DeploymentKind, Host, State, Topics};
+use millstream_task::{Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics};
 use millstream_telemetry::{Metrics, catalogue};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use millstream_wasm::{ComponentHash, Engine, EngineLimits};
@@ -389,4 +389,22 @@ async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothin
         assert_eq!(status().counts.records_failed, 0);
         assert_eq!(status().last_error.unwrap().kind, ErrorKind::Exhausted);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
+    let node = Node::start();
+    let spec =
+        json!({"component": node.upload("filter/filter.wasm").await, "inputs": ["events"], "outputs": ["large"]});
+    let state = DeploymentState::Running;
+    let draft = Deployment { key: key("f"), generation: 1, restarts: 0, state, spec, history: Vec::new() };
+    let mut records = Columns::default();
+    for value in [event(1, "700.5"), "not JSON".to_owned(), event(2, "1.5")] {
+        records.push(1, None, Some(value.as_bytes()), []);
+    }
+    let (outcomes, _) = node.functions.dry_run(&draft, "events", &records).await.unwrap();
+    let written = |outcome: &Outcome| outcome.outputs.iter().map(|output| output.records.len()).sum::<usize>();
+    let counts: Vec<_> = outcomes.iter().map(|outcome| (written(outcome), outcome.failures.len())).collect();
+    assert_eq!(counts, [(1, 0), (0, 1), (0, 0)]);
+    assert!(node.topics.topic("large").is_none());
 }

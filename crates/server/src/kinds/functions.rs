@@ -5,8 +5,9 @@ use crate::adapters::schemas::QuorumSchemas;
 use crate::{Error, Settings};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_admin::Components;
+use millstream_admin::{Components, DryRun};
 use millstream_function::{Functions, LogLine, Logs, Ports, TopicComponents};
+use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Host, Kind, Plan, Topics};
 use millstream_telemetry::Metrics;
@@ -84,12 +85,18 @@ impl Components for Uploads {
     }
 
     fn logs(&self, function: &str) -> Vec<Value> {
-        let row = |line: LogLine| {
-            json!({
-                "time": chrono::DateTime::from_timestamp_millis(line.at.0).map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true)),
-                "level": line.level, "topic": line.topic, "partition": line.partition, "message": line.message,
-            })
-        };
-        self.logs.lines(function).into_iter().map(row).collect()
+        self.logs.lines(function).into_iter().map(log_row).collect()
     }
+
+    async fn dry_run(&self, draft: &Deployment, topic: &str, records: &Columns) -> Result<DryRun, TaskError> {
+        let (outcomes, log) = self.functions.dry_run(draft, topic, records).await?;
+        Ok(DryRun { outcomes, log: log.into_iter().map(log_row).collect() })
+    }
+}
+
+fn log_row(line: LogLine) -> Value {
+    json!({
+        "time": chrono::DateTime::from_timestamp_millis(line.at.0).map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true)),
+        "level": line.level, "topic": line.topic, "partition": line.partition, "message": line.message,
+    })
 }

@@ -88,8 +88,9 @@ impl Host {
         let status = board.status();
         if status.state != State::Failed {
             let (kind, name, state) = (key.kind.word(), &key.name, status.state.word());
-            let message =
-                format!("{kind} {name:?} is {state} and has no failed task: `millstream {kind} restart {name}` restarts all tasks");
+            let message = format!(
+                "{kind} {name:?} is {state} and has no failed task: `millstream {kind} restart {name}` restarts all tasks"
+            );
             return Err(Error::new(ErrorKind::Conflict, message));
         }
         if status.has_working_task() && !board.has_failed() {

@@ -1,7 +1,7 @@
-//! The demo's files, embedded in the binary: the data and schemas of `examples/flights` and the component of the function. `--flights`
-//! replaces the data.
+//! The demo's data files: those embedded in the binary, or those of `--flights`.
 
 use crate::error::Error;
+use millstream_admin::demo::TABLES;
 use std::borrow::Cow;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -15,20 +15,12 @@ pub struct File {
     pub rows: i64,
 }
 
-/// The embedded data by subject.
-const EMBEDDED: [(&str, &[u8]); 4] = [
-    ("airlines", include_bytes!("../../../../../examples/flights/data/airlines.csv.zst")),
-    ("airports", include_bytes!("../../../../../examples/flights/data/airports.csv.zst")),
-    ("weather", include_bytes!("../../../../../examples/flights/data/weather.csv.zst")),
-    ("flights", include_bytes!("../../../../../examples/flights/data/flights.csv.zst")),
-];
-
 /// Returns the embedded files, or the files of the same names in `folder`.
 ///
 /// # Errors
 /// Fails if a file is missing or is not compressed with zstd, and names its path.
 pub fn files(folder: Option<&Path>) -> Result<Vec<File>, Error> {
-    EMBEDDED.iter().map(|(about, embedded)| File::read(about, embedded, folder)).collect()
+    TABLES.iter().map(|(about, embedded)| File::read(about, embedded, folder)).collect()
 }
 
 impl File {
@@ -65,18 +57,6 @@ fn rows(content: &[u8]) -> std::io::Result<i64> {
     }
     Ok((count - 1).max(0))
 }
-
-/// Topics and the schemas of their values.
-pub const SCHEMAS: [(&str, &str); 5] = [
-    ("airlines", include_str!("../../../../../examples/flights/schemas/airlines.json")),
-    ("airports", include_str!("../../../../../examples/flights/schemas/airports.json")),
-    ("weather", include_str!("../../../../../examples/flights/schemas/weather.json")),
-    ("flights", include_str!("../../../../../examples/flights/schemas/flights.json")),
-    ("cancelled", include_str!("../../../../../examples/flights/schemas/cancelled.json")),
-];
-
-/// The function that checks, enriches and routes departures: `functions/flights-enrich`.
-pub const FUNCTION: &[u8] = include_bytes!("../../../../../functions/flights-enrich/flights-enrich.wasm");
 
 #[cfg(test)]
 mod tests {

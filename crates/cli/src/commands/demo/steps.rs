@@ -1,12 +1,13 @@
 //! The steps of the demo, each through the same HTTP API that the command line uses.
 
-use super::data::{FUNCTION, File, SCHEMAS};
+use super::data::File;
 use super::nodes::{Failover, Nodes};
 use super::questions::QUESTIONS;
 use super::show::Show;
 use super::view::{self, ViewWatch};
 use crate::error::Error;
 use crate::http::{Client, rows};
+use millstream_admin::demo::{FUNCTION, SCHEMAS};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
