@@ -70,7 +70,7 @@ struct RouteDescriptions {
 impl RouteDescriptions {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
-            "records_in": 1200, "records_out": 340, "records_failed": 0, "lag": null, "error": null})
+            "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "error": null})
     }
 
     fn list(&self) -> About {
@@ -185,7 +185,7 @@ fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
 fn row(status: &DeploymentStatus) -> Value {
     json!({
         "name": status.key.name, "state": status.state, "generation": status.generation, "tasks": status.tasks.len(),
-        "inputs": status.inputs, "outputs": status.outputs,
+        "inputs": status.inputs, "outputs": status.outputs, "dead_letter_topic": status.dead_letter_topic,
         "records_in": status.counts.records_in, "records_out": status.counts.records_out, "records_failed": status.counts.records_failed,
         "lag": status.lag.as_ref().map(|lag| lag.amount), "error": status.error.as_ref().map(|error| &error.message),
     })
