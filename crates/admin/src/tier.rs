@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 pub fn routes() -> Api {
     let row = json!({"topic": "orders", "partition": 0, "log_start": 0, "local_start": 300, "high_watermark": 400,
         "bytes_hot": 4100, "bytes_cold": 12300, "segments_cold": 3, "error": null});
-    let copied = json!({"topic": "orders", "segments": 3, "bytes": 12300, "dropped_bytes": 12300});
+    let copied = json!({"topic": "orders", "segments": 3, "bytes": 12300, "dropped_bytes": 12300, "lost_offsets": 0});
     let offload_about =
         About::new("Roll the active segments of a topic and copy all closed segments to the object store immediately.");
     let recover_about = About::new("Recreate a topic from the object store.");
@@ -50,6 +50,9 @@ struct Offload {
     /// Deletes the local copies of the segments that are in the object store.
     #[serde(default)]
     drop_local: bool,
+    /// First gives up the records that are neither local nor in the object store. Readers skip them from then on.
+    #[serde(default)]
+    accept_loss: bool,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -64,8 +67,10 @@ async fn status(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TierR
 }
 
 async fn offload(State(node): State<Arc<Node>>, Body(offload): Body<Offload>) -> Answer<Json<Value>> {
+    let lost_offsets = if offload.accept_loss { node.tier.accept_loss(&offload.topic).await? } else { 0 };
     let (segments, bytes, dropped_bytes) = node.tier.offload(&offload.topic, offload.drop_local).await?;
-    Ok(Json(json!({"topic": offload.topic, "segments": segments, "bytes": bytes, "dropped_bytes": dropped_bytes})))
+    Ok(Json(json!({"topic": offload.topic, "segments": segments, "bytes": bytes, "dropped_bytes": dropped_bytes,
+        "lost_offsets": lost_offsets})))
 }
 
 async fn recover(State(node): State<Arc<Node>>, Body(recover): Body<Recover>) -> Answer<Json<Value>> {

@@ -45,6 +45,8 @@ impl OffsetsLog for PartitionHandle {
 
     async fn read(&self, from: Offset, max_bytes: usize) -> Result<Vec<Batch>, LogError> {
         let bounds = self.bounds();
+        // State without its first records would look like groups and transactions that never existed.
+        self.log().check_not_missing(from..bounds.log_start).map_err(|error| LogError::Corrupt(error.to_string()))?;
         let from = from.max(bounds.log_start);
         if from >= bounds.log_end {
             // A new leader must not serve state that the other replicas may not have yet.

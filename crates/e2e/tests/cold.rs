@@ -236,3 +236,22 @@ fn one_record_of_a_cold_gibibyte_moves_at_most_8_mebibytes() {
     println!("SQL: one record moved {topic} bytes of the topic, {wire} on the wire");
     assert!(topic > 0 && topic <= wire && wire <= MOST, "SQL moved {topic} bytes of the topic, {wire} on the wire");
 }
+
+#[test]
+fn an_emptied_store_is_an_error_until_the_loss_is_accepted() {
+    let mut node = Node::start(&[]);
+    create(&node, "history", "segment.bytes=1048588");
+    Family::FranzGo.produce(&node.kafka, "history", "none", &records(0)[..10]);
+    node.ok(&["tier", "offload", "history", "--drop-local"]);
+    Family::FranzGo.produce(&node.kafka, "history", "none", &records(1)[..4]);
+    assert!(node.stop());
+    std::fs::remove_dir_all(node.data().join("cold")).unwrap();
+    node.restart();
+    let count = ["sql", "-o", "json", "-c", "SELECT count(_value) AS n FROM history"];
+    for command in [&count[..], &["topic", "consume", "history"], &["tier", "offload", "history"]] {
+        let error = node.fails(command);
+        assert!(error.contains("records 0 to 4 are neither") && error.contains("--accept-loss"), "{error}");
+    }
+    assert!(node.ok(&["tier", "offload", "history", "--accept-loss"]).contains("10 offsets given up"));
+    assert_eq!(rows(&node.ok(&count))[0]["n"], 4);
+}

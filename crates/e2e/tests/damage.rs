@@ -75,3 +75,22 @@ fn a_group_whose_partition_is_offline_is_not_said_to_be_missing() {
     let error = node.fails(&["group", "describe", "billing"]);
     assert!(error.contains("partition 0 of __consumer_offsets") && !error.contains("does not exist"), "{error}");
 }
+
+#[test]
+fn groups_whose_files_were_deleted_are_not_said_to_be_missing() {
+    let mut node = Node::start(&["offsets.topic.num.partitions=1"]);
+    node.ok(&["topic", "create", "orders"]);
+    node.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes"]);
+    assert!(node.stop());
+    std::fs::remove_dir_all(node.data().join("__consumer_offsets-0")).unwrap();
+    node.restart();
+    eventually("the loss is named", Duration::from_secs(30), || node_says(&node, "deleted or lost"));
+    assert!(node.stop());
+    node.ok(&["log", "repair", &node.data().display().to_string(), "--yes"]);
+    node.restart();
+    eventually("the loss is accepted", Duration::from_secs(30), || node_says(&node, "does not exist"));
+}
+
+fn node_says(node: &Node, words: &str) -> Option<()> {
+    node.fails(&["group", "describe", "billing"]).contains(words).then_some(())
+}

@@ -1,9 +1,10 @@
 //! Port for reading records that are no longer on local disk.
 
-use crate::OffsetAt;
+use crate::{AbortedTxn, OffsetAt};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use std::ops::Range;
 
 /// Failure to read cold data. `Unavailable` and `Timeout` can be retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,9 +23,17 @@ pub trait ColdReader: Send + Sync + 'static {
     async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize)
     -> Result<Option<Bytes>, ColdError>;
 
-    /// Returns the first cold offset, or `None` if the partition has no cold data. Every fetch calls this, so it must
-    /// not block.
-    fn log_start(&self, partition: TopicPartition) -> Option<Offset>;
+    /// Fails if the store has lost records from `offsets.start` to `needed`. Other reads would skip them. The rest of
+    /// `offsets` only completes the error message.
+    async fn check_holds(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+        needed: Offset,
+    ) -> Result<(), ColdError>;
+
+    /// Returns the aborted transactions with records in `offsets` whose markers are in the store.
+    async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, ColdError>;
 
     /// Returns the first cold record with a timestamp at or after `time`.
     async fn offset_for_time(

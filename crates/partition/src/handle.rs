@@ -288,6 +288,12 @@ impl PartitionHandle {
         Offset(self.0.tiered_to.load(Ordering::Acquire))
     }
 
+    /// First offset on the disk of the leader that this replica follows. The leader has earlier records in its object store.
+    #[must_use]
+    pub fn leader_local_start(&self) -> Offset {
+        Offset(self.0.leader_local_start.load(Ordering::Acquire))
+    }
+
     /// The underlying log, for offloading and for recovery from the object store.
     #[must_use]
     pub fn log(&self) -> &Log {

@@ -65,6 +65,8 @@ pub(crate) struct Partition {
     pub(crate) is_leaving: AtomicBool,
     /// Offset below which the object store has everything.
     pub(crate) tiered_to: AtomicI64,
+    /// First local offset of the leader, as this follower last heard it.
+    pub(crate) leader_local_start: AtomicI64,
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
 }
@@ -123,6 +125,7 @@ impl Partition {
             is_leaving: AtomicBool::new(false),
             counted_damage: AtomicI64::new(0),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
+            leader_local_start: AtomicI64::new(Offset::ZERO.0),
         }))
     }
 

@@ -3,7 +3,7 @@
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;
 use crate::{Bounds, Chunk, ColdError, Error, Isolation, OffsetAt, Read, ReadRequest, TimeQuery};
-use millstream_record::split;
+use millstream_record::{Batch, split};
 use millstream_storage::{AbortedTxn, Slice};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::sync::atomic::Ordering;
@@ -24,12 +24,16 @@ impl PartitionHandle {
             return Ok(nothing(bounds));
         }
         match partition.read_local(request, below).await {
-            Ok((slice, aborted)) => {
-                let len = slice.len();
-                let records = slice.records.filter(|range| range.len > 0).map(Chunk::File).into_iter().collect();
-                Ok(Read { records, len, bounds, aborted })
+            Ok(read) => Ok(of_slice(read, bounds)),
+            Err(millstream_storage::Error::NotLocal { local_start, .. }) => {
+                match Box::pin(read_cold(partition, request, Bounds { local_start, ..bounds })).await? {
+                    Some(read) => Ok(read),
+                    None => {
+                        let local = Box::pin(partition.read_local(ReadRequest { from: local_start, ..request }, below));
+                        local.await.map(|read| of_slice(read, bounds)).map_err(|error| partition.failed(error))
+                    }
+                }
             }
-            Err(millstream_storage::Error::NotLocal { .. }) => read_cold(partition, request, bounds).await,
             // Retention or DeleteRecords may have moved the log start offset after the check, without an update of the
             // replica yet.
             Err(millstream_storage::Error::OutOfRange { offset, start, end }) => {
@@ -44,7 +48,7 @@ impl PartitionHandle {
                 // The object store may have an intact copy of a damaged batch.
                 let is_tiered = request.from.0 < partition.tiered_to.load(Ordering::Acquire);
                 if error.kind() == ErrorKind::Corrupt && partition.cold.is_some() && is_tiered {
-                    return read_cold(partition, request, bounds).await.map_err(|_| error);
+                    return Box::pin(read_cold(partition, request, bounds)).await.ok().flatten().ok_or(error);
                 }
                 Err(error)
             }
@@ -84,6 +88,8 @@ impl PartitionHandle {
     async fn first_at(&self, time: TimestampMs, bounds: Bounds) -> Result<Option<OffsetAt>, Error> {
         let partition = &*self.0;
         if let Some(cold) = partition.cold.as_ref().filter(|_| bounds.log_start < bounds.local_start) {
+            let held = cold.check_holds(partition.id, bounds.log_start..bounds.local_start, bounds.local_start).await;
+            held.map_err(|error| failed_cold(partition, error))?;
             let found =
                 cold.offset_for_time(partition.id, time).await.map_err(|error| failed_cold(partition, error))?;
             // For records that are both cold and local, the local lookup is used.
@@ -102,32 +108,42 @@ impl PartitionHandle {
     }
 }
 
+fn of_slice((slice, aborted): (Slice, Vec<AbortedTxn>), bounds: Bounds) -> Read {
+    let len = slice.len();
+    let records = slice.records.filter(|range| range.len > 0).map(Chunk::File).into_iter().collect();
+    Read { records, len, bounds, aborted }
+}
+
 const fn nothing(bounds: Bounds) -> Read {
     Read { records: Vec::new(), len: 0, bounds, aborted: Vec::new() }
 }
 
-async fn read_cold(partition: &Partition, request: ReadRequest, bounds: Bounds) -> Result<Read, Error> {
+/// Reads from the object store. Returns `None` if the offsets from there to the local log have no records.
+async fn read_cold(partition: &Partition, request: ReadRequest, bounds: Bounds) -> Result<Option<Read>, Error> {
     let ReadRequest { from, max_bytes, at_least_one, .. } = request;
     let Some(cold) = &partition.cold else {
         let (start, end) = (bounds.local_start, bounds.log_end);
         return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: from, start, end }));
     };
     if max_bytes == 0 && !at_least_one {
-        return Ok(nothing(bounds));
+        return Ok(Some(nothing(bounds)));
     }
-    let found = cold.read(partition.id, from, max_bytes).await.map_err(|error| failed_cold(partition, error))?;
-    match found {
-        Some(bytes) => {
-            let batches = split(bytes.clone()).map_err(|error| failed_cold(partition, damaged(&error)))?;
-            let next = batches.last().map_or(from, millstream_record::Batch::next_offset);
-            let aborted = partition.aborted(request.isolation, from, next).await?;
-            Ok(Read { len: bytes.len(), records: vec![Chunk::Bytes(bytes)], aborted, ..nothing(bounds) })
-        }
-        None => {
-            let (start, end) = (bounds.local_start, bounds.log_end);
-            Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: from, start, end }))
-        }
+    let failed = |error| failed_cold(partition, error);
+    cold.check_holds(partition.id, from..bounds.local_start.max(from + 1), from + 1).await.map_err(failed)?;
+    let bytes = cold.read(partition.id, from, max_bytes).await.map_err(failed)?.unwrap_or_default();
+    let batches = split(bytes.clone()).map_err(|error| failed(damaged(&error)))?;
+    let first = batches.first().map_or(bounds.local_start, Batch::base_offset);
+    partition.log.check_not_missing(from..first).map_err(|error| partition.failed(error))?;
+    let Some(next) = batches.last().map(Batch::next_offset) else { return Ok(None) };
+    let mut aborted = Vec::new();
+    if request.isolation == Isolation::ReadCommitted {
+        // The store has the markers of its segments even if their local indexes were lost. Later markers are only local.
+        aborted = cold.aborted(partition.id, from..next).await.map_err(failed)?;
+        aborted.extend(partition.log.aborted(from, next).await.map_err(|error| partition.failed(error))?);
+        aborted.sort_by_key(|txn| txn.last_offset);
+        aborted.dedup();
     }
+    Ok(Some(Read { len: bytes.len(), records: vec![Chunk::Bytes(bytes)], aborted, ..nothing(bounds) }))
 }
 
 fn damaged(error: &millstream_record::Error) -> ColdError {
@@ -161,16 +177,6 @@ impl Partition {
                 .await
             }
             read => read,
-        }
-    }
-
-    /// Aborted transactions between `from` and `next`, for a reader of committed records.
-    async fn aborted(&self, isolation: Isolation, from: Offset, next: Offset) -> Result<Vec<AbortedTxn>, Error> {
-        match isolation {
-            Isolation::ReadCommitted if next > from => {
-                self.log.aborted(from, next).await.map_err(|error| self.failed(error))
-            }
-            Isolation::ReadCommitted | Isolation::ReadUncommitted | Isolation::LogEnd => Ok(Vec::new()),
         }
     }
 }

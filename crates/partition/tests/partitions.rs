@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Record;
 use millstream_partition::{
-    AppendOptions, ColdError, ColdReader, Error, Isolation, OffsetAt, Origin, ReadRequest, TimeQuery,
+    AbortedTxn, AppendOptions, ColdError, ColdReader, Error, Isolation, OffsetAt, Origin, ReadRequest, TimeQuery,
 };
 use millstream_record::Batch;
 use millstream_replica::Error as Refused;
@@ -455,8 +455,12 @@ impl ColdReader for MemoryColdReader {
         Ok(Some(bytes.clone()))
     }
 
-    fn log_start(&self, _: TopicPartition) -> Option<Offset> {
-        Some(Offset(0))
+    async fn check_holds(&self, _: TopicPartition, _: std::ops::Range<Offset>, _: Offset) -> Result<(), ColdError> {
+        Ok(())
+    }
+
+    async fn aborted(&self, _: TopicPartition, _: std::ops::Range<Offset>) -> Result<Vec<AbortedTxn>, ColdError> {
+        Ok(Vec::new())
     }
 
     async fn offset_for_time(&self, _: TopicPartition, _: TimestampMs) -> Result<Option<OffsetAt>, ColdError> {

@@ -209,19 +209,17 @@ async fn records_that_the_leader_deletes_are_deleted_on_followers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_are_only_in_the_object_store_are_on_no_disk() {
+async fn a_follower_leaves_offloaded_records_to_cold_storage() {
     let cluster = Cluster::start(&[A, B], &[("segment.bytes", "300"), ("remote.storage.enable", "true")]).await;
     for _ in 0..20 {
         cluster.append(A, batch(&["a", "b", "c"]), Acks::All).await.unwrap();
     }
     assert!(cluster.on(A, T).delete_local_before(Offset(31)).await.unwrap() > 0);
     cluster.append(A, batch(&["wakes the follower"]), Acks::All).await.unwrap();
-    let starts = |broker| {
-        let bounds = cluster.on(broker, T).bounds();
-        (bounds.log_start, bounds.local_start)
-    };
-    until("both have deleted the same segments", || async { starts(A) == starts(B) }).await;
-    assert!(starts(B).1 > starts(B).0);
+    let dropped = cluster.on(A, T).bounds().local_start;
+    until("the follower knows what its leader dropped", || async { cluster.on(B, T).leader_local_start() == dropped })
+        .await;
+    assert_eq!(cluster.on(B, T).bounds().local_start, Offset(0), "its object store may be another one");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ mod node;
 
 use millstream_partition::{AppendOptions, Error, Isolation, Origin, ReadRequest, TimeQuery};
 use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_runtime::SimDisk;
+use millstream_runtime::{Disk, SimDisk};
 use millstream_txn::{Error as TxnError, Guard, Marker, Outcome, Unverified, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use node::{Node, batch, image};
@@ -186,6 +186,35 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
         let node = Node::after_power_cut(&cut, image(&[])).await;
         let after = node.committed().await;
         assert_eq!(after, before[..after.len()], "seed {seed}: nothing aborted is seen, nothing committed is skipped");
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
+    let path = std::path::Path::new("data/t-0/00000000000000000000.txnindex");
+    for (damage, is_killed) in (0..4).flat_map(|damage| [(damage, false), (damage, true)]) {
+        let disk = Arc::new(SimDisk::new());
+        let node = Node::start(&disk, image(&[])).await;
+        for (round, outcome) in (0..).zip([Outcome::Abort, Outcome::Commit, Outcome::Abort]) {
+            node.write(1, round, 0).await;
+            node.end(1, round + 1, outcome).await;
+        }
+        node.partitions.checkpoint_now().await;
+        if is_killed {
+            node.kill().await;
+        } else {
+            node.stop().await;
+        }
+        let content = disk.read(path).await.unwrap();
+        match damage {
+            0 => disk.remove_file(path).await.unwrap(),
+            1 => disk.write_atomic(path, content.slice(..0)).await.unwrap(),
+            2 => disk.write_atomic(path, content.slice(..content.len() / 2)).await.unwrap(),
+            // Another producer id.
+            _ => assert!(disk.flip(path, 9, 2)),
+        }
+        let node = Node::start(&disk, image(&[])).await;
+        assert_eq!(node.committed().await, ["1/1"], "{damage} {is_killed}");
     }
 }
 

@@ -7,12 +7,17 @@
 //! recovery-point-offset 4711   records below are synced and need no check after a crash
 //! segments 0 900 1800          optional: base offsets of segments below the recovery point
 //! missing 900 1800             optional, repeated: offsets whose files were deleted while the node was down
+//! aborted 900 2 81723          optional, repeated: base offset, entries and checksum of a transaction index
+//! crc32c 1290347               optional, last: CRC-32C of all lines before it
 //! ```
 
 use crate::error::Error;
+use crate::txn_index::Digest;
 use bytes::Bytes;
+use millstream_record::crc32c;
 use millstream_runtime::Disk;
 use millstream_types::Offset;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,6 +28,8 @@ const LOG_START: &str = "log-start-offset";
 const RECOVERY_POINT: &str = "recovery-point-offset";
 const SEGMENTS: &str = "segments";
 const MISSING: &str = "missing";
+const ABORTED: &str = "aborted";
+const CRC: &str = "crc32c";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -32,6 +39,8 @@ pub struct Checkpoint {
     pub segments: Vec<Offset>,
     /// Offsets whose records are missing, in order: see [`crate::Log::missing`].
     pub missing: Vec<Range<Offset>>,
+    /// Synced content of the transaction indexes, by base offset.
+    pub aborted: BTreeMap<Offset, Digest>,
 }
 
 /// Reason why a checkpoint cannot be used.
@@ -79,6 +88,11 @@ impl Checkpoint {
         for range in &self.missing {
             let _ = writeln!(text, "{MISSING} {} {}", range.start, range.end);
         }
+        for (base, digest) in &self.aborted {
+            let _ = writeln!(text, "{ABORTED} {base} {} {}", digest.entries, digest.sum);
+        }
+        let crc = crc32c(&[text.as_bytes()]);
+        let _ = writeln!(text, "{CRC} {crc}");
         text
     }
 
@@ -94,6 +108,12 @@ impl Checkpoint {
             }
             version => return Err(Unusable::Damaged(format!("its first line is {version:?}; expected a version"))),
         }
+        // A changed digit of the log start offset would delete records.
+        if let Some((covered, crc)) = text.rsplit_once(CRC)
+            && crc.trim().parse::<u32>().ok() != Some(crc32c(&[covered.as_bytes()]))
+        {
+            return Err(Unusable::Damaged("its CRC does not fit its lines".to_owned()));
+        }
         let mut field = |name: &str| {
             let value = lines.next().and_then(|line| line.strip_prefix(name)).and_then(offset);
             value.ok_or_else(|| Unusable::Damaged(format!("it has no {name} of at least 0")))
@@ -106,6 +126,10 @@ impl Checkpoint {
             match (name, offsets.as_slice()) {
                 (SEGMENTS, _) => checkpoint.segments = offsets,
                 (MISSING, &[start, end]) if start < end => checkpoint.missing.push(start..end),
+                (ABORTED, &[base, entries, sum]) => {
+                    let digest = usize::try_from(entries.0).ok().zip(u32::try_from(sum.0).ok());
+                    checkpoint.aborted.extend(digest.map(|(entries, sum)| (base, Digest { entries, sum })));
+                }
                 _ => {}
             }
         }
@@ -127,12 +151,23 @@ mod tests {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("t-0")).await.unwrap();
         let (segments, missing) = (vec![Offset(0), Offset(8)], vec![Offset(2)..Offset(4), Offset(5)..Offset(6)]);
+        let aborted = [(Offset(8), Digest { entries: 2, sum: u32::MAX })].into();
         for written in [
-            Checkpoint { log_start: Offset(7), recovery_point: Offset(9), segments, missing },
+            Checkpoint { log_start: Offset(7), recovery_point: Offset(9), segments, missing, aborted },
             Checkpoint { log_start: Offset(7), ..Checkpoint::default() },
         ] {
             written.write(&disk, Path::new("t-0")).await.unwrap();
             assert_eq!(Checkpoint::read(&disk, Path::new("t-0")).await.unwrap(), Some(written));
+        }
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_an_offset() {
+        let written = Checkpoint { log_start: Offset(10), recovery_point: Offset(90), ..Checkpoint::default() };
+        for bit in 0..written.text().len() * 8 {
+            let mut flipped = written.text().into_bytes();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(Checkpoint::parse(&flipped).ok().is_none_or(|read| read == written), "bit {bit}");
         }
     }
 

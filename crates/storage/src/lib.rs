@@ -47,4 +47,4 @@ pub use partition_metadata::topic_of;
 pub use producer_snapshot::{ProducerSnapshotEntry, decode_producer_snapshot, encode_producer_snapshot};
 pub use repair::{ClosedPartition, Repaired};
 pub use segment::Damage;
-pub use txn_index::AbortedTxn;
+pub use txn_index::{AbortedTxn, decode as decode_txn_index};

@@ -1,6 +1,7 @@
 //! Log of one partition: its segments, its start and end offsets, and the locks that order changes.
 
 mod aborted;
+mod aborted_check;
 mod append;
 mod clean;
 mod copy;
@@ -413,6 +414,7 @@ impl Shared {
                 // If a power failure removed the name of a new folder, the log start offset would be lost with it.
                 self.runtime.disk.sync_dir(&self.id.dir).await.map_err(Error::io("sync", &self.id.dir))?;
             }
+            self.sync_aborted().await?;
             // After a crash, the indexes must cover the records below the recovery point.
             self.active()?.extend_indexes().await?;
             wanted.write(&*self.runtime.disk, &self.folder).await?;
@@ -430,6 +432,7 @@ impl Shared {
             recovery_point,
             segments: segments.collect(),
             missing: state.missing.clone(),
+            aborted: self.txn_indexes.lock().digests.clone(),
         }
     }
 

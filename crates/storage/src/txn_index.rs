@@ -6,6 +6,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use millstream_record::crc32c;
 use millstream_types::{Offset, ProducerId};
 
 const VERSION: i16 = 0;
@@ -23,6 +24,32 @@ pub struct AbortedTxn {
     pub last_stable: Offset,
 }
 
+/// Number and checksum of the entries of an index. Kafka's format has neither, so the log's checkpoint stores them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Digest {
+    pub entries: usize,
+    /// Wrapping sum of the CRC-32C of each entry.
+    pub sum: u32,
+}
+
+impl Digest {
+    pub fn of(entries: &[AbortedTxn]) -> Self {
+        let mut digest = Self::default();
+        digest.add(entries);
+        digest
+    }
+
+    pub fn add(&mut self, entries: &[AbortedTxn]) {
+        self.entries += entries.len();
+        self.sum = encode(entries).chunks(ENTRY_BYTES).fold(self.sum, |sum, entry| sum.wrapping_add(crc32c(&[entry])));
+    }
+
+    /// Returns whether `entries` start with the entries of this digest.
+    pub fn is_start_of(self, entries: &[AbortedTxn]) -> bool {
+        entries.get(..self.entries).is_some_and(|start| Self::of(start) == self)
+    }
+}
+
 /// Encodes entries.
 pub fn encode(entries: &[AbortedTxn]) -> Bytes {
     let mut out = BytesMut::with_capacity(entries.len() * ENTRY_BYTES);
@@ -37,6 +64,7 @@ pub fn encode(entries: &[AbortedTxn]) -> Bytes {
 }
 
 /// Decodes the entries of a file. The second value is false if the file ends with an incomplete or malformed entry.
+#[must_use]
 pub fn decode(mut content: Bytes) -> (Vec<AbortedTxn>, bool) {
     let mut entries: Vec<AbortedTxn> = Vec::with_capacity(content.len() / ENTRY_BYTES);
     while content.len() >= ENTRY_BYTES {

@@ -1,6 +1,6 @@
 //! Errors of cold storage.
 
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition, with_causes};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition, with_causes};
 use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +20,16 @@ pub enum Error {
     /// A manifest names an object that does not exist.
     #[error("object {object} is missing in {store}, but a manifest refers to it; restore it from a copy of the bucket")]
     Missing { object: String, store: String },
+    /// Records that are not on the local disk are not in the store either.
+    #[error(
+        "{topic}-{partition}: records {first} to {last} are neither on this node's disk nor in {store}: set tier.url to the store that has them, or restore its objects; to go on without them, run `millstream tier offload {topic} --accept-loss`"
+    )]
+    Lost { topic: String, partition: PartitionIndex, first: Offset, last: Offset, store: String },
+    /// The store of a follower lacks records that its leader has dropped.
+    #[error(
+        "{partition}: the leader has moved offset {offset} to its object store, but {store} does not have it, so this node keeps its local copy; give all nodes one tier.url that they all reach"
+    )]
+    NotShared { partition: String, offset: Offset, store: String },
     /// An object differs from what was uploaded.
     #[error("object {object} is corrupt: {problem}; it is not served, restore it from a copy of the bucket")]
     Corrupt { object: String, problem: String },
@@ -94,8 +104,10 @@ impl Error {
             | Self::Contended { .. }
             | Self::Disk { .. }
             | Self::Unregistered { .. } => ErrorKind::Unavailable,
-            Self::Missing { .. } | Self::Corrupt { .. } | Self::Diverged { .. } => ErrorKind::Corrupt,
-            Self::NewerFormat { .. } | Self::Settings { .. } => ErrorKind::Invalid,
+            Self::Missing { .. } | Self::Lost { .. } | Self::Corrupt { .. } | Self::Diverged { .. } => {
+                ErrorKind::Corrupt
+            }
+            Self::NewerFormat { .. } | Self::NotShared { .. } | Self::Settings { .. } => ErrorKind::Invalid,
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Source { kind, .. } => *kind,
             Self::UnknownTopic { .. } => ErrorKind::NotFound,

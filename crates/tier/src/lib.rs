@@ -14,6 +14,7 @@ mod cache;
 mod chunks;
 mod commit;
 mod config;
+mod coverage;
 mod error;
 mod fetch;
 mod layout;

@@ -4,13 +4,17 @@
 use crate::error::Error;
 use crate::layout::Kind;
 use bytes::Bytes;
+use millstream_record::crc32c;
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use uuid::Uuid;
 
 /// Manifest format of this version. Stored: higher formats are refused.
 pub const FORMAT: u32 = 1;
+/// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
+const CRC_FIELD: &str = "{\"crc32c\": ";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
@@ -75,8 +79,11 @@ pub struct Manifest {
     pub log_start: Offset,
     /// Start offset of each leader epoch that the segments contain.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Segments by base offset. They may overlap. Gaps come only from compaction.
+    /// Segments by base offset. They may overlap. Offsets between two segments have no records.
     pub segments: Vec<Segment>,
+    /// Offsets from the end of the last segment to this one have no records: an operator has accepted their loss.
+    #[serde(default)]
+    pub vacant_to: Offset,
 }
 
 impl Manifest {
@@ -93,6 +100,7 @@ impl Manifest {
             log_start: Offset::ZERO,
             epochs: Vec::new(),
             segments: Vec::new(),
+            vacant_to: Offset::ZERO,
         }
     }
 
@@ -123,6 +131,16 @@ impl Manifest {
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
+    }
+
+    /// First part of `offsets` that is neither in the segments nor known to have no records.
+    pub(crate) fn lacks(&self, offsets: &Range<Offset>) -> Option<Range<Offset>> {
+        let start = offsets.start.max(self.log_start);
+        let lacking = match self.segments.first() {
+            Some(first) if start < first.base => start..first.base.min(offsets.end),
+            _ => start.max(self.end().unwrap_or(start)).max(self.vacant_to)..offsets.end,
+        };
+        (!lacking.is_empty()).then_some(lacking)
     }
 
     /// Index of the first segment that ends after `from`.
@@ -180,13 +198,24 @@ impl TopicManifest {
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
-    serde_json::to_vec_pretty(value).expect("manifests have text keys and no floats").into()
+    let json = serde_json::to_string_pretty(value).expect("manifests have text keys and no floats");
+    let fields = json.strip_prefix('{').unwrap_or(&json);
+    format!("{CRC_FIELD}{},{fields}", crc32c(&[fields.as_bytes()])).into()
+}
+
+/// Returns whether the content differs from its CRC. Manifests of earlier versions have none.
+fn is_changed(content: &[u8]) -> bool {
+    let split = std::str::from_utf8(content).ok().and_then(|text| text.strip_prefix(CRC_FIELD)?.split_once(','));
+    split.is_some_and(|(crc, fields)| crc.parse::<u32>().ok() != Some(crc32c(&[fields.as_bytes()])))
 }
 
 fn decode<T: serde::de::DeserializeOwned>(object: &str, content: &[u8]) -> Result<T, Error> {
     #[derive(Deserialize)]
     struct Version {
         format: u32,
+    }
+    if is_changed(content) {
+        return Err(Error::corrupt(object, "its CRC does not fit its content"));
     }
     // Read the format first: fields of a newer format may not parse.
     let version: Version =
@@ -224,6 +253,17 @@ mod tests {
     fn a_manifest_round_trips() {
         let manifest = manifest(vec![segment(0, 10), segment(10, 20)]);
         assert_eq!(Manifest::decode("m", &manifest.encode()).unwrap(), manifest);
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_a_manifest() {
+        let written = manifest(vec![segment(0, 10)]);
+        let content = written.encode();
+        for bit in 0..content.len() * 8 {
+            let mut flipped = content.to_vec();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(Manifest::decode("m", &flipped).ok().is_none_or(|read| read == written), "bit {bit}");
+        }
     }
 
     #[test]

@@ -26,22 +26,25 @@ impl Tier {
     /// earlier failures. Local copies stay. Topics with `remote.log.copy.disable` are skipped.
     ///
     /// # Errors
-    /// Errors of the store and the disk; [`Error::Fenced`]; [`Error::Diverged`]. Segments that were uploaded before the
+    /// Errors of the store and the disk; [`Error::Fenced`]; [`Error::Diverged`]; [`Error::Lost`]. Segments that were uploaded before the
     /// error stay uploaded.
     pub async fn offload(&self, source: &dyn SegmentSource) -> Result<Offloaded, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
-        let outcome = self.0.offload(&partition, source).await;
+        let offloaded = async {
+            self.check_fits(&partition, source).await?;
+            self.0.offload(&partition, source).await
+        };
+        let outcome = offloaded.await;
         self.0.note(&partition, &outcome);
         outcome
     }
 }
 
 impl Shared {
-    /// The caller holds the partition's writer lock.
+    /// The caller holds the partition's writer lock, and has checked that the log fits the store.
     pub(crate) async fn offload(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<Offloaded, Error> {
         let mut manifest = self.manifest(partition).await?;
-        check_fits(partition, source, &manifest)?;
         self.describe(&source.topic()).await?;
         let mut done = Offloaded::default();
         while !source.config().remote_log_copy_disable {
@@ -75,16 +78,17 @@ impl Shared {
 /// Adds segments to the manifest. Returns `None` if another writer has already added all of them.
 fn with_segments(current: &Manifest, uploaded: &[Segment], source: &dyn SegmentSource) -> Option<Manifest> {
     let mut next = plan::started_at(current, source.log_start()).unwrap_or_else(|| current.clone());
-    let mut end = next.end();
     for segment in uploaded {
-        // Keeps only segments that leave no gap and add records.
-        let joins = end.is_none_or(|end| segment.base <= end && segment.end > end);
-        if joins {
-            end = Some(segment.end);
-            next.segments.push(segment.clone());
+        match next.end() {
+            Some(end) if segment.end <= end => continue,
+            // Replicas roll at different offsets, so a segment of a new leader can contain whole earlier ones.
+            Some(_) => next.segments.retain(|earlier| earlier.base < segment.base),
+            // Only empty segments precede this one.
+            None => next.log_start = next.log_start.max(segment.base),
         }
+        next.segments.push(segment.clone());
     }
-    let end = end?;
+    let end = next.end()?;
     let mut epochs = source.epochs();
     epochs.truncate_end(end);
     let known = epochs.iter().next().map(|(epoch, _)| epoch);
@@ -92,20 +96,4 @@ fn with_segments(current: &Manifest, uploaded: &[Segment], source: &dyn SegmentS
     next.epochs.retain(|(epoch, _)| known.is_none_or(|known| *epoch < known));
     next.epochs.extend(epochs.iter());
     (next != *current).then_some(next)
-}
-
-/// Refuses a local log that does not match the segments in the store.
-fn check_fits(partition: &Partition, source: &dyn SegmentSource, manifest: &Manifest) -> Result<(), Error> {
-    let Some(remote_end) = manifest.end() else { return Ok(()) };
-    let diverged = |problem: String| Error::Diverged { partition: partition.name.clone(), remote_end, problem };
-    if source.log_end() < remote_end {
-        return Err(diverged(format!("the log here ends at {}", source.log_end())));
-    }
-    let last = remote_end + -1;
-    match (manifest.epoch_at(last), source.epochs().at(last)) {
-        (Some(theirs), Some(ours)) if theirs != ours => {
-            Err(diverged(format!("its offset {last} is of epoch {theirs} there and of epoch {ours} here")))
-        }
-        _ => Ok(()),
-    }
 }

@@ -2,11 +2,13 @@
 
 use crate::chunks::ChunkIndex;
 use crate::error::Error;
+use crate::layout::Kind;
 use crate::manifest::{Manifest, Segment};
 use crate::state::Partition;
 use crate::tier::Tier;
 use bytes::{Bytes, BytesMut};
 use millstream_record::{Batch, split};
+use millstream_storage::{AbortedTxn, decode_txn_index};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
@@ -58,6 +60,36 @@ impl Tier {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the aborted transactions with records in `offsets` whose markers are in the store. A transaction can
+    /// appear twice, because segments may overlap.
+    ///
+    /// # Errors
+    /// See [`Tier::read`].
+    pub async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
+        let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
+        let manifest = self.0.manifest(&partition).await?;
+        let later = &manifest.segments[manifest.place_of(offsets.start)..];
+        let mut found = Vec::new();
+        for segment in later.iter().filter(|segment| segment.object(Kind::TxnIndex).is_some()) {
+            let (object, content) = self.0.whole(&partition, segment, Kind::TxnIndex).await?;
+            let (entries, is_whole) = decode_txn_index(content);
+            if !is_whole {
+                return Err(Error::corrupt(&object.name, "its entries are malformed"));
+            }
+            let is_settled = entries.iter().any(|entry| entry.last_stable >= offsets.end);
+            found.extend(
+                entries
+                    .iter()
+                    .filter(|txn| txn.last_offset >= offsets.start && txn.first_offset < offsets.end)
+                    .copied(),
+            );
+            if is_settled {
+                break;
+            }
+        }
+        Ok(found)
     }
 
     /// Reloads the manifest after a missing object. Returns the original error if the manifest is unchanged.

@@ -36,7 +36,11 @@ impl Tier {
             return Ok(MaintenanceOutcome::default());
         }
         let _writer = partition.writer.lock().await;
-        let outcome = self.0.round(&partition, source).await;
+        let tended = async {
+            self.check_fits(&partition, source).await?;
+            self.0.round(&partition, source).await
+        };
+        let outcome = tended.await;
         self.0.note(&partition, &outcome);
         outcome
     }
@@ -45,7 +49,7 @@ impl Tier {
     /// bytes.
     ///
     /// # Errors
-    /// Errors of the disk, and of the store if the manifest must be read first.
+    /// Errors of the disk and the store; [`Error::Missing`] if a copy is not in the store any more.
     pub async fn drop_local(&self, source: &dyn SegmentSource) -> Result<u64, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
@@ -61,7 +65,8 @@ impl Tier {
         if gone == 0 || !source.still_leads().await {
             return Ok(0);
         }
-        source.delete_local_before(end).await?;
+        self.check_fits(&partition, source).await?;
+        self.0.drop_verified(&partition, source, end).await?;
         Ok(before.saturating_sub(source.local_bytes()))
     }
 
@@ -116,7 +121,7 @@ impl Shared {
         let closed = source.closed_segments().await?;
         let now = self.runtime.clock.now();
         match plan::local_end(&closed, cold_end, source.local_bytes(), (&source.config(), now)) {
-            Some(end) => source.delete_local_before(end).await,
+            Some(end) => self.drop_verified(partition, source, end).await,
             None => Ok(0),
         }
     }

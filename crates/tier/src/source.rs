@@ -7,13 +7,16 @@ use millstream_storage::{ClosedSegment, Epochs, Log};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
-/// Local log of a partition that this node leads.
+/// Local log of a partition. Only [`crate::Tier::follow`] accepts one that this node does not lead.
 #[async_trait]
 pub trait SegmentSource: Send + Sync {
     /// Description of the topic for its manifest.
     fn topic(&self) -> TopicDescription;
 
     fn partition(&self) -> TopicPartition;
+
+    /// The local log, for reads only.
+    fn log(&self) -> &Log;
 
     /// Leader epoch of this node.
     fn leader_epoch(&self) -> LeaderEpoch;
@@ -71,6 +74,10 @@ impl SegmentSource for LogSource {
 
     fn partition(&self) -> TopicPartition {
         self.log.id().partition
+    }
+
+    fn log(&self) -> &Log {
+        &self.log
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {

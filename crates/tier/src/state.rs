@@ -7,6 +7,7 @@ use millstream_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// One partition. Its short lock is never held over an await.
@@ -19,6 +20,8 @@ pub struct Partition {
     pub writer: tokio::sync::Mutex<()>,
     /// Held while the manifest is read, over I/O. Others wait for the result.
     pub loader: tokio::sync::Mutex<()>,
+    /// Set once the last batch in the store is known to be the one of the local log.
+    pub is_matched: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -62,6 +65,7 @@ impl Partition {
             name: folder_name(topic, id.partition),
             writer: tokio::sync::Mutex::new(()),
             loader: tokio::sync::Mutex::new(()),
+            is_matched: AtomicBool::new(false),
             state: Mutex::default(),
         }
     }

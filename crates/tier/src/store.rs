@@ -165,6 +165,12 @@ impl Counted {
         Ok(bytes)
     }
 
+    /// Returns the size of an object.
+    pub async fn size(&self, object: &Path) -> Result<u64, Error> {
+        self.counters.listed();
+        Ok(self.store.store.head(object).await.map_err(|error| self.unread(object, error))?.size)
+    }
+
     /// Reads a range of an object.
     pub async fn get_range(&self, object: &Path, range: Range<u64>) -> Result<Bytes, Error> {
         let bytes = self.store.store.get_range(object, range).await.map_err(|error| self.unread(object, error))?;

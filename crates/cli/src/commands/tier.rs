@@ -31,8 +31,11 @@ enum Verb {
         /// Also delete the local copies of these segments.
         #[arg(long)]
         drop_local: bool,
+        /// First give up the records that are neither local nor in the object store. Readers skip them from then on.
+        #[arg(long)]
+        accept_loss: bool,
     },
-    /// Restore a deleted topic from the object store.
+    /// Create a topic again from the object store, after the loss of its node. Deleting a topic also deletes it there.
     Recover {
         /// The name that the topic had.
         topic: String,
@@ -59,14 +62,16 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             ];
             print(node.output, &columns, &partitions)
         }
-        Verb::Offload { topic, drop_local } => {
-            let answer = client
-                .call(Method::POST, "/v1/tier/offload", &json!({"topic": topic, "drop_local": drop_local}))
-                .await?;
-            let sentence = format!(
+        Verb::Offload { topic, drop_local, accept_loss } => {
+            let request = json!({"topic": topic, "drop_local": drop_local, "accept_loss": accept_loss});
+            let answer = client.call(Method::POST, "/v1/tier/offload", &request).await?;
+            let mut sentence = format!(
                 "{topic}: {} segments copied, {} bytes; {} bytes dropped locally",
                 answer["segments"], answer["bytes"], answer["dropped_bytes"]
             );
+            if accept_loss {
+                sentence = format!("{sentence}; {} offsets given up", answer["lost_offsets"]);
+            }
             say(node.output, &sentence, &answer)
         }
         Verb::Recover { topic } => {

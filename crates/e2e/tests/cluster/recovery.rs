@@ -157,3 +157,24 @@ fn two_nodes_continue_after_all_three_were_killed() {
     });
     until_records(&cluster.nodes[1], 1);
 }
+
+#[test]
+fn offloaded_records_survive_a_failover_between_nodes_with_stores_of_their_own() {
+    let settings = ["tier.interval.ms=100"];
+    let mut cluster = node_with_a_record(&settings);
+    cluster.grow(3, &settings);
+    cluster.nodes[0].ok(&["topic", "alter", "numbers", "--config", "remote.storage.enable=true"]);
+    let offload = ["tier", "offload", "numbers", "--drop-local"];
+    eventually("the record is offloaded", PATIENCE, || cluster.nodes[0].run_if_alive(&offload));
+    // Followers roll by themselves only when a segment is full or old.
+    cluster.nodes[0].ok(&["topic", "alter", "numbers", "--config", "segment.ms=1"]);
+    eventually("the followers say that they keep their copies", PATIENCE, || {
+        produce(&cluster.nodes[0], "2\n");
+        cluster.nodes[0].ok(&offload);
+        cluster.nodes[1..].iter().all(|node| node.log().contains("keeps its local copy")).then_some(())
+    });
+    let count = cluster.nodes[0].ok(&["topic", "consume", "numbers"]).lines().count();
+    cluster.nodes[0].kill();
+    until_first_is_replaced(&cluster);
+    until_records(&cluster.nodes[1], count);
+}

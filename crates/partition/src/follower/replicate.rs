@@ -112,8 +112,8 @@ fn learn(partition: &Partition, position: FetchPosition, high_watermark: Offset)
     }
 }
 
-/// Deletes the records that the leader has deleted, from its log or only from its disk. Followers apply no retention of
-/// their own.
+/// Deletes the records that the leader has deleted from its log. Followers apply no retention of their own. Records that
+/// the leader has only moved to its object store stay until cold storage has found them there.
 async fn advance_log_start(partition: &Partition, log_start: Offset, local_start: Offset) -> Result<(), LogError> {
     let log = &partition.log;
     let start = log_start.min(log.log_end());
@@ -122,9 +122,7 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
         log.delete_before(start).await?;
         partition.take_log_start();
     }
-    if local_start > log_start && local_start > log.local_start() && log.config().remote_storage_enable {
-        log.delete_local_before(local_start).await?;
-    }
+    partition.leader_local_start.store(local_start.0, Ordering::Release);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use crate::{Error, Settings};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{Image, Topic};
-use millstream_partition::{ColdError, ColdReader, OffsetAt, PartitionHandle, Partitions};
+use millstream_partition::{AbortedTxn, ColdError, ColdReader, OffsetAt, PartitionHandle, Partitions};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
@@ -18,6 +18,7 @@ use millstream_tier::{Manifest, Segment};
 use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use source::PartitionSource;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,7 +105,8 @@ impl Cold {
         Ok(())
     }
 
-    /// Copies and deletes segments periodically while this node is the home, until it stops.
+    /// Copies and deletes segments periodically while this node is the home, until it stops. Followers drop the local
+    /// segments that their leader has dropped.
     pub fn follow(&self, quorum: &Quorum, partitions: &Partitions) {
         let (cold, quorum, partitions) = (self.clone(), quorum.clone(), partitions.clone());
         self.runtime.tasks.spawn_until_stopped("cold storage", async move {
@@ -124,11 +126,15 @@ impl Cold {
                     }
                     cold.round(&quorum, &partitions).await;
                     cold.forget(&quorum.image(), &partitions, &mut known).await;
-                    cold.runtime.clock.sleep(cold.interval).await;
-                } else if images.changed().await.is_err() {
-                    return;
                 }
+                cold.follow_leaders(&quorum, &partitions).await;
                 was_home = is_home;
+                tokio::select! {
+                    biased;
+                    () = cold.runtime.clock.sleep(cold.interval) => {}
+                    is_stopped = async { images.wait_for(|image| image.home() == quorum.node_id()).await.is_err() },
+                        if !is_home => if is_stopped { return },
+                }
             }
         });
     }
@@ -148,6 +154,15 @@ impl Cold {
             // The tier records the error in its status and delays the next attempt.
             if let Err(error) = self.tier.tend(&self.source(quorum, &handle)).await {
                 tracing::warn!(partition = %handle.folder().display(), %error, "could not update cold storage; retrying");
+            }
+        }
+    }
+
+    async fn follow_leaders(&self, quorum: &Quorum, partitions: &Partitions) {
+        let follows = |handle: &PartitionHandle| handle.config().remote_storage_enable && !handle.bounds().is_leader;
+        for handle in partitions.all().into_iter().filter(follows) {
+            if let Err(error) = self.tier.follow(&self.source(quorum, &handle), handle.leader_local_start()).await {
+                tracing::warn!(partition = %handle.folder().display(), %error, "could not drop local copies of cold segments");
             }
         }
     }
@@ -254,8 +269,17 @@ impl ColdReader for Cold {
         self.tier.read(partition, from, max_bytes).await.map_err(|error| cold_error(&error))
     }
 
-    fn log_start(&self, partition: TopicPartition) -> Option<Offset> {
-        self.tier.log_start(partition)
+    async fn check_holds(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+        needed: Offset,
+    ) -> Result<(), ColdError> {
+        self.tier.check_holds(partition, offsets, needed).await.map_err(|error| cold_error(&error))
+    }
+
+    async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, ColdError> {
+        self.tier.aborted(partition, offsets).await.map_err(|error| cold_error(&error))
     }
 
     async fn offset_for_time(

@@ -6,7 +6,7 @@
 use super::{Log, Shared, Slice};
 use crate::error::Error;
 use crate::names::{self, Suffix};
-use crate::txn_index::{self, AbortedTxn};
+use crate::txn_index::{self, AbortedTxn, Digest};
 use bytes::Bytes;
 use millstream_runtime::OpenMode;
 use millstream_types::Offset;
@@ -17,19 +17,19 @@ use std::path::PathBuf;
 /// Existing transaction index files.
 #[derive(Default)]
 pub(super) struct TxnIndexes {
-    /// Base offsets of the segments with an index file. The segment itself may exist only in remote storage.
-    pub(super) bases: BTreeSet<Offset>,
+    /// Content of each index file, by the base offset of its segment. The segment may exist only in remote storage.
+    pub(super) digests: BTreeMap<Offset, Digest>,
     unsynced: BTreeSet<Offset>,
 }
 
 impl TxnIndexes {
-    pub(super) fn new(bases: BTreeSet<Offset>) -> Self {
+    pub(super) fn new(digests: BTreeMap<Offset, Digest>) -> Self {
         // Files of the previous process may be unsynced.
-        Self { unsynced: bases.clone(), bases }
+        Self { unsynced: digests.keys().copied().collect(), digests }
     }
 
     pub(super) fn forget(&mut self, base: Offset) {
-        self.bases.remove(&base);
+        self.digests.remove(&base);
         self.unsynced.remove(&base);
     }
 }
@@ -53,14 +53,14 @@ impl Log {
     pub async fn aborted(&self, from: Offset, below: Offset) -> Result<Vec<AbortedTxn>, Error> {
         let bases: Vec<Offset> = {
             let indexes = self.0.txn_indexes.lock();
-            let first = indexes.bases.range(..=from).next_back().copied().unwrap_or(Offset::ZERO);
-            indexes.bases.range(first..).copied().collect()
+            let first = indexes.digests.range(..=from).next_back().map_or(Offset::ZERO, |(base, _)| *base);
+            indexes.digests.range(first..).map(|(base, _)| *base).collect()
         };
         let mut found = Vec::new();
         for base in bases {
             let (entries, is_whole) = self.0.read_txn_index(base).await?;
             if !is_whole {
-                let problem = "its entries are damaged; delete it and the producer snapshots, and start again";
+                let problem = "its entries are damaged; restart the node, which rebuilds it";
                 return Err(Error::format(&self.0.txn_index(base), problem));
             }
             let is_settled = entries.iter().any(|entry| entry.last_stable >= below);
@@ -84,7 +84,7 @@ impl Log {
         at_least_one: bool,
     ) -> Result<(Slice, Vec<AbortedTxn>), Error> {
         // An abort is stored before its records become readable, and compaction removes both together.
-        let has_aborted = !self.0.txn_indexes.lock().bases.is_empty();
+        let has_aborted = !self.0.txn_indexes.lock().digests.is_empty();
         let _steady = if has_aborted { Some(self.0.swapping.read().await) } else { None };
         let slice = self.read(from, below, max_bytes, at_least_one).await?;
         let aborted = match has_aborted && slice.next_offset > from {
@@ -108,7 +108,6 @@ impl Log {
                 "the copy in the object store is damaged; restore it from a copy of the bucket",
             ));
         }
-        self.0.txn_indexes.lock().bases.insert(base);
         self.0.replace_txn_index(base, content).await.inspect_err(|error| self.0.fail(error))
     }
 
@@ -135,11 +134,15 @@ impl Shared {
             let path = self.txn_index(base);
             {
                 let mut indexes = self.txn_indexes.lock();
-                indexes.bases.insert(base);
+                indexes.digests.entry(base).or_default();
                 indexes.unsynced.insert(base);
             }
             let file = self.runtime.disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;
             file.append(&[txn_index::encode(&entries)]).await.map_err(Error::io("append to", &path))?;
+            let mut indexes = self.txn_indexes.lock();
+            indexes.digests.entry(base).or_default().add(&entries);
+            // A sync may have run since the file was opened.
+            indexes.unsynced.insert(base);
         }
         Ok(())
     }
@@ -161,7 +164,7 @@ impl Shared {
     /// Removes aborts from `from` on. The caller holds `writer`. A file with a torn end is cut if only markers at or
     /// after `from` can be missing. Returns false if an earlier marker may be missing.
     pub(super) async fn cut_aborted(&self, from: Offset) -> Result<bool, Error> {
-        let bases: Vec<Offset> = self.txn_indexes.lock().bases.iter().copied().collect();
+        let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
         let mut cut = Vec::new();
         for (place, &base) in bases.iter().enumerate() {
             let (entries, is_whole) = self.read_txn_index(base).await?;
@@ -186,6 +189,7 @@ impl Shared {
             return self.remove_txn_index(base).await;
         }
         let path = self.txn_index(base);
+        self.txn_indexes.lock().digests.insert(base, Digest::of(&txn_index::decode(content.clone()).0));
         self.runtime.disk.write_atomic(&path, content).await.map_err(Error::io("write", &path))
     }
 
@@ -193,7 +197,7 @@ impl Shared {
         {
             let mut indexes = self.txn_indexes.lock();
             indexes.unsynced.remove(&base);
-            if !indexes.bases.remove(&base) {
+            if indexes.digests.remove(&base).is_none() {
                 return Ok(());
             }
         }
@@ -206,7 +210,7 @@ impl Shared {
 
     /// Removes the index files of remote-only segments that are entirely below the log start offset.
     pub(super) async fn drop_aborted_below(&self, start: Offset) -> Result<(), Error> {
-        let bases: Vec<Offset> = self.txn_indexes.lock().bases.iter().copied().collect();
+        let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
         for (place, base) in bases.iter().enumerate() {
             let (is_here, local_start) = {
                 let state = self.state.lock();
@@ -221,7 +225,7 @@ impl Shared {
     }
 
     pub(super) async fn remove_txn_indexes(&self) -> Result<(), Error> {
-        let bases: Vec<Offset> = self.txn_indexes.lock().bases.iter().copied().collect();
+        let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
         for base in bases {
             self.remove_txn_index(base).await?;
         }

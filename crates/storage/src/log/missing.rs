@@ -136,6 +136,16 @@ impl Log {
         }
     }
 
+    /// Checks that a reader may skip `offsets`.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] with the first of these offsets whose records are missing.
+    pub fn check_not_missing(&self, offsets: Range<Offset>) -> Result<(), Error> {
+        let missing = self.missing_from(offsets.start);
+        let skipped = missing.map(|missing| missing.start.max(offsets.start)..missing.end.min(offsets.end));
+        skipped.filter(|skipped| !skipped.is_empty()).map_or(Ok(()), |skipped| Err(self.0.missing_error(skipped)))
+    }
+
     /// Returns the first missing range that ends after `offset`.
     pub(super) fn missing_from(&self, offset: Offset) -> Option<Range<Offset>> {
         self.0.state.lock().missing.iter().find(|missing| missing.end > offset).cloned()
@@ -212,6 +222,7 @@ mod tests {
             recovery_point: Offset(stored.1),
             segments: [0, 10, 20, 30].map(Offset).to_vec(),
             missing: offsets(missing),
+            ..Checkpoint::default()
         };
         let expected = Expectation { is_compacted: false, has_remote: false };
         let found = find(&listing, &listing.segments(), &mut stored, expected);

@@ -3,7 +3,7 @@
 use super::aborted::TxnIndexes;
 use super::listing::Listing;
 use super::missing::{self, Expectation};
-use super::{Log, LogId, Shared, State, producer_checkpoint, swap};
+use super::{Log, LogId, Shared, State, aborted_check, producer_checkpoint, swap};
 use crate::checkpoint::{self, Checkpoint};
 use crate::epochs::{self, Epochs};
 use crate::error::Error;
@@ -69,10 +69,7 @@ impl Log {
             true => Epochs::read(&*runtime.disk, &folder).await?,
             false => None,
         };
-        let mut stored = match listing.has(checkpoint::NAME) {
-            true => Some(stored_or_derived(&runtime, (&folder, &bases), (&config, epochs.as_ref())).await?),
-            false => None,
-        };
+        let mut stored = stored_or_derived(&runtime, (&folder, &listing), (&config, epochs.as_ref())).await?;
         let claim = match listing.has(partition_metadata::NAME) {
             false => Claim::New,
             // The file is synced before the first checkpoint is written.
@@ -84,6 +81,8 @@ impl Log {
         let expected = Expectation { is_compacted: config.compact, has_remote };
         let missing = stored.as_mut().map_or_else(Vec::new, |stored| missing::find(&listing, &bases, stored, expected));
         listing.tidy(&runtime, &folder, has_remote).await?;
+        let digests =
+            aborted_check::check((&*runtime.disk, &folder), &mut listing, stored.as_ref(), has_remote).await?;
         let mut opener = Opener {
             runtime: &runtime,
             folder: &folder,
@@ -109,7 +108,7 @@ impl Log {
             state.epochs_unstored = unstored;
             state.missing = missing;
         }
-        *log.0.txn_indexes.lock() = TxnIndexes::new(listing.txn_indexes(has_remote));
+        *log.0.txn_indexes.lock() = TxnIndexes::new(digests);
         log.settle(&listing, recovery).await?;
         Ok(log)
     }
@@ -220,14 +219,22 @@ impl Log {
     }
 }
 
-/// Reads the checkpoint of a log, or derives it from the other files if it is damaged.
+/// Reads the checkpoint of a log, or derives it from the other files if it is damaged. Returns `None` for a new
+/// folder and for one that Kafka wrote.
 async fn stored_or_derived(
     runtime: &Runtime,
-    (folder, bases): (&Path, &[Offset]),
+    (folder, listing): (&Path, &Listing),
     (config, epochs): (&TopicConfig, Option<&Epochs>),
-) -> Result<Checkpoint, Error> {
-    if let Some(stored) = Checkpoint::read(&*runtime.disk, folder).await? {
-        return Ok(stored);
+) -> Result<Option<Checkpoint>, Error> {
+    let bases = listing.segments();
+    // Without a checkpoint the log would start at its first local segment, and retention would delete the remote ones.
+    let has_remote_segments = config.remote_storage_enable && bases.first().is_some_and(|first| *first > Offset::ZERO);
+    if listing.has(checkpoint::NAME) {
+        if let Some(stored) = Checkpoint::read(&*runtime.disk, folder).await? {
+            return Ok(Some(stored));
+        }
+    } else if !has_remote_segments {
+        return Ok(None);
     }
     // The oldest epoch starts at the log start offset. If no epoch is known, records in remote storage must still not count as deleted.
     let first = bases.first().copied().filter(|_| !config.remote_storage_enable).unwrap_or_default();
@@ -236,7 +243,7 @@ async fn stored_or_derived(
     let recovery_point = bases.last().copied().unwrap_or_default();
     let derived = Checkpoint { log_start, recovery_point, ..Checkpoint::default() };
     derived.write(&*runtime.disk, folder).await?;
-    Ok(derived)
+    Ok(Some(derived))
 }
 
 /// Marks a segment that was opened without a scan. Its file may have changed while no node had it open, and many Kafka

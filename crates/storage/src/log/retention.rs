@@ -21,7 +21,11 @@ impl Log {
             return Ok(start);
         }
         let limits = (config.retention_ms, config.retention_bytes);
-        Ok(start.max(kept_from(&self.0.segments(), now, below, limits).await?))
+        let segments = self.0.segments();
+        let kept = kept_from(&segments, now, below, limits).await?;
+        // While the first local segment stays, the older ones in remote storage may have to stay too.
+        let has_expired = segments.first().is_some_and(|first| kept > first.base);
+        Ok(if has_expired || !config.remote_storage_enable { start.max(kept) } else { start })
     }
 
     /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if the log already starts

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::names::{self, CLEANED, SWAP, Suffix};
 use crate::scan::Scan;
 use crate::segment::Segment;
-use crate::txn_index::{self, AbortedTxn};
+use crate::txn_index::{self, AbortedTxn, Digest};
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::Offset;
@@ -73,22 +73,22 @@ impl Shared {
             sync(disk, folder).await?;
             // Readers of committed records need a consistent pair of segment and aborted transactions.
             let _swapping = self.swapping.write().await;
-            self.take_over(segment, old, swap.has_txn_index);
+            self.take_over(segment, old, &aborted);
             finish(disk, folder, &swap).await
         };
         settled.await.inspect_err(|error| self.fail(error))?;
         Ok(true)
     }
 
-    fn take_over(&self, segment: Segment, old: &[Arc<Segment>], has_txn_index: bool) {
+    fn take_over(&self, segment: Segment, old: &[Arc<Segment>], aborted: &[AbortedTxn]) {
         let base = segment.base;
         let mut state = self.state.lock();
         old.iter().for_each(|segment| drop(state.segments.remove(&segment.base)));
         state.segments.insert(base, Arc::new(segment));
         let mut indexes = self.txn_indexes.lock();
         old.iter().for_each(|segment| indexes.forget(segment.base));
-        if has_txn_index {
-            indexes.bases.insert(base);
+        if !aborted.is_empty() {
+            indexes.digests.insert(base, Digest::of(aborted));
         }
     }
 

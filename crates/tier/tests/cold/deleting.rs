@@ -94,6 +94,9 @@ impl SegmentSource for Deposed {
     fn partition(&self) -> TopicPartition {
         self.0.partition()
     }
+    fn log(&self) -> &millstream_storage::Log {
+        self.0.log()
+    }
     fn leader_epoch(&self) -> LeaderEpoch {
         self.0.leader_epoch()
     }

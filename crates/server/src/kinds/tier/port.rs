@@ -44,6 +44,24 @@ impl Port {
         }
     }
 
+    /// Returns the partitions of a topic with remote storage.
+    async fn cold_partitions(&self, topic: &str) -> Result<Vec<PartitionHandle>, Error> {
+        let missing = || Error::new(ErrorKind::NotFound, format!("topic {topic:?} does not exist"));
+        let view = self.log.topic(topic).ok_or_else(missing)?;
+        let mut handles = Vec::new();
+        for partition in view.topic_partitions() {
+            let handle = self.log.partition(partition).await?;
+            if !handle.config().remote_storage_enable {
+                let message = format!(
+                    "topic {topic:?} has no remote storage; `millstream topic alter {topic} --config remote.storage.enable=true` enables it"
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            handles.push(handle);
+        }
+        Ok(handles)
+    }
+
     /// Starts the local log of a recovered partition at the end of the remote log. Fails if the local log has records.
     async fn restore(&self, partition: TopicPartition, recovered: &RecoveredPartition) -> Result<(), Error> {
         let handle = self.log.partition(partition).await?;
@@ -66,17 +84,8 @@ impl Tiering for Port {
     }
 
     async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
-        let missing = || Error::new(ErrorKind::NotFound, format!("topic {topic:?} does not exist"));
-        let view = self.log.topic(topic).ok_or_else(missing)?;
         let (mut segments, mut bytes, mut dropped) = (0, 0, 0);
-        for partition in view.topic_partitions() {
-            let handle = self.log.partition(partition).await?;
-            if !handle.config().remote_storage_enable {
-                let message = format!(
-                    "topic {topic:?} has no remote storage; `millstream topic alter {topic} --config remote.storage.enable=true` enables it"
-                );
-                return Err(Error::new(ErrorKind::Invalid, message));
-            }
+        for handle in self.cold_partitions(topic).await? {
             handle.roll().await.map_err(|error| failed(&error))?;
             let source = self.cold.source(&self.log.quorum, &handle);
             let done = self.cold.tier.offload(&source).await.map_err(|error| refused(&error))?;
@@ -87,6 +96,18 @@ impl Tiering for Port {
             }
         }
         Ok((segments, bytes, dropped))
+    }
+
+    async fn accept_loss(&self, topic: &str) -> Result<i64, Error> {
+        let mut offsets = 0;
+        for handle in self.cold_partitions(topic).await? {
+            let source = self.cold.source(&self.log.quorum, &handle);
+            for lost in self.cold.tier.accept_loss(&source).await.map_err(|error| refused(&error))? {
+                tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted; readers skip them");
+                offsets += lost.end - lost.start;
+            }
+        }
+        Ok(offsets)
     }
 
     async fn recover(&self, topic: &str) -> Result<i32, Error> {

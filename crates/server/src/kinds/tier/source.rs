@@ -1,15 +1,15 @@
-//! Access to a led partition for tiered storage.
+//! Access to a partition for tiered storage.
 
 use async_trait::async_trait;
 use millstream_metadata::{AlterIsr, IsrChange};
 use millstream_partition::{Error as PartitionError, PartitionHandle};
 use millstream_quorum::Handle as Quorum;
-use millstream_storage::{ClosedSegment, Epochs};
+use millstream_storage::{ClosedSegment, Epochs, Log};
 use millstream_tier::{Error, SegmentSource, TopicDescription};
 use millstream_types::{BrokerEpoch, LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
-/// A partition that this node leads.
+/// A partition on this node.
 pub struct PartitionSource {
     pub handle: PartitionHandle,
     /// Source of the current leadership.
@@ -42,6 +42,10 @@ impl SegmentSource for PartitionSource {
 
     fn partition(&self) -> TopicPartition {
         self.handle.id()
+    }
+
+    fn log(&self) -> &Log {
+        self.handle.log()
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
