@@ -11,7 +11,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use millstream_task::check_not_internal;
 use millstream_types::TOPIC_CONFIGS;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Topic option that needs an administrator, because it makes the node write to its object store.
@@ -35,7 +35,11 @@ pub fn routes() -> Api {
     let altered = About::new("Set topic options (null restores the default) or add partitions.")
         .needs(Need::Login)
         .takes::<AlterTopic>(change);
+    let option =
+        json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted."});
+    let options_about = About::new("List the options of topics. The options of the node can replace a default.");
     Api::default()
+        .get("/v1/topic-options", options, options_about.needs(Need::Login).shows(json!([option])))
         .get("/v1/topics", list, About::new("List the topics.").needs(Need::Login).gives::<Vec<TopicRow>>(json!([row])))
         .post("/v1/topics", create, made)
         .get(
@@ -57,6 +61,11 @@ pub fn routes() -> Api {
 
 async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TopicRow>> {
     Json(node.cluster.topics().into_iter().filter(|topic| caller.may(Right::Describe(&topic.name))).collect())
+}
+
+async fn options() -> Json<Vec<Value>> {
+    let all = TOPIC_CONFIGS.iter();
+    Json(all.map(|option| json!({"name": option.name, "default": option.default, "description": option.doc})).collect())
 }
 
 async fn create(
