@@ -72,6 +72,9 @@ export function process(record: Record, out: Output): void {
     out.row({ key: null, value: reused });
     reused.fill(0);
     out.value(null);
+    out.keep();
+  } else if (record.index === 3) {
+    out.json(record.json());
   } else {
     out.keep(1);
     out.value("taken back");
@@ -89,8 +92,8 @@ async fn typescript_is_built_and_says_everything_an_output_can_be() {
     std::fs::write(project.join("src/index.ts"), TYPED).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
     let component = Bytes::from(std::fs::read(&built.path).unwrap());
-    let values =
-        vec![Bytes::from_static("zero \u{e9}".as_bytes()), Bytes::from_static(b"one"), Bytes::from_static(b"two")];
+    let exact = r#"{"id":9007199254740993,"a":[-18446744073709551615,0.30000000000000004],"s":"\"9007199254740993"}"#;
+    let values = ["zero \u{e9}", "one", "two", exact].map(|value| Bytes::from_static(value.as_bytes())).into();
     let trial = Trial { component, settings: "{}".into(), values, cache: None };
     let report = test(&Runtime::real(), trial).await.unwrap();
     let written = |input, topic, value: Option<&str>| TrialRow::Written {
@@ -111,7 +114,9 @@ async fn typescript_is_built_and_says_everything_an_output_can_be() {
     let [kept, first, second, third] =
         [(0, 1, Some("zero \u{e9}")), (1, 0, Some("caf\u{e9}")), (1, 0, Some("hi")), (1, 0, None)]
             .map(|(a, b, c)| written(a, b, c));
-    assert_eq!(report.rows, [kept, routed, written(0, 2, Some("zero \u{e9}")), first, second, third, failed]);
+    let (again, last, exact) =
+        (written(0, 2, Some("zero \u{e9}")), written(1, 0, Some("one")), written(3, 0, Some(exact)));
+    assert_eq!(report.rows, [kept, routed, again, first, second, third, last, failed, exact]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,8 +156,11 @@ fn what_the_compiler_says_reaches_the_author() {
     let project = folder.path().join("broken");
     scaffold(&project, Language::Rust, "broken").unwrap();
     std::fs::write(project.join("src/lib.rs"), "fn broken( {}").unwrap();
+    // The build replaces the SDK of another version.
+    std::fs::write(project.join("sdk/Cargo.toml"), "[package]\nname = \"millstream\"\nversion = \"1.0.0\"\n").unwrap();
+    std::fs::write(project.join("sdk/src/output.rs"), "outdated").unwrap();
     let error = build(&project, &cache()).unwrap_err();
-    assert!(error.to_string().contains("src/lib.rs:1"), "{error}");
+    assert!(error.to_string().contains("src/lib.rs:1") && !error.to_string().contains("outdated"), "{error}");
 }
 
 /// Each record contains the body of `process`, so that one build runs all cases.
@@ -164,7 +172,7 @@ export async function process(record: any, out: any) {
 "#;
 
 /// Function body with the value that it writes, or with the start of its error message.
-const TRIED: [(&str, Result<&str, &str>); 15] = [
+const TRIED: [(&str, Result<&str, &str>); 26] = [
     ("return Promise.resolve(7).then((it) => out.json(it))", Ok("7")),
     ("Promise.resolve('later').then((it) => out.value(it))", Ok("later")),
     ("out.json(Math.abs(Date.now() - began) < 60000 && began > 1.7e12)", Ok("true")),
@@ -186,6 +194,17 @@ const TRIED: [(&str, Result<&str, &str>); 15] = [
         "out.value((1.5).toLocaleString('de'))",
         Err("toLocaleString can't follow a locale or options: functions have no Intl"),
     ),
+    ("globalThis.before = record; out.json(1)", Ok("1")),
+    ("out.json(record.index - before.index)", Ok("1")),
+    ("out.json({ id: 9007199254740993n, text: 'a\"b' })", Ok("{\"id\":9007199254740993,\"text\":\"a\\\"b\"}")),
+    ("out.row({ user: 'ada' })", Err("out.row got the field \"user\"; expected an object with some of topic")),
+    ("out.row('text')", Err("out.row got text; expected")),
+    ("out.row({ headers: ['name', 'value'] })", Err("a header is name; expected a pair")),
+    ("out.row({ timestamp: null })", Err("the timestamp is null; expected whole milliseconds")),
+    ("out.row({ timestamp: Date.parse('never') })", Err("the timestamp is NaN")),
+    ("out.json({}, 1)", Err("out.value and out.json take one argument")),
+    ("out.json(Promise.resolve(1))", Err("out.json got a Promise, which has no JSON form")),
+    ("out.json(new Map([[1, 2]]))", Err("out.json got a Map")),
     ("throw { code: 5 }", Err("{code: 5}")),
 ];
 

@@ -1,11 +1,13 @@
 /**
  * Input of a function: a packed batch, read in place. `wit/transform-1.0.0/transform.wit` describes the format.
  */
+import { withExactIntegers } from "./json.js";
 import { binary, decode } from "./text.js";
 
 const HEADER = 24;
 const KEYS_ASCII = 1;
 const VALUES_ASCII = 2;
+const LONG_DIGITS = 4;
 const SECTIONS = 15;
 const VERSION = 1;
 
@@ -73,17 +75,18 @@ export class Batch {
     const flags = view.getUint32(16, true);
     this.keys = new Column(bytes, view, 2, true, (flags & KEYS_ASCII) !== 0);
     this.values = new Column(bytes, view, 5, true, (flags & VALUES_ASCII) !== 0);
+    this.hasLongDigits = (flags & LONG_DIGITS) !== 0;
     this.headerEnds = section(view, 8);
     this.headerNames = new Column(bytes, view, 9, false, false);
     this.headerValues = new Column(bytes, view, 11, true, false);
   }
 }
 
-/** One record of a batch. The object is reused for the next record, so read everything before `process` returns. */
+/** One record of a batch. */
 export class Record {
-  constructor(batch) {
+  constructor(batch, index) {
     this.batch = batch;
-    this.index = 0;
+    this.index = index;
   }
 
   get offset() {
@@ -116,11 +119,13 @@ export class Record {
 
   json() {
     const text = this.text();
+    let parsed;
     try {
-      return JSON.parse(text);
+      parsed = JSON.parse(text);
     } catch (error) {
       throw new Error(`the value is not JSON: ${error.message}`);
     }
+    return this.batch.hasLongDigits ? withExactIntegers(text, parsed) : parsed;
   }
 
   headers() {

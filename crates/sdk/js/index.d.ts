@@ -3,7 +3,7 @@
 /** Text (encoded as UTF-8), bytes, or null. */
 export type Content = string | Uint8Array | null;
 
-/** One record of a batch. The object is reused for the next record, so read everything before `process` returns. */
+/** One record of a batch. A record that the function retains holds the memory of its whole batch. */
 export interface Record {
   /** Index of the record in the batch. */
   readonly index: number;
@@ -19,7 +19,7 @@ export interface Record {
   keyText(): string | null;
   /** Returns the value as text. Throws if it is null or not UTF-8. */
   text(): string;
-  /** Parses the value as JSON. Throws if it is not valid JSON. */
+  /** Parses the value as JSON. Integers beyond `Number.MAX_SAFE_INTEGER` become bigints. Throws if it is not valid JSON. */
   json(): any;
   /** Returns the headers in order. Names may be repeated. */
   headers(): [string, Uint8Array | null][];
@@ -33,16 +33,16 @@ export interface Row {
   value?: Content;
   headers?: Iterable<[string, Content]>;
   /** Timestamp in milliseconds since the Unix epoch. */
-  timestamp?: number;
+  timestamp?: number | bigint | Date;
 }
 
-/** Output of a function for one record. Without output, the record is dropped. */
+/** Output of a function for one record. Each call writes one record, in the order of the calls. Without output, the record is dropped. */
 export interface Output {
   /** Forwards the record unchanged to the output topic with this index (0 by default). */
   keep(topic?: number): void;
   /** Forwards the record with a new value to the first output topic. */
   value(value: Content): void;
-  /** Forwards the record with `value` as JSON to the first output topic. */
+  /** Forwards the record with `value` as JSON to the first output topic. A bigint becomes a JSON number. */
   json(value: unknown): void;
   /** Writes a record. Can be called several times. */
   row(row: Row): void;

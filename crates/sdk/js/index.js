@@ -13,6 +13,7 @@ import { emit } from "millstream:transform/sink@1.0.0";
 import { log as write } from "millstream:transform/logger@1.0.0";
 import { Batch, Record } from "./batch.js";
 import { shown } from "./inspect.js";
+import { withExactIntegers } from "./json.js";
 import { Output } from "./output.js";
 
 export { Batch, Record, Output };
@@ -60,7 +61,7 @@ export function component(load) {
         if (typeof module.process !== "function") {
           throw new TypeError("the function's module must export process(record, out)");
         }
-        settled(module.configure?.(JSON.parse(settings)));
+        settled(module.configure?.(withExactIntegers(settings, JSON.parse(settings))));
       } catch (error) {
         forgetJobs();
         throw words(error);
@@ -68,13 +69,11 @@ export function component(load) {
     },
     process(bytes) {
       const batch = new Batch(bytes);
-      const record = new Record(batch);
       out.clear(batch.length);
       for (let index = 0; index < batch.length; index++) {
-        record.index = index;
         out.input = index;
         try {
-          one(module, record, out);
+          one(module, new Record(batch, index), out);
         } catch (error) {
           forgetJobs();
           out.fail(words(error));

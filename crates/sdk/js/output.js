@@ -4,6 +4,10 @@
  * This is the hot path, and every operation takes QuickJS about 100 ns. A row with only a new value is therefore stored as one
  * number and one text, and all other properties only for the rows that have them.
  */
+import { Record } from "./batch.js";
+import { shown } from "./inspect.js";
+import { stringify } from "./json.js";
+import "./promise.js";
 import { latin1, utf8 } from "./text.js";
 
 const SECTIONS = 21;
@@ -33,6 +37,36 @@ function checkedTopic(topic) {
     throw new TypeError(`the topic is ${JSON.stringify(topic)}; expected the index of an output topic, starting at 0`);
   }
   return topic;
+}
+
+/** Types whose content `JSON.stringify` leaves out. */
+const WITHOUT_JSON = [Promise, Map, Set, Record];
+const ROW_FIELDS = ["topic", "key", "value", "headers", "timestamp"];
+
+/** Checks the argument of `row`. With a mistyped field, the record would get the input's content in its place. */
+function checkedRow(row) {
+  const isRow = typeof row === "object" && row !== null && !Array.isArray(row) && !ArrayBuffer.isView(row) && typeof row.then !== "function";
+  const unknown = isRow ? Object.keys(row).find((name) => !ROW_FIELDS.includes(name)) : undefined;
+  if (!isRow || unknown !== undefined) {
+    const found = isRow ? `the field "${unknown}"` : shown(row).slice(0, 100);
+    throw new TypeError(`out.row got ${found}; expected an object with some of ${ROW_FIELDS.join(", ")}. out.json(..) writes an object as the value`);
+  }
+  return row;
+}
+
+function checkedHeader(header) {
+  if (!Array.isArray(header) || header.length !== 2 || typeof header[0] !== "string") {
+    throw new TypeError(`a header is ${shown(header).slice(0, 100)}; expected a pair [name, value]`);
+  }
+  return [header[0], checked(header[1])];
+}
+
+function checkedTimestamp(timestamp) {
+  const time = timestamp instanceof Date || typeof timestamp === "bigint" ? Number(timestamp) : timestamp;
+  if (!Number.isSafeInteger(time) || time < 0) {
+    throw new TypeError(`the timestamp is ${typeof time === "string" ? JSON.stringify(time) : shown(time)}; expected whole milliseconds since 1970`);
+  }
+  return time;
 }
 
 /** Builds a column of texts and byte strings: end positions, indexes of nulls, and data as a list of byte strings. */
@@ -88,12 +122,9 @@ export class Output {
 
   /** Forwards the record unchanged to the output topic with this index. */
   keep(topic = 0) {
-    // The packed batch has one byte for the topic of a kept record. Further topics get rows.
-    if (this.kept[this.kept.length - 1] === this.input) {
-      if (this.keptTopics[this.kept.length - 1] !== topic) {
-        this.row({ topic });
-      }
-    } else if (topic !== 0 && checkedTopic(topic) > 0xff) {
+    // The packed batch keeps a record once, before its rows, and has one byte for its topic. Anything else needs a row.
+    const hasOutput = this.kept[this.kept.length - 1] === this.input || this.inputs[this.inputs.length - 1] === this.input;
+    if (hasOutput || (topic !== 0 && checkedTopic(topic) > 0xff)) {
       this.row({ topic });
     } else {
       this.routed ||= topic !== 0;
@@ -103,7 +134,10 @@ export class Output {
   }
 
   /** Forwards the record with a new value (text, bytes or null) to the first output topic. */
-  value(value) {
+  value(value, surplus) {
+    if (surplus !== undefined) {
+      throw new TypeError("out.value and out.json take one argument; out.row({ topic, key, value }) sets the topic or the key");
+    }
     if (typeof value !== "string") {
       value = checked(value);
       this.texts = false;
@@ -113,14 +147,19 @@ export class Output {
   }
 
   /** Forwards the record with `value` as JSON to the first output topic. */
-  json(value) {
-    this.value(JSON.stringify(value));
+  json(value, surplus) {
+    if (value?.constructor !== Object && WITHOUT_JSON.some((type) => value instanceof type)) {
+      throw new TypeError(`out.json got a ${value[Symbol.toStringTag] ?? "record"}, which has no JSON form; expected plain data`);
+    }
+    this.value(stringify(value), surplus);
   }
 
   /** Writes a record. Key, value, headers and timestamp are copied from the input if they are omitted. */
-  row({ topic = 0, key, value, headers, timestamp }) {
-    const own = headers === undefined ? undefined : [...headers].map(([name, content]) => [String(name), checked(content)]);
-    const row = { topic: checkedTopic(topic), key: key === undefined ? undefined : checked(key), headers: own, timestamp, inherits: 0 };
+  row(fields) {
+    const { topic = 0, key, value, headers, timestamp } = checkedRow(fields);
+    const own = headers === undefined ? undefined : [...headers].map(checkedHeader);
+    const time = timestamp === undefined ? undefined : checkedTimestamp(timestamp);
+    const row = { topic: checkedTopic(topic), key: key === undefined ? undefined : checked(key), headers: own, timestamp: time, inherits: 0 };
     row.inherits |= key === undefined ? KEY : 0;
     row.inherits |= value === undefined ? VALUE : 0;
     row.inherits |= own === undefined ? HEADERS : 0;

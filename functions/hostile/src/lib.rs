@@ -5,8 +5,8 @@
 
 use millstream::{log, Batch, Level, Output, Record, Transform};
 
-/// The guest with the requested misbehaviour.
-struct Hostile(String);
+/// The guest with the requested misbehaviour and its whole settings.
+struct Hostile(String, String);
 
 impl Transform for Hostile {
     fn configure(settings: &str) -> Result<Self, String> {
@@ -15,7 +15,7 @@ impl Transform for Hostile {
             "configure-refuse" => Err("I do not like these settings".into()),
             "configure-trap" => panic!("no configuration today"),
             "configure-loop" => forever(),
-            _ => Ok(Self(deed.to_owned())),
+            _ => Ok(Self(deed.to_owned(), settings.to_owned())),
         }
     }
 
@@ -30,6 +30,18 @@ impl Transform for Hostile {
             "trap" => panic!("on purpose"),
             "trap-on-seven" if batch.iter().any(|record| record.value() == Some(b"seven")) => panic!("seven"),
             "eat" => eat(),
+            "try-eat" => {
+                let mut room = Vec::<u8>::new();
+                let _ = room.try_reserve(1 << 30);
+                std::hint::black_box(room);
+            }
+            "no-begin" => return batch.iter().try_for_each(|record| self.process(&record, out)),
+            "quote" => {
+                log(Level::Info, &self.1);
+                out.begin(0);
+                out.fail(&self.1);
+                return Ok(());
+            }
             "leak" => std::mem::forget(std::hint::black_box(vec![1u8; 4 << 20])),
             "recurse" => {
                 std::hint::black_box(recurse(std::hint::black_box(1)));
@@ -134,6 +146,17 @@ fn wasi(word: &str) {
         }
         "sleep" => std::thread::sleep(std::time::Duration::from_secs(3600)),
         "files" => println!("{:?} {:?}", std::fs::read_dir("/").is_err(), std::env::vars().count()),
+        "hoard" => {
+            #[link(wasm_import_module = "wasi:cli/stdout@0.2.0")]
+            extern "C" {
+                #[link_name = "get-stdout"]
+                fn get_stdout() -> u32;
+            }
+            for _ in 0..2_000 {
+                // SAFETY: the import has no arguments and returns a handle.
+                unsafe { get_stdout() };
+            }
+        }
         "exit" => std::process::exit(3),
         #[cfg(feature = "sockets")]
         "connect" => println!("{:?}", std::net::TcpStream::connect("127.0.0.1:9092")),

@@ -34,6 +34,7 @@ const JAVASCRIPT_SDK: &[(&str, &str)] = sdk![
     "js/console.js",
     "js/globals.js",
     "js/inspect.js",
+    "js/json.js",
     "js/output.js",
     "js/promise.js",
     "js/text.js",
@@ -75,14 +76,30 @@ pub fn scaffold(folder: &Path, language: Language, name: &str) -> Result<(), Err
 }
 
 fn rust(folder: &Path, name: &str) -> Result<(), Error> {
+    write_rust_sdk(folder)?;
+    write(folder, "Cargo.toml", include_str!("templates/Cargo.toml.template").replace("NAME", name).as_bytes())?;
+    write(folder, "src/lib.rs", include_str!("templates/lib.rs.template").as_bytes())
+}
+
+fn write_rust_sdk(folder: &Path) -> Result<(), Error> {
     for (path, content) in RUST_SDK {
         // In the project, the SDK is a member of the workspace rather than a workspace of its own.
         let content = if path.ends_with(".toml") { without_workspace(content) } else { (*content).to_owned() };
         write(folder, &path.replacen("rust/", "sdk/", 1), content.as_bytes())?;
     }
-    write(folder, "sdk/src/transform-1.0.0.world", RUST_WORLD)?;
-    write(folder, "Cargo.toml", include_str!("templates/Cargo.toml.template").replace("NAME", name).as_bytes())?;
-    write(folder, "src/lib.rs", include_str!("templates/lib.rs.template").as_bytes())
+    write(folder, "sdk/src/transform-1.0.0.world", RUST_WORLD)
+}
+
+/// Updates the SDK copy of a Rust project that another version created. Projects without a copy are unchanged.
+///
+/// # Errors
+/// A file cannot be written.
+pub(super) fn renew_rust_sdk(folder: &Path) -> Result<(), Error> {
+    let manifest = std::fs::read_to_string(folder.join("sdk/Cargo.toml")).unwrap_or_default();
+    let is_ours = manifest.lines().any(|line| line == "name = \"millstream\"");
+    let is_current =
+        RUST_SDK.iter().any(|(path, content)| *path == "rust/Cargo.toml" && without_workspace(content) == manifest);
+    if is_ours && !is_current { write_rust_sdk(folder) } else { Ok(()) }
 }
 
 /// Returns the manifest without its `[workspace]` table and the comment above it.

@@ -161,6 +161,7 @@ impl<T: Transform> Slot<T> {
         Answer::leak(Batch::unpack(&packed).and_then(|batch| {
             out.clear(batch.len());
             transform.process_batch(&batch, out)?;
+            out.check_begun()?;
             emit(out.pack());
             Ok(())
         }))

@@ -26,14 +26,6 @@ impl Column {
         self.nulls.truncate(len);
     }
 
-    /// Completes the value whose bytes were just written to `data`.
-    fn end(&mut self, null: bool) {
-        self.any = true;
-        self.any_null |= null;
-        self.nulls.push(u8::from(null));
-        self.ends.push(self.data.len() as u32);
-    }
-
     /// Adds a row without its own value in this column.
     fn skip(&mut self) {
         self.nulls.push(0);
@@ -42,7 +34,10 @@ impl Column {
 
     fn push(&mut self, value: Option<&[u8]>) {
         self.data.extend_from_slice(value.unwrap_or_default());
-        self.end(value.is_none());
+        self.any = true;
+        self.any_null |= value.is_none();
+        self.nulls.push(u8::from(value.is_none()));
+        self.ends.push(self.data.len() as u32);
     }
 
     fn null_bitmap(&self) -> Vec<u8> {
@@ -53,11 +48,12 @@ impl Column {
     }
 }
 
-/// Results of the records in a batch.
+/// Results of the records in a batch. Each call writes one record, in the order of the calls.
 #[derive(Default)]
 pub struct Output {
     records: usize,
     input: usize,
+    has_begun: bool,
     input_rows: usize,
     input_headers: usize,
     keep: Vec<u8>,
@@ -79,6 +75,7 @@ pub struct Output {
     header_ends: Vec<u32>,
     header_names: Column,
     header_values: Column,
+    scratch: Vec<u8>,
     packed: Vec<u8>,
 }
 
@@ -112,12 +109,14 @@ impl Output {
             column.clear();
         }
         self.begin(0);
+        self.has_begun = false;
     }
 
     /// Selects the record at `input` for the following calls. The index must not decrease. Only needed in
     /// [`crate::Transform::process_batch`].
     pub fn begin(&mut self, input: usize) {
         self.input = input;
+        self.has_begun = true;
         self.input_rows = self.row_inputs.len();
         self.input_headers = self.header_names.ends.len();
     }
@@ -130,8 +129,8 @@ impl Output {
     /// Forwards the record unchanged to the output topic with this index, starting at 0.
     pub fn keep_to(&mut self, topic: u8) {
         let bit = 1 << (self.input % 8);
-        if self.keep[self.input / 8] & bit != 0 && self.keep_topics[self.input] != topic {
-            // The packed batch has one topic for a kept record. Further topics get rows.
+        if self.keep[self.input / 8] & bit != 0 || self.row_inputs.last() == Some(&(self.input as u32)) {
+            // The packed batch keeps a record once, before its rows. Anything else needs a row.
             self.row().topic(u16::from(topic)).send();
             return;
         }
@@ -143,17 +142,18 @@ impl Output {
 
     /// Forwards the record with a new value to the first output topic.
     pub fn value(&mut self, value: impl AsRef<[u8]>) {
-        let value = value.as_ref();
-        self.value_with(|data| data.extend_from_slice(value));
-    }
-
-    /// Like [`Self::value`], but without a copy: `write` appends the value to a buffer that already contains previous
-    /// values.
-    pub fn value_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        write(&mut self.values.data);
-        self.values.end(false);
+        self.values.push(Some(value.as_ref()));
         self.keys.skip();
         self.finish_row(0, inherits::DEFAULT, 0);
+    }
+
+    /// Like [`Self::value`], but without an allocation: `write` gets an empty buffer for the value.
+    pub fn value_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let mut value = std::mem::take(&mut self.scratch);
+        value.clear();
+        write(&mut value);
+        self.value(&value);
+        self.scratch = value;
     }
 
     /// Starts a new record. Its key, value, headers and timestamp are those of the input until they are set.
@@ -176,6 +176,14 @@ impl Output {
         self.failed[self.input / 8] |= bit;
         self.messages.extend_from_slice(message.as_bytes());
         self.message_ends.push(self.messages.len() as u32);
+    }
+
+    /// Refuses output without any [`Self::begin`]. All of it would belong to the first record and get its key.
+    pub(crate) fn check_begun(&self) -> Result<(), String> {
+        if self.has_begun || (!self.any_kept && self.row_inputs.is_empty() && self.message_ends.is_empty()) {
+            return Ok(());
+        }
+        Err("process_batch wrote output for no record: call out.begin(record.index()) before the output of each".into())
     }
 
     fn take_back_rows(&mut self) {

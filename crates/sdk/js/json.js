@@ -1,0 +1,42 @@
+/**
+ * JSON with exact integers. A JavaScript number has 53 bits, so `JSON.parse` rounds 64-bit ids and times in nanoseconds. Here they
+ * are bigints.
+ */
+
+const LONG_DIGITS = /\d{16}/;
+/** A string, or a number with its fraction and exponent. Strings are matched so that their digits are skipped. */
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+const INTEGER = /^-?\d+$/;
+
+/** Returns a prefix for strings that stand for integers. It is random, so that no other string has it. */
+function marker() {
+  return `bigint${Math.random()}${Math.random()}:`;
+}
+
+/** Parses valid JSON again, with bigints for the integers that a number cannot hold. `parsed` is the result of `JSON.parse(text)`. */
+export function withExactIntegers(text, parsed) {
+  if (!LONG_DIGITS.test(text)) {
+    return parsed;
+  }
+  let mark;
+  const isRounded = (token) => token.length > 15 && INTEGER.test(token) && !Number.isSafeInteger(Number(token));
+  const marked = text.replace(TOKEN, (token) => (isRounded(token) ? `"${(mark ??= marker())}${token}"` : token));
+  if (mark === undefined) {
+    return parsed;
+  }
+  return JSON.parse(marked, (_, value) => (typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value));
+}
+
+/** Like `JSON.stringify`, but a bigint becomes a JSON number. */
+export function stringify(value) {
+  try {
+    return JSON.stringify(value);
+  } catch (error) {
+    if (!(error instanceof TypeError)) {
+      throw error;
+    }
+    const mark = marker();
+    const [first, ...rest] = JSON.stringify(value, (_, item) => (typeof item === "bigint" ? `${mark}${item}` : item)).split(`"${mark}`);
+    return first + rest.map((part) => part.replace('"', "")).join("");
+  }
+}
