@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use wasmtime::component::{Component, InstancePre};
 
 /// SHA-256 of a component's bytes, which identifies the component.
@@ -53,6 +54,9 @@ pub struct Compiled {
     pub(crate) wasi: bool,
     pub(crate) pre: InstancePre<Host>,
     pub(crate) engine: Arc<Shared>,
+    /// Limits the concurrent batches of the instances, which belong to one deployment. The compute threads take turns
+    /// between calls, so without it a function's share of the CPU would grow with its number of partitions.
+    pub(crate) calls: Arc<Semaphore>,
 }
 
 impl Compiled {
@@ -67,7 +71,8 @@ impl Compiled {
             import: format!("{error:#}"),
             allowed: "the interfaces of wit/transform-1.0.0 with exactly their types",
         })?;
-        Ok(Self { hash, from_cache, wasi, pre, engine })
+        let calls = Arc::new(Semaphore::new(engine.limits.calls_max));
+        Ok(Self { hash, from_cache, wasi, pre, engine, calls })
     }
 
     #[must_use]

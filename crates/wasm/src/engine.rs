@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     cache: Option<Cache>,
     /// Allows one compilation at a time. Each uses all cores, and a second one for the same component finds the result
     /// in the cache.
-    compiling: tokio::sync::Mutex<()>,
+    compiling: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Engine {
@@ -49,7 +49,7 @@ impl Engine {
             ticker,
             pool: Pool::new(limits.memory_bytes_total),
             cache,
-            compiling: tokio::sync::Mutex::default(),
+            compiling: Arc::default(),
         })))
     }
 
@@ -58,7 +58,7 @@ impl Engine {
         self.0.limits
     }
 
-    /// Validates and compiles a component on the compute threads, or loads its code from the cache. This takes seconds
+    /// Validates and compiles a component, or loads its code from the cache. This takes seconds
     /// for large components, so never call it while handling a request.
     ///
     /// # Errors
@@ -69,13 +69,22 @@ impl Engine {
             return Err(Error::TooLarge { bytes, max });
         }
         let hash = ComponentHash::of(&component);
-        let _alone = self.0.compiling.lock().await;
+        // A function that starts must not wait for the compilation of another one.
         if let Some(compiled) = self.cached(hash).await {
             return Ok(compiled);
         }
-        let shared = self.0.clone();
-        let (compiled, code) =
-            self.0.runtime.compute.run(async move { compile(shared, hash, &component) }).await.map_err(lost)??;
+        let alone = Arc::new(self.0.compiling.clone().lock_owned().await);
+        if let Some(compiled) = self.cached(hash).await {
+            return Ok(compiled);
+        }
+        // A compilation neither yields nor ends when its caller leaves. So it gets its own thread, and holds the lock too.
+        let (shared, held) = (self.0.clone(), alone.clone());
+        let job = async move {
+            let _alone = held;
+            compile(shared, hash, &component)
+        };
+        let thread = self.0.runtime.compute.dedicated("compile", 1, || {});
+        let (compiled, code) = thread.run(job).await.map_err(lost)??;
         if let Some(cache) = &self.0.cache {
             cache.store(&hash, &code).await;
         }
@@ -147,4 +156,21 @@ fn config(pool: Option<&EngineLimits>) -> Config {
         config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
     }
     config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn cached_code_does_not_wait_for_a_compilation() {
+        let folder = tempfile::tempdir().unwrap();
+        let limits = EngineLimits { instances_max: 1, ..EngineLimits::default() };
+        let engine = Engine::new(&Runtime::real(), limits, Some(folder.path().into())).unwrap();
+        let component = Bytes::from_static(include_bytes!("../../../functions/hostile/hostile.wasm"));
+        engine.compile(component.clone()).await.unwrap();
+        let _other = engine.0.compiling.lock().await;
+        let again = tokio::time::timeout(std::time::Duration::from_secs(60), engine.compile(component)).await;
+        assert!(again.unwrap().unwrap().from_cache());
+    }
 }

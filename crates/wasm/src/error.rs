@@ -152,6 +152,12 @@ impl Error {
             | Self::Export { .. }
             | Self::MemoryAsked { .. }
             | Self::Settings { .. } => ErrorKind::Invalid,
+            // No record is to blame, so the error policy must not skip any.
+            Self::Trap { call, .. } | Self::Cpu { call, .. } | Self::Wall { call, .. } | Self::Memory { call, .. }
+                if matches!(call.as_bytes(), b"configure") =>
+            {
+                ErrorKind::Invalid
+            }
             Self::Batch { .. }
             | Self::Trap { .. }
             | Self::Cpu { .. }

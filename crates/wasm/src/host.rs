@@ -32,6 +32,9 @@ pub enum Ended {
     /// The call exceeded its CPU limit.
     #[error("out of CPU time")]
     Cpu,
+    /// The guest asked for this much memory, which exceeds its limit.
+    #[error("it needs {0} bytes of memory")]
+    Memory(usize),
     /// The guest emitted more than this number of bytes.
     #[error("it emitted more than {0} bytes for one batch")]
     Emitted(usize),
@@ -42,6 +45,8 @@ pub enum Ended {
 
 /// Maximum number of `emit` calls per batch.
 const EMITS_MAX: usize = 1024;
+/// Maximum number of open WASI streams and pollables. They use the host's memory, which the guest's limit does not count.
+const RESOURCES_MAX: usize = 1024;
 
 impl Host {
     /// Creates the state of a new instance.
@@ -55,7 +60,9 @@ impl Host {
             .build();
         // An output batch has a section table, bitmaps and end positions besides its records.
         let output_bytes = limits.output_bytes.saturating_add(limits.output_records.saturating_mul(32));
-        let memory = Memory { limit: limits.memory_bytes, used: 0, denied: None, lease };
+        let mut resources = ResourceTable::new();
+        resources.set_max_capacity(RESOURCES_MAX);
+        let memory = Memory { limit: limits.memory_bytes, used: 0, lease };
         Self {
             emitted: Vec::new(),
             emitted_bytes: 0,
@@ -64,7 +71,7 @@ impl Host {
             meter,
             lines,
             wasi,
-            resources: ResourceTable::new(),
+            resources,
         }
     }
 
@@ -72,7 +79,6 @@ impl Host {
     pub fn begin(&mut self) {
         self.emitted.clear();
         self.emitted_bytes = 0;
-        self.memory.denied = None;
         self.lines.take_error();
     }
 
@@ -95,19 +101,17 @@ impl WasiView for Host {
 pub struct Memory {
     limit: usize,
     pub used: usize,
-    /// Size of the last request that exceeded the limit in this call.
-    pub denied: Option<usize>,
     pub lease: Lease,
 }
 
 impl ResourceLimiter for Memory {
     fn memory_growing(&mut self, current: usize, desired: usize, _maximum: Option<usize>) -> wasmtime::Result<bool> {
+        // A shortage ends the call. If the guest saw a failed allocation instead, it would fail or drop the current record, even if
+        // only the size of the batch is to blame.
         let wanted = self.used.saturating_add(desired.saturating_sub(current));
         if wanted > self.limit {
-            self.denied = Some(wanted);
-            return Ok(false);
+            return Err(Ended::Memory(wanted).into());
         }
-        // A pool shortage ends the call. If the guest saw a failed allocation instead, it would report the current record as failed.
         self.lease.grow(wanted - self.used)?;
         self.used = wanted;
         Ok(true)

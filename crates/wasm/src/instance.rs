@@ -4,7 +4,7 @@ use crate::cpu::{Meter, Metered};
 use crate::host::{Ended, Host};
 use crate::imports::TRANSFORM;
 use crate::limits::{HOSTCALL_BYTES, Limits};
-use crate::lines::{Lines, LogSink};
+use crate::lines::{Lines, LogLevel, LogSink};
 use crate::packed::{Assembler, OUTPUTS_MAX, pack};
 use crate::pool::Shortage;
 use crate::{Compiled, Error};
@@ -101,6 +101,8 @@ impl Instance {
     /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the instance was discarded
     /// unless `process` returned the error normally.
     pub async fn process(&mut self, records: &Columns) -> Result<Outcome, Error> {
+        // The semaphore is never closed.
+        let _turn = self.compiled.calls.clone().acquire_owned().await;
         let function = || self.config.function.clone();
         let mut packed = Vec::new();
         if !pack(records, &mut packed) {
@@ -138,7 +140,9 @@ impl Instance {
 
     /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a new instance.
     pub fn release_if_evicted(&mut self) {
-        self.live.take_if(|live| live.store.data().memory.lease.is_evicted());
+        if self.live.take_if(|live| live.store.data().memory.lease.is_evicted()).is_some() {
+            warn_of_replacement(&self.lines, "the node needs its memory for other instances (function.memory.bytes)");
+        }
     }
 
     /// Returns the number of instantiations. Each one after the first follows a trap or excessive memory use.
@@ -195,7 +199,7 @@ impl Start {
             Ok(Ok((Ok(()), process))) => Ok(Live { store, process }),
             Ok(Ok((Err(message), _))) => Err(Error::Settings { function: config.function.clone(), message }),
             Ok(Err(Failed::Export(reason))) => Err(Error::Export { expected: TRANSFORM, reason }),
-            Ok(Err(Failed::Guest(error))) => Err(blame(&config, &mut store, "configure", &error)),
+            Ok(Err(Failed::Guest(error))) => Err(blame(&config, &store, "configure", &error)),
             Err(Waited) => {
                 Err(Error::Wall { function: config.function.clone(), call: "configure", limit: config.limits.wall })
             }
@@ -263,14 +267,22 @@ impl Call {
         let (keep, emitted) = match answer {
             Ok(Ok((Ok(()),))) => (true, Ok(std::mem::take(&mut store.data_mut().emitted))),
             Ok(Ok((Err(message),))) => (true, Err(Error::Batch { function: function(), records, message })),
-            Ok(Err(error)) => (false, Err(blame(&config, &mut store, "process", &error))),
+            Ok(Err(error)) => (false, Err(blame(&config, &store, "process", &error))),
             Err(Waited) => {
                 (false, Err(Error::Wall { function: function(), call: "process", limit: config.limits.wall }))
             }
         };
         let outgrown = store.data().memory.used > config.limits.memory_mark();
+        if keep && outgrown {
+            warn_of_replacement(&store.data().lines, "it uses more than three quarters of its limit memory_bytes");
+        }
         Done { live: (keep && !outgrown).then_some(Live { store, process }), cpu: meter.used(), emitted }
     }
+}
+
+/// Tells the author of a function that counts or removes duplicates in its variables that they are gone.
+fn warn_of_replacement(lines: &Lines, reason: &str) {
+    lines.write(LogLevel::Warn, &format!("the instance is replaced and loses its variables, because {reason}"));
 }
 
 fn metered<F: Future>(meter: &Arc<Meter>, call: F) -> Metered<F> {
@@ -299,7 +311,7 @@ async fn bounded<F: Future>(
 
 /// Converts the reason for the end of a call into an error: an exceeded limit, or a trap with the last error that the
 /// guest logged.
-fn blame(config: &InstanceConfig, store: &mut Store<Host>, call: &'static str, error: &wasmtime::Error) -> Error {
+fn blame(config: &InstanceConfig, store: &Store<Host>, call: &'static str, error: &wasmtime::Error) -> Error {
     let function = config.function.clone();
     if let Some(shortage) = error.downcast_ref::<Shortage>() {
         return Error::Crowded { function, reason: shortage.to_string() };
@@ -311,7 +323,7 @@ fn blame(config: &InstanceConfig, store: &mut Store<Host>, call: &'static str, e
     if matches!(error.downcast_ref::<Ended>(), Some(Ended::Cpu)) {
         return Error::Cpu { function, call, limit: config.limits.cpu };
     }
-    if let Some(wanted) = store.data_mut().memory.denied.take() {
+    if let Some(&Ended::Memory(wanted)) = error.downcast_ref::<Ended>() {
         return Error::Memory { function, call, wanted, limit: config.limits.memory_bytes };
     }
     let cause = match (error.downcast_ref::<Ended>(), error.downcast_ref::<Trap>()) {

@@ -14,6 +14,8 @@ pub struct EngineLimits {
     pub memory_bytes_max: usize,
     /// Maximum linear memory of all instances together.
     pub memory_bytes_total: usize,
+    /// Maximum number of batches that one function processes at a time.
+    pub calls_max: usize,
     /// Number of compiled components in the disk cache.
     pub cached_components_max: usize,
 }
@@ -25,6 +27,7 @@ impl Default for EngineLimits {
             instances_max: 256,
             memory_bytes_max: 1 << 30,
             memory_bytes_total: 2 << 30,
+            calls_max: std::thread::available_parallelism().map_or(1, usize::from),
             cached_components_max: 64,
         }
     }

@@ -21,6 +21,10 @@ const INPUT_HEADER: usize = 24;
 const KEYS_ASCII: u32 = 1;
 /// Flag: all values are ASCII.
 const VALUES_ASCII: u32 = 2;
+/// Flag: a value has `DIGITS_ROUNDED` digits in a row, so a guest whose numbers are doubles must parse it with care.
+const LONG_DIGITS: u32 = 4;
+/// Digits of the smallest integer that a double cannot hold.
+const DIGITS_ROUNDED: usize = 16;
 /// Number of sections in an input batch. The last one is reserved for keyed state.
 const INPUT_SECTIONS: usize = 15;
 /// Size of the output header before the section table.

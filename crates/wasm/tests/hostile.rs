@@ -48,8 +48,36 @@ async fn an_endless_loop_ends_at_its_cpu_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_that_eats_memory_is_told_its_limit() {
-    let error = deed("eat").await;
-    assert!(matches!(&error, Error::Memory { limit, .. } if *limit == 16 << 20), "{error}");
+    // A guest that ignored the failed allocation would drop records that fit into a smaller batch.
+    for word in ["eat", "try-eat"] {
+        let error = deed(word).await;
+        assert!(matches!(&error, Error::Memory { limit, .. } if *limit == 16 << 20), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn output_for_no_record_is_refused() {
+    let error = deed("no-begin").await;
+    assert!(error.to_string().contains("call out.begin("), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_processes_a_limited_number_of_batches_at_a_time() {
+    let limits = millstream_wasm::EngineLimits { instances_max: 4, calls_max: 1, ..Default::default() };
+    let engine = Engine::new(&millstream_runtime::Runtime::real(), limits, None).unwrap();
+    let (busy, other) = (hostile(&engine).await, hostile(&engine).await);
+    let (mut first, mut second) = (instance(&busy, "\"keep\""), instance(&busy, "\"keep\""));
+    let input = records(&["a"]);
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let mut running = Box::pin(first.process(&input));
+    // A call that is done at the first poll has released its turn.
+    if running.as_mut().poll(&mut context).is_pending() {
+        assert!(std::pin::pin!(second.process(&input)).poll(&mut context).is_pending());
+        assert_eq!(second.started(), 0);
+    }
+    instance(&other, "\"keep\"").process(&input).await.unwrap();
+    drop(running);
+    second.process(&input).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,16 +132,13 @@ async fn an_instance_works_again_after_a_trap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_that_leaks_is_replaced_before_its_limit() {
     let engine = engine();
-    let mut instance = instance_with(
-        &hostile(&engine).await,
-        "\"leak\"",
-        Limits { memory_bytes: 32 << 20, ..Limits::default() },
-        Arc::new(RecordedLogs::default()),
-    );
+    let (limits, log) = (Limits { memory_bytes: 32 << 20, ..Limits::default() }, Arc::new(RecordedLogs::default()));
+    let mut instance = instance_with(&hostile(&engine).await, "\"leak\"", limits, log.clone());
     for _ in 0..20 {
         instance.process(&records(&["a"])).await.unwrap();
     }
     assert!((2..=10).contains(&instance.started()), "{}", instance.started());
+    assert!(log.lines()[0].1.contains("loses its variables"), "{:?}", log.lines());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,6 +155,8 @@ async fn refused_settings_are_a_caller_error() {
         .await
         .unwrap_err();
     assert!(matches!(&looped, Error::Cpu { call: "configure", .. }), "{looped}");
+    // With the kind `Guest`, the error policy would skip every record.
+    assert_eq!((trapped.kind(), looped.kind()), (ErrorKind::Invalid, ErrorKind::Invalid));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,6 +251,8 @@ async fn a_standard_library_sees_an_empty_sandbox() {
     assert!(lines.contains(&(LogLevel::Info, "true 0".into())), "{lines:?}");
     let exit = instance(&compiled, "\"exit\"").process(&records(&["a"])).await.unwrap_err();
     assert_eq!(exit.kind(), ErrorKind::Guest, "{exit}");
+    let hoarded = instance(&compiled, "\"hoard\"").process(&records(&["a"])).await.unwrap_err();
+    assert!(matches!(&hoarded, Error::Trap { .. }), "{hoarded}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

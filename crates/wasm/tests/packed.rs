@@ -132,6 +132,39 @@ fn a_record_that_is_kept_for_two_topics_goes_to_both() {
     assert_eq!(packed(|out| out.keep_to(1)), packed(|out| out.row().topic(1).send()));
 }
 
+#[test]
+fn each_call_writes_one_record_in_the_order_of_the_calls() {
+    let mut out = Guest::new();
+    out.clear(2);
+    out.begin(0);
+    out.row().value(None).send();
+    out.keep();
+    out.begin(1);
+    out.keep();
+    out.keep();
+    out.value_with(|value| {
+        value.clear();
+        value.extend_from_slice(b"new");
+    });
+    out.value_with(|value| *value = b"longer".to_vec());
+    let mut input = Columns::default();
+    [b"a", b"b"].into_iter().for_each(|value| input.push(0, None, Some(value), []));
+    let outcome = assembler(&input).assemble(&[out.pack().to_vec()]).unwrap();
+    let values: Vec<_> = outcome.outputs[0].records.values.iter().collect();
+    let expected = [None, Some("a"), Some("b"), Some("b"), Some("new"), Some("longer")];
+    assert_eq!(values, expected.map(|value| value.map(str::as_bytes)));
+}
+
+#[test]
+fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
+    for (at, digits) in (0..40).flat_map(|at| [(at, 15), (at, 16)]) {
+        let (mut input, mut packed) = (Columns::default(), Vec::new());
+        input.push(0, None, Some(format!("{}{}", "x".repeat(at), "7".repeat(digits)).as_bytes()), []);
+        assert!(pack(&input, &mut packed));
+        assert_eq!(packed[16] & 4 != 0, digits == 16, "{digits} digits at {at}");
+    }
+}
+
 /// Computes the expected result without the packed format.
 fn expected(records: &[Plain], deeds: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
     let mut outputs: Vec<Output> = (0..3).map(|topic| Output { topic, ..Output::default() }).collect();

@@ -1,6 +1,6 @@
 //! Converts records to a packed input batch.
 
-use super::{INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, VALUES_ASCII, VERSION};
+use super::{DIGITS_ROUNDED, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS, VALUES_ASCII, VERSION};
 use millstream_record::{BinaryColumn, Columns};
 
 /// Packs records into `to` and replaces its content. Copies each column once, and allocates nothing if `to` is large
@@ -20,7 +20,8 @@ pub fn pack(records: &Columns, to: &mut Vec<u8>) -> bool {
     }
     let keys = if records.keys.data().is_ascii() { KEYS_ASCII } else { 0 };
     let values = if records.values.data().is_ascii() { VALUES_ASCII } else { 0 };
-    to.extend_from_slice(&(keys | values).to_le_bytes());
+    let digits = if has_long_digits(records.values.data()) { LONG_DIGITS } else { 0 };
+    to.extend_from_slice(&(keys | values | digits).to_le_bytes());
     to.resize(INPUT_HEADER + INPUT_SECTIONS * 8, 0);
     let mut packer = Packer { to, section: 0 };
     packer.longs(&records.offsets);
@@ -33,6 +34,16 @@ pub fn pack(records: &Columns, to: &mut Vec<u8>) -> bool {
     packer.column(records.headers.values());
     packer.bytes(&[]);
     u32::try_from(packer.to.len()).is_ok()
+}
+
+/// Returns whether `bytes` has `DIGITS_ROUNDED` digits in a row. Such a run covers one of the positions that are
+/// checked, so most bytes are never read.
+fn has_long_digits(bytes: &[u8]) -> bool {
+    (0..bytes.len()).step_by(DIGITS_ROUNDED).filter(|at| bytes[*at].is_ascii_digit()).any(|at| {
+        let before = bytes[..at].iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        let after = bytes[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        before + after >= DIGITS_ROUNDED
+    })
 }
 
 struct Packer<'a> {
