@@ -1,12 +1,13 @@
 //! Functions as a kind of task deployment.
 
 use crate::components::ComponentStore;
+use crate::logs::Masked;
 use crate::operator::FunctionOperator;
 use crate::{Error, FunctionSpec, LogLine, Logs};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_schema::{Schema, SchemaLookup, Validator, value_subject};
-use millstream_task::{Deployment, DeploymentKind, Kind, Operator, Plan, Topics};
+use millstream_task::{Deployment, DeploymentKind, Kind, Operator, Plan, Topics, secret};
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use millstream_wasm::{Compiled, Engine, InstanceConfig};
@@ -118,7 +119,7 @@ fn config(spec: &FunctionSpec, function: &str, log: Arc<dyn millstream_wasm::Log
         settings: spec.settings.to_string(),
         outputs: spec.outputs.len(),
         limits: spec.limits(),
-        log,
+        log: Arc::new(Masked { sink: log, secrets: secret::written_in(&spec.settings) }),
     }
 }
 
@@ -150,7 +151,8 @@ fn operator(
     let topic = named.unwrap_or_else(|| partition.topic.to_string());
     let validator = validator(ports, spec, function, &topic)?;
     let log = ports.logs.sink(function, &topic, partition.partition);
-    Ok(FunctionOperator::new(function, compiled.instance(config(spec, function, log))?, validator, &ports.metrics))
+    let guest = (compiled.instance(config(spec, function, log))?, secret::written_in(&spec.settings));
+    Ok(FunctionOperator::new(function, guest, validator, &ports.metrics))
 }
 
 #[async_trait]
@@ -160,7 +162,9 @@ impl Kind for Functions {
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
-        Ok(self.check(deployment).await?)
+        let secrets = secret::written_in(&deployment.spec["settings"]);
+        let masked = |error: Error| millstream_task::Error::new(error.kind(), secrets.hide_in(&error.to_string()));
+        self.check(deployment).await.map_err(masked)
     }
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {

@@ -1,6 +1,7 @@
 //! Last log lines of each function, in bounded memory.
 
 use millstream_runtime::Clock;
+use millstream_task::secret::Secrets;
 use millstream_types::{PartitionIndex, TimestampMs};
 use millstream_wasm::{LogLevel, LogSink};
 use parking_lot::Mutex;
@@ -74,6 +75,18 @@ impl Logs {
             let Some(oldest) = ring.lines.pop_front() else { break };
             ring.bytes -= oldest.message.len();
         }
+    }
+}
+
+/// Log sink that masks the secrets of a function's settings.
+pub(crate) struct Masked {
+    pub sink: Arc<dyn LogSink>,
+    pub secrets: Secrets,
+}
+
+impl LogSink for Masked {
+    fn line(&self, level: LogLevel, message: &str) {
+        self.sink.line(level, &self.secrets.hide_in(message));
     }
 }
 

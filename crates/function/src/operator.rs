@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_schema::Validator;
+use millstream_task::secret::Secrets;
 use millstream_task::{Failure, Operator, OperatorError, Outcome};
 use millstream_telemetry::{Counter, Gauge, Metrics, catalogue};
 use millstream_wasm::Instance;
@@ -10,6 +11,8 @@ use millstream_wasm::Instance;
 /// Operator of one partition.
 pub struct FunctionOperator {
     instance: Instance,
+    /// Secrets of the settings, which the guest may quote in its errors.
+    secrets: Secrets,
     validator: Option<Validator>,
     gauges: Gauges,
 }
@@ -45,20 +48,28 @@ impl Drop for Gauges {
 
 impl FunctionOperator {
     /// Creates an operator for an instance. With a validator, invalid values fail before they reach the guest.
-    pub fn new(function: &str, instance: Instance, validator: Option<Validator>, metrics: &Metrics) -> Self {
+    pub fn new(
+        function: &str,
+        (instance, secrets): (Instance, Secrets),
+        validator: Option<Validator>,
+        metrics: &Metrics,
+    ) -> Self {
         let gauges = Gauges {
             cpu_ms: metrics.counter(&catalogue::GUEST_CPU, &[function]),
             counted_ms: 0,
             memory: metrics.gauge(&catalogue::GUEST_MEMORY, &[function]),
             shown: 0,
         };
-        Self { instance, validator, gauges }
+        Self { instance, secrets, validator, gauges }
     }
 
     async fn run(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let processed = self.instance.process(input).await;
         self.gauges.show(&self.instance);
-        processed.map_err(|error| OperatorError::new(error.kind(), error.to_string()))
+        let mut outcome =
+            processed.map_err(|error| OperatorError::new(error.kind(), self.secrets.hide_in(&error.to_string())))?;
+        outcome.failures.iter_mut().for_each(|failure| failure.message = self.secrets.hide_in(&failure.message));
+        Ok(outcome)
     }
 }
 

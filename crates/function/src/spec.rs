@@ -1,7 +1,7 @@
 //! Spec of a function deployment, stored as JSON in the metadata log.
 
 use crate::Error;
-use millstream_task::{Deployment, ErrorPolicy, Guarantee, StartAt};
+use millstream_task::{Deployment, ErrorPolicy, Guarantee, StartAt, secret};
 use millstream_wasm::{ComponentHash, EngineLimits, Limits};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -111,6 +111,10 @@ impl FunctionSpec {
         }
         if !self.settings.is_object() {
             return Err(field("settings", self.settings.to_string(), "a JSON object"));
+        }
+        if secret::is_named_in(&self.settings.to_string()) {
+            let expected = "the value itself: a function cannot read the node's environment, and would get this text";
+            return Err(field("settings", "a reference to a variable (${env:...})".into(), expected));
         }
         self.check_topics(function)?;
         let LimitsSpec { memory_bytes, cpu_ms, batch_bytes } = self.limits;

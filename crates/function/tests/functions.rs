@@ -213,6 +213,25 @@ async fn values_that_do_not_fit_their_schema_never_reach_the_guest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn secrets_of_the_settings_reach_neither_the_log_nor_dead_letters() {
+    let node = Node::start();
+    node.topic("events", 1).await;
+    let spec = json!({
+        "component": node.upload("hostile/hostile.wasm").await, "inputs": ["events"], "outputs": ["out"],
+        "settings": {"api_key": "hush-hush", "deed": "quote"}, "on_error": "dead-letter", "dead_letter_topic": "dead",
+    });
+    node.host.deploy(key("f"), spec).await.unwrap();
+    node.produce("events", 0, &["one"]).await;
+    until("the record has failed", || node.values("dead") == ["one"]).await;
+    let masked = r#"{"api_key":"***","deed":"quote"}"#;
+    assert_eq!(node.logs.lines("f")[0].message, masked);
+    assert_eq!(
+        node.topics.records("dead", 0).headers.get(0).next(),
+        Some(("millstream.error", Some(masked.as_bytes())))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_function_logs_can_be_read() {
     let node = Node::start();
     node.topic("events", 1).await;
@@ -262,6 +281,11 @@ async fn a_wrong_deploy_is_refused_in_words_and_not_stored() {
             json!({"component": filter, "inputs": ["no such/name"], "outputs": ["b"]}),
             ErrorKind::Invalid,
             "\"no such/name\"",
+        ),
+        (
+            json!({"component": filter, "inputs": ["a"], "settings": {"salt": "${env:MILLSTREAM_SECRET_A}"}}),
+            ErrorKind::Invalid,
+            "cannot read the node's environment",
         ),
         (json!({"component": "abc", "inputs": ["a"], "outputs": ["b"]}), ErrorKind::Invalid, "64 hexadecimal digits"),
         (json!({"component": absent, "inputs": ["a"], "outputs": ["b"]}), ErrorKind::NotFound, "upload it first"),

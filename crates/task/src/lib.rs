@@ -15,6 +15,7 @@ mod error_log;
 mod host;
 mod input;
 mod instruments;
+mod latest;
 mod ledger;
 pub mod memory;
 mod operator;

@@ -4,6 +4,7 @@
 use crate::context::{Backoff, Context, Halt};
 use crate::input::Input;
 use crate::instruments::Instruments;
+use crate::latest;
 use crate::ledger::{Ends, ends};
 use crate::outlet::{Job, Outlet};
 use crate::positions::Positions;
@@ -129,6 +130,10 @@ impl Runner {
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
+        if plan.start_at == StartAt::Latest {
+            let (ports, clock) = ((self.context.topics.as_ref(), self.positions.as_ref()), &self.context.runtime.clock);
+            self.retry(|| latest::skip_old_records(ports, &self.deployment.key, &plan.inputs, clock.now())).await?;
+        }
         let inputs = self.retry(|| async { start::inputs(self.context.topics.as_ref(), &plan.inputs) }).await?;
         let partitions = inputs.iter().map(|topic| topic.partitions).max().unwrap_or(1);
         let made: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
@@ -262,11 +267,10 @@ impl Runner {
             return Ok(());
         }
         let partitions: Vec<TopicPartition> = new.iter().map(|(_, partition)| *partition).collect();
-        // A partition that was added later has no records from before the deploy, so it is read from its start.
-        let start_at = if started.is_empty() { operation.plan.start_at } else { StartAt::Earliest };
         let group = self.deployment.key.group();
         let topics = self.context.topics.as_ref();
-        let positions = self.retry(|| start::positions(topics, &group, &partitions, start_at)).await?;
+        // With `StartAt::Latest`, only partitions that are newer than the deployment have no offset by now.
+        let positions = self.retry(|| start::positions(topics, &group, &partitions, StartAt::Earliest)).await?;
         for ((topic, partition), position) in new.into_iter().zip(positions) {
             self.start_task(operation, operation.input(topic, partition), position).await?;
             started.insert(partition);

@@ -106,7 +106,7 @@ pub struct TaskStatus {
     pub state: State,
     /// Error that currently blocks the task, or `None` once it continues.
     pub error: Option<LastError>,
-    /// Last notices of a source, oldest first.
+    /// Last notices, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
     /// Counters of the task.
@@ -249,6 +249,15 @@ impl Progress {
             }
             task.notices.push(Notice { at, message });
         });
+    }
+
+    /// Adds a notice unless the task has it already.
+    pub fn notice_once(&self, message: String, at: TimestampMs) {
+        let mut is_known = false;
+        self.note(|task| is_known = task.notices.iter().any(|notice| notice.message == message));
+        if !is_known {
+            self.notice(message, at);
+        }
     }
 
     /// Clears the current error after a successful retry.

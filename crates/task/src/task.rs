@@ -21,6 +21,12 @@ use std::time::Duration;
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of attempts at the last commit of a stopping task.
 const LAST_COMMITS: u32 = 3;
+/// Time after which a bisection writes its results so far.
+const BISECTION_TIME_MAX: Duration = Duration::from_secs(1);
+/// Size of the results so far at which a bisection writes them.
+const BISECTION_BYTES_MAX: usize = 16 << 20;
+/// Memory of a record in columns, apart from its key, value and headers.
+const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// Task of one input partition.
 pub(crate) struct Task {
@@ -101,10 +107,7 @@ impl Task {
             if self.outlet.shutdown.is_requested() {
                 return Err(Halt::Stopped);
             }
-            let end = len.min(start + part_len);
-            let next = batch.records.offsets.get(end).map_or(batch.next, |next| Offset(*next));
-            let records = slice(&batch.records, &(start..end));
-            self.process_batch(&Batch { records, next, damage: None, ..*batch }).await?;
+            self.process_batch(&part(batch, &(start..len.min(start + part_len)))).await?;
             if clock.elapsed().saturating_sub(last_commit) >= self.outlet.job.commit_interval {
                 self.commit().await?;
                 last_commit = clock.elapsed();
@@ -162,20 +165,40 @@ impl Task {
     }
 
     async fn process_batch(&mut self, batch: &Batch) -> Result<(), Halt> {
-        let records = &batch.records;
-        if records.is_empty() {
+        let len = batch.records.len();
+        if len == 0 {
             return self.settle(batch, Outcome::default()).await;
         }
         let clock = self.outlet.job.context.runtime.clock.clone();
-        let started = clock.elapsed();
-        let outcome = self.process(records).await?;
-        self.outlet.job.instruments.batch_time.observe(clock.elapsed().saturating_sub(started));
-        let count = records.len() as u64;
-        let dropped = if self.outlet.job.outputs.is_empty() { 0 } else { policy::dropped(records.len(), &outcome) };
+        let mut waiting: Vec<Range<usize>> = std::iter::once(0..len).collect();
+        loop {
+            let started = clock.elapsed();
+            let (done, outcome) = self.process(&batch.records, &mut waiting).await?;
+            self.outlet.job.instruments.batch_time.observe(clock.elapsed().saturating_sub(started));
+            if done.len() == len {
+                return self.finish(batch, outcome).await;
+            }
+            if !done.is_empty() {
+                self.finish(&part(batch, &done), outcome).await?;
+                self.commit().await?;
+            }
+            if waiting.is_empty() {
+                return Ok(());
+            }
+            if self.outlet.shutdown.is_requested() {
+                return Err(Halt::Stopped);
+            }
+        }
+    }
+
+    /// Writes and counts the results of processed records.
+    async fn finish(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
+        let len = batch.records.len();
+        let dropped = if self.outlet.job.outputs.is_empty() { 0 } else { policy::dropped(len, &outcome) };
         self.settle(batch, outcome).await?;
-        self.outlet.job.instruments.records_in.add(count);
+        self.outlet.job.instruments.records_in.add(len as u64);
         self.outlet.progress.note(|task| {
-            task.counts.records_in += count;
+            task.counts.records_in += len as u64;
             task.counts.records_dropped += dropped;
         });
         Ok(())
@@ -200,34 +223,48 @@ impl Task {
         stop.map_or(Ok(()), |(_, error)| Err(Halt::Failed(error)))
     }
 
-    /// Passes records to the operator. If the operator fails without naming a record, bisection finds it.
-    async fn process(&mut self, input: &Columns) -> Result<Outcome, Halt> {
-        let mut merged = Outcome::default();
-        let mut ranges: Vec<Range<usize>> = std::iter::once(0..input.len()).collect();
-        while let Some(range) = ranges.pop() {
+    /// Passes ranges of `input` to the operator; the next one is the last of `waiting`. If the operator fails without
+    /// naming a record, bisection finds it. That can take hours and yield gigabytes, so this returns from time to time,
+    /// with the range that is done and its outcome.
+    async fn process(
+        &mut self,
+        input: &Columns,
+        waiting: &mut Vec<Range<usize>>,
+    ) -> Result<(Range<usize>, Outcome), Halt> {
+        let clock = self.outlet.job.context.runtime.clock.clone();
+        let until = clock.elapsed().saturating_add(BISECTION_TIME_MAX);
+        let first = waiting.last().map_or(input.len(), |range| range.start);
+        let (mut merged, mut end, mut bytes) = (Outcome::default(), first, 0);
+        while let Some(range) = waiting.pop() {
             let attempt = if range.len() == input.len() {
                 self.attempt(input).await?
             } else {
                 self.attempt(&slice(input, &range)).await?
             };
             match attempt {
-                Ok(outcome) => merge(&mut merged, outcome, range.start),
+                Ok(outcome) => {
+                    bytes += outcome.outputs.iter().map(|output| held_bytes(&output.records)).sum::<usize>();
+                    merge(&mut merged, outcome, range.start - first);
+                    end = range.end;
+                }
                 Err(error) if range.len() == 1 => {
-                    merged.failures.push(Failure { input: place(range.start), message: error.message });
+                    merged.failures.push(Failure { input: place(range.start - first), message: error.message });
+                    end = range.end;
                 }
                 Err(_) => {
                     let middle = range.start + range.len() / 2;
-                    ranges.push(middle..range.end);
-                    ranges.push(range.start..middle);
+                    waiting.push(middle..range.end);
+                    waiting.push(range.start..middle);
                 }
             }
             // Records after a failure are not processed before the failure is resolved: otherwise a sink would send
             // them twice.
-            if self.outlet.job.policy == ErrorPolicy::Fail && !merged.failures.is_empty() {
+            let must_stop = self.outlet.job.policy == ErrorPolicy::Fail && !merged.failures.is_empty();
+            if must_stop || bytes >= BISECTION_BYTES_MAX || clock.elapsed() >= until {
                 break;
             }
         }
-        Ok(merged)
+        Ok((first..end, merged))
     }
 
     /// Calls the operator, with retries. The inner error means that the records cause the failure.
@@ -351,6 +388,16 @@ impl Task {
 
 fn place(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
+}
+
+fn held_bytes(records: &Columns) -> usize {
+    records.payload_bytes() + (records.len() + records.headers.header_count()) * RECORD_OVERHEAD_BYTES
+}
+
+/// Returns a range of a batch's records as a batch.
+fn part(batch: &Batch, range: &Range<usize>) -> Batch {
+    let next = batch.records.offsets.get(range.end).map_or(batch.next, |next| Offset(*next));
+    Batch { records: slice(&batch.records, range), next, damage: None, ..*batch }
 }
 
 fn slice(records: &Columns, range: &Range<usize>) -> Columns {

@@ -164,6 +164,11 @@ pub trait Topics: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns the age in milliseconds, by their own timestamps, at which a topic deletes its records, if it does.
+    fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
+        topic.configs.get("retention.ms")?.parse().ok().filter(|age| *age >= 0)
+    }
+
     /// Returns the offset of the first record with a timestamp of at least `time`, if there is one.
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error>;
 

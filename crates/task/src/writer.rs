@@ -50,13 +50,31 @@ impl Writer<'_> {
             timestamp: write.timestamp,
         };
         let mut by_partition: BTreeMap<i32, Vec<Piece>> = BTreeMap::new();
-        for piece in partitioner::cut(write.records, &placement) {
+        let pieces = partitioner::cut(write.records, &placement);
+        self.warn_of_retention(&topic, &pieces);
+        for piece in pieces {
             by_partition.entry(piece.partition).or_default().push(piece);
         }
         let partitions = by_partition.into_values().map(|pieces| self.append_all(&topic, pieces));
         let mut refused = try_join_all(partitions).await?.concat();
         refused.sort_unstable();
         Ok(refused)
+    }
+
+    /// Outputs and dead letters have the timestamp of their input. If the input topic keeps its records for longer than
+    /// the output topic, they can be due for deletion when they are written.
+    fn warn_of_retention(&self, topic: &TopicView, pieces: &[Piece]) {
+        let Some(retention_ms) = self.context.topics.retention_ms(topic) else { return };
+        let now = self.context.runtime.clock.now();
+        let expired = 0..now.0.saturating_sub(retention_ms);
+        if !pieces.iter().flat_map(|piece| &piece.records.timestamps).any(|time| expired.contains(time)) {
+            return;
+        }
+        let name = &topic.name;
+        let message = format!(
+            "records that it wrote to topic {name:?} have timestamps older than the topic's retention.ms of {retention_ms}, so retention can delete them at once. To keep them: millstream topic alter {name} --config retention.ms=-1"
+        );
+        self.progress.notice_once(message, now);
     }
 
     async fn append_all(&self, topic: &TopicView, pieces: Vec<Piece>) -> Result<Vec<Refusal>, Halt> {

@@ -63,16 +63,7 @@ impl Host {
         let mut resources = ResourceTable::new();
         resources.set_max_capacity(RESOURCES_MAX);
         let memory = Memory { limit: limits.memory_bytes, used: 0, lease };
-        Self {
-            emitted: Vec::new(),
-            emitted_bytes: 0,
-            output_bytes,
-            memory,
-            meter,
-            lines,
-            wasi,
-            resources,
-        }
+        Self { emitted: Vec::new(), emitted_bytes: 0, output_bytes, memory, meter, lines, wasi, resources }
     }
 
     /// Resets the state before a call.

@@ -3,7 +3,7 @@
 //! The settings are a quoted word, or an object with a single word as its value: `{"deed": "loop"}`. A word that starts
 //! with "configure-" applies during configuration, any other to every batch.
 
-use millstream::{log, Batch, Level, Output, Record, Transform};
+use millstream::{Batch, Level, Output, Record, Transform, log};
 
 /// The guest with the requested misbehaviour and its whole settings.
 struct Hostile(String, String);

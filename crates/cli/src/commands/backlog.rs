@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::http::{Client, segment};
 use clap::Args;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -117,7 +118,10 @@ fn warnings(described: &Value) -> Vec<String> {
         let last = described["last_error"]["message"].as_str().unwrap_or("none was reported");
         format!("{count} of its records failed; the last error: {last}")
     });
-    described["warning"].as_str().map(str::to_owned).into_iter().chain(failed).collect()
+    let tasks = described["status"]["tasks"].as_array().into_iter().flatten();
+    let notices = tasks.filter_map(|task| task["notices"].as_array()).flatten();
+    let notices: BTreeSet<&str> = notices.filter_map(|notice| notice["message"].as_str()).collect();
+    described["warning"].as_str().into_iter().chain(notices).map(str::to_owned).chain(failed).collect()
 }
 
 /// Derives the progress of generation `generation` from the status that the node reports.
@@ -185,6 +189,8 @@ mod tests {
         assert!(warnings(&json!({"warning": null, "records_failed": 0})).is_empty());
         let described = json!({"warning": "a cycle", "records_failed": 2, "last_error": {"message": "no amount"}});
         assert_eq!(warnings(&described), ["a cycle", "2 of its records failed; the last error: no amount"]);
+        let task = json!({"notices": [{"message": "too old"}]});
+        assert_eq!(warnings(&json!({"status": {"tasks": [task, {}, task]}})), ["too old"]);
     }
 
     #[test]

@@ -232,6 +232,11 @@ impl Topics for LogTopics {
         (0..records.len()).filter_map(|at| Some((at, refusal(records, at, &rules)?))).collect()
     }
 
+    fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
+        let config = topic.topic_partitions().find_map(|one| self.partitions.get(one).ok())?.config();
+        (config.delete && !config.log_append_time && config.retention_ms >= 0).then_some(config.retention_ms)
+    }
+
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {
         let found = self.partition(partition).await?.offset_for_time(TimeQuery::At(time), LeaderEpoch::NONE).await;
         found.map(|found| found.map(|at| at.offset)).map_err(|error| failed(&error))

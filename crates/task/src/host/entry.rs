@@ -5,7 +5,7 @@ use crate::error_log::ErrorLog;
 use crate::runner::Runner;
 use crate::stateful::changelog;
 use crate::status::StatusBoard;
-use crate::{Deployment, DeploymentKey, DeploymentState, Error, State, instruments};
+use crate::{Deployment, DeploymentKey, DeploymentState, Error, State, instruments, latest};
 use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -135,6 +135,8 @@ impl Inner {
     pub(super) async fn forget_progress(&self, key: &DeploymentKey) -> Result<(), Error> {
         self.context.topics.abort(&key.group()).await?;
         self.context.topics.delete_group(&key.group()).await?;
+        let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+        latest::forget(ports, key, self.context.runtime.clock.now()).await?;
         if key.kind == crate::DeploymentKind::Connector {
             self.positions.forget(key, self.context.runtime.clock.now()).await?;
         }

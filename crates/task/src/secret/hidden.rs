@@ -19,6 +19,8 @@ const SECRET_NAMES: [&str; 9] =
     ["password", "passwd", "passphrase", "secret", "token", "credential", "authorization", "apikey", "privatekey"];
 /// Fields with the address that receives the secrets.
 const ADDRESSES: [&str; 2] = ["url", "endpoint"];
+/// Field with the code of a function.
+const COMPONENT: &str = "component";
 
 /// Returns a spec with `***` in place of each secret.
 #[must_use]
@@ -34,36 +36,57 @@ pub fn hide(spec: &Value) -> Value {
 /// Returns a field's value with `***` in place of each secret.
 #[must_use]
 pub fn hide_field(name: &str, value: &Value) -> Value {
-    hide_value(name, value, false)
+    hide_value(name, value, Within::Other)
 }
 
-fn hide_value(name: &str, value: &Value, is_header: bool) -> Value {
+fn hide_value(name: &str, value: &Value, within: Within) -> Value {
     match value {
-        Value::String(text) => Value::String(hide_text(name, text, is_header)),
-        Value::Array(values) => values.iter().map(|value| hide_value(name, value, is_header)).collect(),
+        Value::String(text) => Value::String(hide_text(name, text, within)),
+        Value::Array(values) => values.iter().map(|value| hide_value(name, value, within)).collect(),
         Value::Object(fields) => {
-            let field = |(inner, value): (&String, &Value)| (inner.clone(), hide_value(inner, value, is_headers(name)));
+            let field =
+                |(inner, value): (&String, &Value)| (inner.clone(), hide_value(inner, value, within.inside(name)));
             Value::Object(fields.iter().map(field).collect())
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
     }
 }
 
-fn is_headers(name: &str) -> bool {
-    name.eq_ignore_ascii_case(HEADERS)
+/// The object that a field belongs to.
+#[derive(Clone, Copy)]
+enum Within {
+    Headers,
+    /// An object below a secret name, such as `credentials`. All of its texts are secret.
+    Secret,
+    Other,
 }
 
-fn is_secret(name: &str, is_header: bool) -> bool {
+impl Within {
+    /// Returns the place of the fields of the object `name`.
+    fn inside(self, name: &str) -> Self {
+        if is_secret(name, self) {
+            Self::Secret
+        } else if name.eq_ignore_ascii_case(HEADERS) {
+            Self::Headers
+        } else {
+            Self::Other
+        }
+    }
+}
+
+fn is_secret(name: &str, within: Within) -> bool {
     let name = name.to_ascii_lowercase();
-    if is_header {
-        return !PUBLIC_HEADERS.contains(&name.as_str());
+    match within {
+        Within::Headers => return !PUBLIC_HEADERS.contains(&name.as_str()),
+        Within::Secret => return true,
+        Within::Other => {}
     }
     let letters: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
     SECRET_NAMES.iter().any(|secret| letters.contains(secret))
 }
 
-fn hide_text(name: &str, text: &str, is_header: bool) -> String {
-    if is_secret(name, is_header) {
+fn hide_text(name: &str, text: &str, within: Within) -> String {
+    if is_secret(name, within) {
         return mask(text).to_owned();
     }
     match Url::cut(text) {
@@ -83,69 +106,72 @@ fn without_scheme(text: &str) -> String {
 
 /// Collects the secrets of a value after its variables were replaced.
 pub(super) fn collect(name: &str, value: &Value, secrets: &mut Secrets) {
-    collect_value(name, value, false, secrets);
+    collect_value(name, value, Within::Other, secrets);
 }
 
-fn collect_value(name: &str, value: &Value, is_header: bool, secrets: &mut Secrets) {
+fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secrets) {
     match value {
-        Value::String(text) if is_secret(name, is_header) => {
+        Value::String(text) if is_secret(name, within) => {
             secrets.add(text, MASK);
             // The scheme, such as "Bearer" or "Basic", is not secret, only the credentials after it.
             secrets.add(text.split_whitespace().next_back().unwrap_or_default(), MASK);
         }
         Value::String(text) => {
-            secrets.add(text, &hide_text(name, text, is_header));
+            secrets.add(text, &hide_text(name, text, within));
             if let Some(url) = Url::cut(text) {
                 // The `Authorization` header contains the user info in this form.
                 url.user.into_iter().for_each(|user| secrets.add(&BASE64_STANDARD.encode(user), MASK));
                 url.secrets().into_iter().for_each(|(secret, shown)| secrets.add(secret, shown));
             }
         }
-        Value::Array(values) => values.iter().for_each(|value| collect_value(name, value, is_header, secrets)),
+        Value::Array(values) => values.iter().for_each(|value| collect_value(name, value, within, secrets)),
         Value::Object(fields) => {
-            fields.iter().for_each(|(inner, value)| collect_value(inner, value, is_headers(name), secrets));
+            fields.iter().for_each(|(inner, value)| collect_value(inner, value, within.inside(name), secrets));
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
 /// Replaces each `***` in a spec, as written by [`hide`], by the stored secret. A secret is restored only if the
-/// address that receives it is unchanged.
+/// address or component that receives it is unchanged.
 ///
 /// # Errors
 /// `Invalid` for a `***` without a stored secret, or with a secret for another address.
 pub fn restore(spec: Value, stored: Option<&Value>) -> Result<Value, Error> {
     let Value::Object(fields) = spec else { return Ok(spec) };
+    // A function's code receives its secrets, and other code could log them.
+    let stored = stored.filter(|stored| stored.get(COMPONENT) == fields.get(COMPONENT));
     let field = |(name, value): (String, Value)| {
         let stored = stored.and_then(|stored| stored.get(&name));
-        let value = if PLACES.contains(&name.as_str()) { restore_value(&name, value, stored, false)? } else { value };
+        let value =
+            if PLACES.contains(&name.as_str()) { restore_value(&name, value, stored, Within::Other)? } else { value };
         Ok((name, value))
     };
     fields.into_iter().map(field).collect::<Result<Map<_, _>, _>>().map(Value::Object)
 }
 
-fn restore_value(path: &str, value: Value, stored: Option<&Value>, is_header: bool) -> Result<Value, Error> {
+fn restore_value(path: &str, value: Value, stored: Option<&Value>, within: Within) -> Result<Value, Error> {
     let name = path.rsplit('.').next().unwrap_or(path);
     match value {
         Value::String(text) if text.contains(MASK) => {
             let known = stored.and_then(Value::as_str);
-            restore_text(name, &text, known, is_header).map(Value::String).ok_or_else(|| {
+            restore_text(name, &text, known, within).map(Value::String).ok_or_else(|| {
                 let message = format!(
-                    "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address: write the secret itself, or ${{env:{}...}}",
+                    "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address or component: write the secret itself or, except in a function, ${{env:{}...}}",
                     super::SECRET_PREFIX
                 );
                 Error::new(ErrorKind::Invalid, message)
             })
         }
         Value::Array(values) => {
-            let restore = |(at, value)| restore_value(path, value, stored.and_then(|stored| stored.get(at)), is_header);
+            let restore = |(at, value)| restore_value(path, value, stored.and_then(|stored| stored.get(at)), within);
             values.into_iter().enumerate().map(restore).collect()
         }
         Value::Object(fields) => {
             let stored = stored.filter(|stored| has_same_address(&fields, stored));
             let restore = |(inner, value): (String, Value)| {
                 let known = stored.and_then(|stored| stored.get(&inner));
-                let value = restore_value(&format!("{path}.{inner}"), value, known, is_headers(name))?;
+                let value = restore_value(&format!("{path}.{inner}"), value, known, within.inside(name))?;
                 Ok((inner, value))
             };
             fields.into_iter().map(restore).collect::<Result<Map<_, _>, _>>().map(Value::Object)
@@ -156,8 +182,8 @@ fn restore_value(path: &str, value: Value, stored: Option<&Value>, is_header: bo
 
 /// Returns the text with its secrets restored. A field that cannot be secret is returned unchanged. Returns `None` if a
 /// secret is missing.
-fn restore_text(name: &str, text: &str, stored: Option<&str>, is_header: bool) -> Option<String> {
-    if is_secret(name, is_header) {
+fn restore_text(name: &str, text: &str, stored: Option<&str>, within: Within) -> Option<String> {
+    if is_secret(name, within) {
         return if text == MASK { stored.map(str::to_owned) } else { Some(text.to_owned()) };
     }
     let Some(url) = Url::cut(text) else {
@@ -217,6 +243,16 @@ mod tests {
         let changed = rule("https://***@example.com/out?v=2&token=***", "Bearer new");
         let expected = rule("https://me:word@example.com/out?v=2&token=abc", "Bearer new");
         assert_eq!(restore(changed, Some(&stored)), Ok(expected));
+    }
+
+    #[test]
+    fn everything_below_a_secret_name_is_hidden_and_restored_only_for_the_same_component() {
+        let spec = |component: &str, eu: &str| json!({"component": component, "settings": {"tokens": {"by_region": {"eu": eu}}, "region": "eu"}});
+        let stored = spec("a1", "hush");
+        assert_eq!(hide(&stored), spec("a1", "***"));
+        assert_eq!(super::super::written_in(&stored["settings"]).hide_in("eu: hush"), "eu: ***");
+        assert_eq!(restore(spec("a1", "***"), Some(&stored)), Ok(stored.clone()));
+        assert!(restore(spec("b2", "***"), Some(&stored)).is_err());
     }
 
     #[test]

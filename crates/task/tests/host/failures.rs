@@ -2,7 +2,7 @@
 
 use crate::harness::{Node, header, key, spec, state, until};
 use millstream_task::memory::Operation;
-use millstream_task::{DeploymentStore, ResetTo, State};
+use millstream_task::{DeploymentStore, ResetTo, State, Topics};
 use millstream_types::{ErrorKind, Offset};
 use serde_json::json;
 use std::sync::atomic::Ordering;
@@ -335,4 +335,60 @@ async fn the_restart_of_the_only_task_restarts_the_deployment() {
     node.topics.set_append_bytes_max(500);
     assert_eq!(host.restart_failed(&key()).await.unwrap(), ["in-0"]);
     until("it is committed", || node.committed(0) == Some(Offset(1))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_bisection_commits_its_results_as_it_goes() {
+    for guarantee in [json!({"policy": "skip"}), json!({"policy": "skip", "exactly": 100})] {
+        let node = Node::new();
+        node.topic("in", 1).await;
+        node.produce("in", 0, &["slow", "poison1", "a", "slow", "poison2", "slow", "b", "c"]).await;
+        let host = node.start();
+        host.deploy(key(), spec(guarantee)).await.unwrap();
+        until("a part is committed", || node.committed(0) > Some(Offset(0))).await;
+        assert!(node.committed(0) < Some(Offset(8)));
+        until("all is committed", || node.committed(0) == Some(Offset(8))).await;
+        assert_eq!(node.values("out", 0), ["slow", "a", "slow", "slow", "b", "c"]);
+        let counts = host.status_one(&key()).unwrap().counts;
+        assert_eq!((counts.records_in, counts.records_failed), (8, 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn from_latest_skips_nothing_of_a_topic_that_is_newer_than_the_deployment() {
+    let node = Node::new();
+    let host = node.start();
+    host.deploy(key(), spec(json!({"latest": true}))).await.unwrap();
+    state(&host, &key(), State::Retrying).await;
+    node.topic("in", 1).await;
+    node.produce("in", 0, &["created later"]).await;
+    until("it is committed", || node.committed(0) == Some(Offset(1))).await;
+    assert!(host.stop().await);
+    node.topics.delete_topic("in");
+    node.topic("in", 1).await;
+    node.produce("in", 0, &["created again"]).await;
+    let host = node.start();
+    until("both are through", || node.values("out", 0) == ["created later", "created again"]).await;
+    // A new deployment with the same name starts at the end again.
+    host.delete(&key()).await.unwrap();
+    host.deploy(key(), spec(json!({"latest": true}))).await.unwrap();
+    state(&host, &key(), State::Running).await;
+    node.produce("in", 0, &["new"]).await;
+    until("it is committed", || node.committed(0) == Some(Offset(2))).await;
+    assert_eq!(node.values("out", 0), ["created later", "created again", "new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outputs_that_are_older_than_their_retention_get_one_notice() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    node.topics.create("out", 1, &[("retention.ms".to_owned(), "1000".to_owned())].into()).await.unwrap();
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    for count in 1..=2 {
+        node.produce("in", 0, &["of 1970"]).await;
+        until("it is committed", || node.committed(0) == Some(Offset(count))).await;
+    }
+    let notices = host.status_one(&key()).unwrap().tasks.remove(0).notices;
+    assert!(matches!(&notices[..], [one] if one.message.contains("retention.ms of 1000")), "{notices:?}");
 }

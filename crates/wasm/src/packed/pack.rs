@@ -1,6 +1,8 @@
 //! Converts records to a packed input batch.
 
-use super::{DIGITS_ROUNDED, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS, VALUES_ASCII, VERSION};
+use super::{
+    DIGITS_ROUNDED, INPUT_HEADER, INPUT_MAGIC, INPUT_SECTIONS, KEYS_ASCII, LONG_DIGITS, VALUES_ASCII, VERSION,
+};
 use millstream_record::{BinaryColumn, Columns};
 
 /// Packs records into `to` and replaces its content. Copies each column once, and allocates nothing if `to` is large
