@@ -9,19 +9,22 @@ mod select;
 mod tail;
 mod translate;
 
+pub use self::append::{Appended, Produce};
 pub use self::content::{Headers, RequestContent, exact};
 pub use self::dry_run::routes as dry_run_routes;
 pub use self::moment::parse as parse_time;
+pub use self::reader::Reader;
+pub use self::translate::Decode;
 
-use self::reader::{Cursor, Reader};
+use self::reader::Cursor;
 use self::select::{Selection, Source};
-use self::translate::{Decode, Decoder};
+use self::translate::Decoder;
 use crate::about::About;
 use crate::access::{Caller, Right};
-use crate::answer::{Answer, invalid, not_found};
+use crate::answer::{Answer, Refusal, invalid, not_found};
 use crate::api::Api;
 use crate::authorization::Need;
-use crate::ports::Node;
+use crate::ports::{Condition, Node};
 use crate::position::TopicPosition;
 use crate::query::Query;
 use crate::sql::engine;
@@ -31,9 +34,11 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::StreamExt;
-use millstream_task::{Error, TopicView};
+use millstream_runtime::Runtime;
+use millstream_schema::SchemaLookup;
+use millstream_task::{Error, TopicView, Topics};
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,8 +91,8 @@ fn consume_about() -> About {
     )
 }
 
-fn topic(node: &Node, name: &str) -> Answer<TopicView> {
-    node.topics
+fn topic(topics: &dyn Topics, name: &str) -> Answer<TopicView> {
+    topics
         .topic(name)
         .ok_or_else(|| not_found(format!("topic {name:?} does not exist; `millstream topic create {name}` creates it")))
 }
@@ -99,22 +104,30 @@ fn partition(topic: &TopicView, index: i32) -> Answer<TopicPartition> {
     Err(not_found(format!("topic {:?} has no partition {index}: it has 0 to {}", topic.name, topic.partitions - 1)))
 }
 
-#[derive(Deserialize)]
+/// Reads and appends records in the formats of the API. The routes use the node's log; `--brokers` uses a Kafka cluster.
+pub struct Records {
+    pub runtime: Runtime,
+    pub topics: Arc<dyn Topics>,
+    pub lookup: Arc<dyn SchemaLookup>,
+}
+
+/// Selection and form of the records to read. The OpenAPI document describes the fields.
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Consume {
-    from: Option<String>,
-    since: Option<String>,
-    until: Option<String>,
-    partition: Option<String>,
-    key: Option<String>,
+pub struct Consume {
+    pub from: Option<String>,
+    pub since: Option<String>,
+    pub until: Option<String>,
+    pub partition: Option<String>,
+    pub key: Option<String>,
     #[serde(rename = "where")]
-    condition: Option<String>,
-    limit: Option<u64>,
-    last: Option<u64>,
+    pub condition: Option<String>,
+    pub limit: Option<u64>,
+    pub last: Option<u64>,
     #[serde(default)]
-    follow: bool,
+    pub follow: bool,
     #[serde(default)]
-    decode: Decode,
+    pub decode: Decode,
 }
 
 async fn consume(
@@ -123,47 +136,69 @@ async fn consume(
     Path(name): Path<String>,
     Query(query): Query<Consume>,
 ) -> Answer<Response> {
-    let topic = topic(&node, &name)?;
-    let partitions = query.partitions(&topic)?;
-    let now = node.runtime.clock.now();
-    let (since, until) = query.times(now)?;
-    if query.from.is_some() && since.is_some() {
-        return Err(invalid("from and since both set the start position: use one of them"));
-    }
+    topic(node.topics.as_ref(), &name)?;
     let condition = match &query.condition {
         Some(text) => Some(engine(&node)?.condition(&caller, &name, text).await?),
         None => None,
     };
-    let key = query.key.as_ref().map(|key| key.clone().into_bytes());
-    let selection = Selection { key, since: since.map(|time| time.0), until: until.map(|time| time.0), condition };
-    let read_bytes = (READ_BYTES_ALL / partitions.len().max(1)).clamp(READ_BYTES_MIN, READ_BYTES);
-    let source = Source { topics: node.topics.clone(), name: name.clone(), selection, read_bytes };
     if !query.follow {
         // Wait for the deployments, so that a client that has produced an event finds the output of its rules here.
         node.host.settle(&name, SETTLE_MAX).await;
     }
-    let mut ranges = query.ranges(&source, &partitions, now).await?;
-    let mut unfit = None;
-    if let Some(count) = query.last {
-        let (starts, left_out) = tail::starts(&source, &ranges, count).await?;
-        ranges.iter_mut().zip(starts).for_each(|(range, start)| range.1 = start);
-        unfit = left_out;
+    Ok(lines(caller, Records::of(&node).read(&name, &query, condition).await?))
+}
+
+impl Records {
+    fn of(node: &Node) -> Self {
+        Self { runtime: node.runtime.clone(), topics: node.topics.clone(), lookup: node.lookup.clone() }
     }
-    let cursors = ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect();
-    let decoder = Decoder::new(&name, query.decode, node.lookup.clone());
-    let left = query.limit.unwrap_or(u64::MAX);
-    Ok(lines(
-        caller,
-        Reader {
+
+    /// Opens a reader. `condition` is the compiled condition of the query.
+    ///
+    /// # Errors
+    /// The topic or a partition does not exist, the query is invalid, or the log fails.
+    pub async fn read(
+        &self,
+        name: &str,
+        query: &Consume,
+        condition: Option<Arc<dyn Condition>>,
+    ) -> Result<Reader, Error> {
+        let partitions = topic(self.topics.as_ref(), name).and_then(|topic| query.partitions(&topic));
+        let partitions = partitions.map_err(|Refusal(error)| error)?;
+        let now = self.runtime.clock.now();
+        let (since, until) = query.times(now)?;
+        if query.from.is_some() && since.is_some() {
+            return Err(invalid("from and since both set the start position: use one of them").0);
+        }
+        let key = query.key.as_ref().map(|key| key.clone().into_bytes());
+        let selection = Selection { key, since: since.map(|time| time.0), until: until.map(|time| time.0), condition };
+        let read_bytes = (READ_BYTES_ALL / partitions.len().max(1)).clamp(READ_BYTES_MIN, READ_BYTES);
+        let source = Source { topics: self.topics.clone(), name: name.to_owned(), selection, read_bytes };
+        let mut ranges = query.ranges(&source, &partitions, now).await?;
+        let mut unfit = None;
+        if let Some(count) = query.last {
+            let (starts, left_out) = tail::starts(&source, &ranges, count).await?;
+            ranges.iter_mut().zip(starts).for_each(|(range, start)| range.1 = start);
+            unfit = left_out;
+        }
+        Ok(Reader {
             source,
-            cursors,
-            decoder,
-            left,
+            cursors: ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect(),
+            decoder: Decoder::new(name, query.decode, self.lookup.clone()),
+            left: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
             unfit: unfit.unwrap_or_default(),
             counts_unfit: unfit.is_none(),
-        },
-    ))
+        })
+    }
+
+    /// Appends the records of a request.
+    ///
+    /// # Errors
+    /// The topic does not exist or is internal, or a record fails and the request is not `partial`.
+    pub async fn append(&self, name: &str, produce: &Produce) -> Result<Appended, Error> {
+        append::append_all(self, name, produce).await.map_err(|Refusal(error)| error)
+    }
 }
 
 impl Consume {

@@ -202,61 +202,94 @@ async fn plan(
 /// `Conflict` if the group has members or belongs to a deployment, `NotFound` if the group or a topic does not exist,
 /// `Invalid` if the new position is invalid.
 pub async fn reset(node: &Node, caller: &Caller, group: &str, request: &Reset) -> Result<Done, Error> {
-    let target = Target::parse(&request.to, node.runtime.clock.now())?;
-    if request.topics.is_empty() != request.all_topics {
-        let message = "name the topics to reset, as in \"topics\": [\"orders\"], or set \"all_topics\": true";
-        return Err(Error::new(ErrorKind::Invalid, message));
-    }
-    let mut names = request.topics.clone();
-    let known = known(node, group, request.create).await?;
-    if let Some(known) = known {
-        refuse_members(&known, "its offsets can only be reset while the group is inactive")?;
-        if request.all_topics {
-            // Only partitions with a committed offset, as kafka-consumer-groups does.
-            let exists = |topic: &str| node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic));
-            let offsets = known.offsets.into_iter().filter(|one| exists(&one.topic));
-            names = offsets.map(|one| format!("{}:{}", one.topic, one.partition)).collect();
-        }
-    }
-    let (mut moves, mut offsets) = (Vec::new(), Vec::new());
+    let now = node.runtime.clock.now();
+    Target::parse(&request.to, now)?;
+    refuse_deployment(node, group)?;
+    let described = node.groups.describe(group).await;
+    let names = request
+        .selected(described, |topic| node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic)))?;
     for name in &names {
         caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
-        let (topic, partitions) = named(&*node.topics, name)?;
-        let planned = plan(&*node.topics, group, (&topic.name, &partitions), target).await?;
-        offsets.extend(partitions.into_iter().zip(&planned).map(|(partition, planned)| CommittedOffset {
-            partition,
-            offset: Offset(planned.new_offset),
-            leader_epoch: LeaderEpoch::NONE,
-            metadata: String::new(),
-        }));
-        moves.extend(planned);
     }
-    if !request.dry_run {
-        node.topics.commit(group, &offsets).await?;
+    let done = request.apply(&*node.topics, group, &names, now).await?;
+    if done.applied {
         caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
     }
-    Ok(Done { group: group.to_owned(), applied: !request.dry_run, partitions: moves })
+    Ok(done)
 }
 
-/// Describes the group. Returns `None` if it does not exist and `create` is set.
-async fn known(node: &Node, group: &str, create: bool) -> Result<Option<GroupDetail>, Error> {
-    if let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) {
-        let (kind, name) = (owner.key.kind.word(), owner.key.name);
-        let message = format!(
-            "group {group:?} belongs to {kind} {name:?}, which has its own offsets: use `millstream {kind} reset {name}`"
-        );
-        return Err(Error::new(ErrorKind::Conflict, message));
-    }
-    match node.groups.describe(group).await {
-        Ok(detail) => Ok(Some(detail)),
-        Err(error) if error.kind == ErrorKind::NotFound && create => Ok(None),
-        Err(error) if error.kind == ErrorKind::NotFound => {
-            let message =
-                format!("{}; --create (\"create\": true) creates the group with these offsets", error.message);
-            Err(Error::new(ErrorKind::NotFound, message))
+impl Reset {
+    /// Returns the selected partitions, each as `orders` or `orders:0,2`. `described` is the outcome of describing the
+    /// group, and `exists` tests the name of a topic.
+    ///
+    /// # Errors
+    /// The request selects nothing, or the group has members or does not exist.
+    pub fn selected(
+        &self,
+        described: Result<GroupDetail, Error>,
+        exists: impl Fn(&str) -> bool,
+    ) -> Result<Vec<String>, Error> {
+        if self.topics.is_empty() != self.all_topics {
+            let message = "name the topics to reset, as in \"topics\": [\"orders\"], or set \"all_topics\": true";
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
-        Err(error) => Err(error),
+        let known = match described {
+            Ok(known) => known,
+            Err(error) if error.kind == ErrorKind::NotFound && self.create => return Ok(self.topics.clone()),
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                let message =
+                    format!("{}; --create (\"create\": true) creates the group with these offsets", error.message);
+                return Err(Error::new(ErrorKind::NotFound, message));
+            }
+            Err(error) => return Err(error),
+        };
+        refuse_members(&known, "its offsets can only be reset while the group is inactive")?;
+        if !self.all_topics {
+            return Ok(self.topics.clone());
+        }
+        // Only partitions with a committed offset, as kafka-consumer-groups does.
+        let offsets = known.offsets.into_iter().filter(|one| exists(&one.topic));
+        Ok(offsets.map(|one| format!("{}:{}", one.topic, one.partition)).collect())
     }
+
+    /// Plans the change of the [`Self::selected`] partitions, and commits it unless the request is a dry run.
+    ///
+    /// # Errors
+    /// The new position is invalid, a topic or partition does not exist, or the log fails.
+    pub async fn apply(
+        &self,
+        topics: &dyn Topics,
+        group: &str,
+        names: &[String],
+        now: TimestampMs,
+    ) -> Result<Done, Error> {
+        let target = Target::parse(&self.to, now)?;
+        let (mut moves, mut offsets) = (Vec::new(), Vec::new());
+        for name in names {
+            let (topic, partitions) = named(topics, name)?;
+            let planned = plan(topics, group, (&topic.name, &partitions), target).await?;
+            offsets.extend(partitions.into_iter().zip(&planned).map(|(partition, planned)| CommittedOffset {
+                partition,
+                offset: Offset(planned.new_offset),
+                leader_epoch: LeaderEpoch::NONE,
+                metadata: String::new(),
+            }));
+            moves.extend(planned);
+        }
+        if !self.dry_run {
+            topics.commit(group, &offsets).await?;
+        }
+        Ok(Done { group: group.to_owned(), applied: !self.dry_run, partitions: moves })
+    }
+}
+
+fn refuse_deployment(node: &Node, group: &str) -> Result<(), Error> {
+    let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) else { return Ok(()) };
+    let (kind, name) = (owner.key.kind.word(), owner.key.name);
+    let message = format!(
+        "group {group:?} belongs to {kind} {name:?}, which has its own offsets: use `millstream {kind} reset {name}`"
+    );
+    Err(Error::new(ErrorKind::Conflict, message))
 }
 
 /// Returns an error that names the members, if the group has any.

@@ -3,7 +3,7 @@
 
 use super::content::{Headers, RequestContent};
 use super::translate::{Encode, Encoder};
-use super::{partition, topic};
+use super::{Records, partition, topic};
 use crate::answer::{Answer, Body, Refusal};
 use crate::ports::Node;
 use axum::Json;
@@ -93,20 +93,24 @@ pub async fn produce(
     Path(name): Path<String>,
     Body(produce): Body<Produce>,
 ) -> Answer<Json<Appended>> {
-    node.topics.check_writable(&name)?;
-    let topic = topic(&node, &name)?;
+    Ok(Json(Records::of(&node).append(&name, &produce).await?))
+}
+
+pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<Appended> {
+    log.topics.check_writable(name)?;
+    let topic = topic(log.topics.as_ref(), name)?;
     let encoder = match produce.schema {
-        Some(encode) => Encoder::new(&name, encode, node.lookup.clone())?,
+        Some(encode) => Encoder::new(name, encode, log.lookup.clone())?,
         None => None,
     };
     let mut outcome = Appended::default();
-    let batches = batches(&node, &topic, encoder.as_ref(), &produce.records, &mut outcome.failed);
+    let batches = batches(log, &topic, encoder.as_ref(), &produce.records, &mut outcome.failed);
     if let Some(first) = outcome.failed.first().filter(|_| !produce.partial) {
         let message = format!("record {}: {}; no record was appended", first.record, first.message);
         return Err(Refusal(Error::new(first.kind, message)));
     }
     for (index, batch) in batches {
-        append(&node, &topic, index, batch, &mut outcome).await?;
+        append(log, &topic, index, batch, &mut outcome).await?;
     }
     outcome.failed.sort_by_key(|one| one.record);
     match outcome.failed.first().filter(|_| !produce.partial) {
@@ -116,21 +120,21 @@ pub async fn produce(
                 format!("record {}: {}; {appended} of {all} records were appended", first.record, first.message);
             Err(Refusal(Error::new(first.kind, message)))
         }
-        None => Ok(Json(outcome)),
+        None => Ok(outcome),
     }
 }
 
 /// Groups the records by partition into batches below the size limit, and adds invalid records to the failed ones.
 fn batches(
-    node: &Node,
+    log: &Records,
     topic: &TopicView,
     encoder: Option<&Encoder>,
     records: &[NewRecord],
     failed: &mut Vec<Failed>,
 ) -> Vec<(i32, Batch)> {
-    let now = node.runtime.clock.now().0;
+    let now = log.runtime.clock.now().0;
     // Like the sticky partitioner, all records of a request without key and partition go to one partition.
-    let sticky = i32::try_from(node.runtime.random.below(u64::try_from(topic.partitions).unwrap_or(1))).unwrap_or(0);
+    let sticky = i32::try_from(log.runtime.random.below(u64::try_from(topic.partitions).unwrap_or(1))).unwrap_or(0);
     let mut open: BTreeMap<i32, Batch> = BTreeMap::new();
     let mut full = Vec::new();
     for (place, record) in records.iter().enumerate() {
@@ -195,10 +199,10 @@ impl NewRecord {
 
 /// Appends a batch. If the topic rejects it, appends its records one by one to find the invalid one and keep the
 /// others.
-async fn append(node: &Node, topic: &TopicView, index: i32, batch: Batch, outcome: &mut Appended) -> Answer<()> {
+async fn append(log: &Records, topic: &TopicView, index: i32, batch: Batch, outcome: &mut Appended) -> Answer<()> {
     let to = partition(topic, index)?;
     let Batch { records, places } = batch;
-    let whole = node.topics.append(to, &records).await;
+    let whole = log.topics.append(to, &records).await;
     let is_refused = whole.as_ref().is_err_and(|error| error.kind == ErrorKind::Invalid);
     if !is_refused || places.len() == 1 {
         outcome.add(index, &places, whole.map(|offset| offset.0));
@@ -207,7 +211,7 @@ async fn append(node: &Node, topic: &TopicView, index: i32, batch: Batch, outcom
     for (at, place) in places.iter().enumerate() {
         let mut one = Columns::default();
         one.push(records.timestamps[at], records.keys.get(at), records.values.get(at), records.headers.get(at));
-        let appended = node.topics.append(to, &one).await;
+        let appended = log.topics.append(to, &one).await;
         outcome.add(index, &[*place], appended.map(|offset| offset.0));
     }
     Ok(())

@@ -95,7 +95,7 @@ async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<Fu
 async fn newest(node: &Node, name: &str, count: u64) -> Answer<(Columns, Vec<i32>)> {
     let (topics, selection) = (node.topics.clone(), Selection::default());
     let source = Source { topics, name: name.to_owned(), selection, read_bytes: READ_BYTES_MIN };
-    let all: Vec<_> = topic(node, name)?.topic_partitions().collect();
+    let all: Vec<_> = topic(node.topics.as_ref(), name)?.topic_partitions().collect();
     let mut ranges = Vec::new();
     for partition in all {
         let bounds = node.topics.bounds(partition).await?;

@@ -4,7 +4,7 @@ use super::content::{RequestContent, Shown, compact};
 use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 const SCHEMAS_MAX: usize = 1024;
 
 /// The form in which keys and values are returned.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Decode {
     /// Keys and values are returned as stored.

@@ -1,0 +1,191 @@
+//! One connection to a broker: frames, one request at a time, and the versions of the APIs.
+
+use crate::Error;
+use bytes::Bytes;
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
+use kafka_protocol::protocol::{Request, StrBytes};
+use millstream_protocol::{decode_response, encode_request};
+use millstream_types::ErrorKind;
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// Longest wait for a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time that a request allows the broker. It is shorter than [`RESPONSE_TIMEOUT`].
+pub const BROKER_TIMEOUT_MS: i32 = 15_000;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// Size limit of the first response, which may come from any kind of server.
+const GREETING_BYTES_MAX: usize = 16 << 10;
+const CLIENT_ID: &str = "millstream";
+
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+pub struct Connection {
+    address: String,
+    stream: Box<dyn Stream>,
+    /// Lowest and highest version of the broker, by API key.
+    versions: BTreeMap<i16, (i16, i16)>,
+    correlation_id: i32,
+}
+
+impl Connection {
+    /// Asks for the broker's versions. Errors name the probable cause if the server is no Kafka listener of this kind.
+    pub async fn open(address: &str, stream: Box<dyn Stream>, is_tls: bool) -> Result<Self, Error> {
+        let mut connection = Self { address: address.to_owned(), stream, versions: BTreeMap::new(), correlation_id: 0 };
+        let request = connection.encode(&ApiVersionsRequest::default(), 0)?;
+        let frame = connection.exchange(&request, GREETING_BYTES_MAX).await;
+        let frame = frame.map_err(|error| greeting_failed(address, &error, is_tls))?;
+        // The decoder trusts counts. Version 0 has 10 bytes up to the count, and 6 bytes for each API.
+        let count = frame.get(6..10).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
+        let response = count
+            .filter(|count| 10 + 6 * u64::from(*count) == frame.len() as u64)
+            .and_then(|_| decode_response::<ApiVersionsRequest>(frame, 0).ok());
+        let (_, response) = response.ok_or_else(|| greeting_failed(address, &foreign(&[]), is_tls))?;
+        crate::codes::check(response.error_code, None, &format!("read the versions of {address}"))?;
+        let versions = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        connection.versions = versions.collect();
+        Ok(connection)
+    }
+
+    /// Returns the highest version of a request that both sides know.
+    fn version<R: Request>(&self) -> Option<i16> {
+        let (broker_min, broker_max) = *self.versions.get(&R::KEY)?;
+        let (used_min, used_max) = used_versions(R::KEY);
+        let version = broker_max.min(used_max).min(R::VERSIONS.max);
+        (version >= broker_min.max(used_min).max(R::VERSIONS.min)).then_some(version)
+    }
+
+    /// Sends a request and returns its response. After an error or a cancellation the connection is unusable.
+    pub async fn call<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, Error> {
+        let version = self.version::<R>().ok_or_else(|| unsupported::<R>(&self.address))?;
+        let request = self.encode(request, version)?;
+        let frame = self.exchange(&request, RESPONSE_BYTES_MAX).await;
+        let address = &self.address;
+        // The kind `Timeout` says that the broker may have executed the request.
+        let frame = frame.map_err(|error| {
+            Error::new(ErrorKind::Timeout, format!("the broker at {address} did not answer ({})", reason(&error)))
+        })?;
+        let decoded = decode_response::<R>(frame, version).map(|(_, response)| response);
+        decoded
+            .map_err(|error| Error::new(ErrorKind::Corrupt, format!("the response of {address} is malformed: {error}")))
+    }
+
+    fn encode<R: Request>(&mut self, request: &R, version: i16) -> Result<Bytes, Error> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        encode_request(request, version, self.correlation_id, Some(&StrBytes::from_static_str(CLIENT_ID)))
+            .map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))
+    }
+
+    async fn exchange(&mut self, request: &[u8], bytes_max: usize) -> io::Result<Bytes> {
+        let exchange = async {
+            self.stream.write_all(request).await?;
+            self.stream.flush().await?;
+            let mut length = [0; 4];
+            self.stream.read_exact(&mut length).await?;
+            let bytes = u32::from_be_bytes(length) as usize;
+            if bytes > bytes_max {
+                return Err(foreign(&length));
+            }
+            let mut frame = vec![0; bytes];
+            self.stream.read_exact(&mut frame).await?;
+            if !frame.starts_with(&self.correlation_id.to_be_bytes()) {
+                return Err(foreign(&[]));
+            }
+            Ok(Bytes::from(frame))
+        };
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+/// Returns the versions whose fields this client fills. It names topics by name and one group per request.
+fn used_versions(key: i16) -> (i16, i16) {
+    match ApiKey::try_from(key) {
+        Ok(ApiKey::Produce | ApiKey::Fetch) => (0, 12),
+        // Earlier versions create missing topics.
+        Ok(ApiKey::Metadata) => (4, 12),
+        Ok(ApiKey::ListOffsets | ApiKey::OffsetFetch) => (2, 7),
+        Ok(ApiKey::FindCoordinator) => (0, 3),
+        Ok(ApiKey::DeleteTopics | ApiKey::DescribeGroups) => (0, 5),
+        // Earlier versions have no default for the replication factor.
+        Ok(ApiKey::CreateTopics) => (4, i16::MAX),
+        Ok(ApiKey::SaslHandshake) => (1, i16::MAX),
+        _ => (0, i16::MAX),
+    }
+}
+
+fn unsupported<R: Request>(address: &str) -> Error {
+    let api = ApiKey::try_from(R::KEY).map_or_else(|_| R::KEY.to_string(), |api| format!("{api:?}"));
+    let message = format!(
+        "{address} serves no known version of the request {api}: expected a broker of Kafka 2.4 or later, not a controller"
+    );
+    Error::new(ErrorKind::Invalid, message)
+}
+
+/// Error for a response in another protocol, which starts with these bytes.
+fn foreign(start: &[u8]) -> io::Error {
+    let reason = match start {
+        b"HTTP" => "it speaks HTTP; name the port of a Kafka listener, or use --http for a Millstream node",
+        [0x15 | 0x16, 3, ..] => "it speaks TLS; add --tls, or --ca-file FILE for a private authority",
+        _ => "its answer is not in Kafka's protocol, or is too large; check the port",
+    };
+    io::Error::new(io::ErrorKind::Unsupported, reason)
+}
+
+pub fn reason(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+            "it closed the connection".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+fn greeting_failed(address: &str, error: &io::Error, is_tls: bool) -> Error {
+    let advice = match error.kind() {
+        io::ErrorKind::Unsupported => "",
+        // TLS 1.3 reports a refused client certificate at the first read.
+        _ if is_tls => "; check the port, and name a client certificate with --certificate if the listener needs one",
+        _ => "; check that this is the port of a Kafka listener, and add --tls if it uses TLS",
+    };
+    Error::new(ErrorKind::Unavailable, format!("can't use {address} as a broker: {}{advice}", reason(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest};
+
+    async fn open(answer: &[u8]) -> Result<Connection, Error> {
+        let (near, mut far) = tokio::io::duplex(1024);
+        far.write_all(answer).await.unwrap();
+        far.shutdown().await.unwrap();
+        Connection::open("host:1", Box::new(near), false).await
+    }
+
+    #[tokio::test]
+    async fn other_protocols_are_named() {
+        for (answer, words) in [
+            (&b"HTTP/1.1 400 Bad Request\r\n"[..], "it speaks HTTP"),
+            (&[0x15, 3, 3, 0, 2, 2, 50], "it speaks TLS"),
+            (b"SSH-2.0\r\n", "not in Kafka's protocol"),
+            (&[0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0x7f, 0xff, 0xff, 0xff], "not in Kafka's protocol"),
+            (&[], "it closed the connection"),
+        ] {
+            let error = open(answer).await.err().unwrap();
+            assert!(error.message.contains(words), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_highest_common_version_is_used() {
+        let apis = [[0, 0, 0, 0, 0, 8], [0, 1, 0, 4, 0, 99], [0, 3, 0, 0, 0, 3]].concat();
+        let connection = open(&[&[0, 0, 0, 28, 0, 0, 0, 1, 0, 0, 0, 0, 0, 3], &apis[..]].concat()).await.unwrap();
+        assert_eq!(connection.version::<ProduceRequest>(), Some(8));
+        assert_eq!(connection.version::<FetchRequest>(), Some(12));
+        assert_eq!(connection.version::<MetadataRequest>(), None);
+    }
+}

@@ -1,0 +1,282 @@
+//! Groups: their members, committed offsets and lag, the reset of offsets, and deletion.
+
+use crate::client::Client;
+use crate::log::Log;
+use crate::offsets::{Partition, Position, offset_of};
+use crate::{Error, codes, wire};
+use bytes::{Buf, Bytes};
+use futures::StreamExt;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
+};
+use kafka_protocol::protocol::Decodable;
+use millstream_admin::{GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, refuse_members};
+use millstream_protocol::shape::check_blob;
+use millstream_runtime::Runtime;
+use millstream_task::Topics;
+use millstream_types::ErrorKind;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of groups that a list describes at the same time.
+const CONCURRENCY: usize = 4;
+/// Types of groups whose members this client can read.
+const DESCRIBED_TYPES: [&str; 3] = ["classic", "consumer", "share"];
+
+/// A group as its coordinator describes it.
+#[derive(Default)]
+struct Described {
+    state: String,
+    protocol_type: String,
+    group_type: String,
+    members: Vec<GroupMember>,
+    /// Member ids by assigned partition.
+    owners: BTreeMap<Partition, String>,
+}
+
+impl Client {
+    /// Lists the groups that the user may see, as `GET /v1/groups` does.
+    ///
+    /// # Errors
+    /// A broker does not answer.
+    pub async fn groups(&self) -> Result<Vec<Value>, Error> {
+        let names = self.retry(|| self.group_names()).await?;
+        let calls: Vec<_> = names.iter().map(|name| self.group_without_lag(name)).collect();
+        let outcomes: Vec<_> = futures::stream::iter(calls).buffered(CONCURRENCY).collect().await;
+        let mut groups = Vec::new();
+        for outcome in outcomes {
+            match outcome {
+                Ok(group) => groups.push(group),
+                // The group was deleted after it was listed, or the user may only see its name.
+                Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Unauthorized) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.add_lag(&mut groups).await;
+        Ok(groups.iter().map(|group| without_unknown(group, json!(group.row))).collect())
+    }
+
+    /// Describes a group, as `GET /v1/groups/{name}` does.
+    ///
+    /// # Errors
+    /// The group does not exist, the user may not see it, or its coordinator does not answer.
+    pub async fn group(&self, name: &str) -> Result<Value, Error> {
+        let mut groups = [self.group_without_lag(name).await?];
+        self.add_lag(&mut groups).await;
+        Ok(without_unknown(&groups[0], json!(groups[0])))
+    }
+
+    /// Plans or applies a reset of offsets, as `POST /v1/groups/{name}/reset` does.
+    ///
+    /// # Errors
+    /// The request is invalid, the group has members, or the cluster refuses or does not answer.
+    pub async fn reset_group(&self, name: &str, reset: &Reset) -> Result<Value, Error> {
+        let described = self.group_without_lag(name).await;
+        let read = described.iter().flat_map(|group| &group.offsets).map(|one| one.topic.clone()).collect();
+        let read = Log::open(self, read).await?;
+        let selected = reset.selected(described, |topic| read.topic(topic).is_some())?;
+        let topics = selected.iter().filter_map(|one| one.split(':').next()).map(str::to_owned).collect();
+        let log = Log::open(self, topics).await?;
+        let done = reset.apply(&log, name, &selected, Runtime::real().clock.now()).await?;
+        Ok(json!(done))
+    }
+
+    /// Deletes a group with its offsets.
+    ///
+    /// # Errors
+    /// The group does not exist or has members, or the cluster refuses or does not answer.
+    pub async fn delete_group(&self, name: &str) -> Result<(), Error> {
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![wire(name)]);
+        let action = format!("delete group {name:?}");
+        let delete = || async {
+            let mut response = self.call(self.coordinator(name).await?, &request).await?;
+            codes::check(response.results.pop().ok_or_else(|| codes::unanswered(&action))?.error_code, None, &action)
+        };
+        match self.retry(delete).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Err(codes::no_group(name)),
+            Err(error) if error.kind == ErrorKind::Conflict => {
+                refuse_members(&self.group_without_lag(name).await?, "it can't be deleted").and(Err(error))
+            }
+            outcome => outcome,
+        }
+    }
+
+    pub(crate) async fn committed(&self, group: &str) -> Result<BTreeMap<Partition, i64>, Error> {
+        let request = OffsetFetchRequest::default().with_group_id(wire(group)).with_topics(None);
+        let response = self.call(self.coordinator(group).await?, &request).await?;
+        let (mut found, action) = (BTreeMap::new(), format!("read the offsets of group {group:?}"));
+        if !exists(response.error_code, &action)? {
+            return Ok(found);
+        }
+        for topic in &response.topics {
+            for one in &topic.partitions {
+                codes::check(one.error_code, None, &action)?;
+                if one.committed_offset >= 0 {
+                    found.insert((topic.name.as_str().to_owned(), one.partition_index), one.committed_offset);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Commits offsets without being a member, which a coordinator accepts only for an empty group.
+    pub(crate) async fn commit(&self, group: &str, offsets: &BTreeMap<Partition, i64>) -> Result<(), Error> {
+        let mut by_topic = BTreeMap::<&str, Vec<OffsetCommitRequestPartition>>::new();
+        for ((topic, index), offset) in offsets {
+            let one =
+                OffsetCommitRequestPartition::default().with_partition_index(*index).with_committed_offset(*offset);
+            by_topic.entry(topic.as_str()).or_default().push(one);
+        }
+        let mut request = OffsetCommitRequest::default().with_group_id(wire(group));
+        for (name, partitions) in by_topic {
+            request.topics.push(OffsetCommitRequestTopic::default().with_name(wire(name)).with_partitions(partitions));
+        }
+        for topic in self.call(self.coordinator(group).await?, &request).await?.topics {
+            let action = format!("move the offsets of group {group:?} in topic {:?}", topic.name.as_str());
+            topic.partitions.iter().try_for_each(|one| codes::check(one.error_code, None, &action))?;
+        }
+        Ok(())
+    }
+
+    async fn group_names(&self) -> Result<BTreeSet<String>, Error> {
+        let mut names = BTreeSet::new();
+        for broker in self.metadata(Some(&[])).await?.brokers {
+            let listed = self.groups_of(broker.node_id.0).await?;
+            names.extend(listed.iter().map(|one| one.group_id.as_str().to_owned()));
+        }
+        Ok(names)
+    }
+
+    async fn groups_of(&self, broker: i32) -> Result<Vec<ListedGroup>, Error> {
+        let response = self.call(broker, &ListGroupsRequest::default()).await?;
+        codes::check(response.error_code, None, &format!("list the groups of broker {broker}"))?;
+        Ok(response.groups)
+    }
+
+    async fn group_without_lag(&self, name: &str) -> Result<GroupDetail, Error> {
+        let Described { state, protocol_type, group_type, members, mut owners } =
+            self.retry(|| self.describe(name)).await?;
+        let committed = self.retry(|| self.committed(name)).await?;
+        let offsets = committed.into_iter().map(|(place, offset)| {
+            let member = owners.remove(&place);
+            GroupOffset { topic: place.0, partition: place.1, offset, high_watermark: None, lag: None, member }
+        });
+        let (group, topics) = (name.to_owned(), BTreeMap::new());
+        let row = GroupRow { group, state, protocol_type, group_type, members: members.len(), lag: 0, topics };
+        Ok(GroupDetail { row, member_details: members, offsets: offsets.collect() })
+    }
+
+    async fn add_lag(&self, groups: &mut [GroupDetail]) {
+        let read: BTreeSet<Partition> =
+            groups.iter().flat_map(|group| &group.offsets).map(|one| (one.topic.clone(), one.partition)).collect();
+        let ends = self.offsets(&Vec::from_iter(read), Position::HighWatermark).await;
+        for group in groups {
+            for one in &mut group.offsets {
+                one.high_watermark = offset_of(&ends, &(one.topic.clone(), one.partition)).ok();
+                one.lag = one.high_watermark.map(|end| (end - one.offset).max(0));
+                *group.row.topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0);
+            }
+            group.row.lag = group.row.topics.values().sum();
+        }
+    }
+
+    /// Describes a group of any type. Each type has its own request, and only the list of groups names the type.
+    async fn describe(&self, name: &str) -> Result<Described, Error> {
+        let (broker, action) = (self.coordinator(name).await?, format!("describe group {name:?}"));
+        if let Some(group) = self.describe_classic(broker, name, &action).await? {
+            return Ok(group);
+        }
+        let listed = self.groups_of(broker).await?.into_iter().find(|one| one.group_id.as_str() == name);
+        let listed = listed.ok_or_else(|| codes::no_group(name))?;
+        let mut group = Described {
+            state: listed.group_state.as_str().to_owned(),
+            protocol_type: listed.protocol_type.as_str().to_owned(),
+            group_type: listed.group_type.to_lowercase(),
+            ..Described::default()
+        };
+        if group.group_type == "consumer" {
+            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire(name)]);
+            for found in self.call(broker, &request).await?.groups {
+                codes::check(found.error_code, found.error_message.as_ref(), &action)?;
+                for one in found.members {
+                    let assigned = one.assignment.topic_partitions.into_iter();
+                    let assigned = assigned.map(|topic| (topic.topic_name.as_str().to_owned(), topic.partitions));
+                    group.add(
+                        [one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()],
+                        assigned.collect(),
+                    );
+                }
+            }
+        } else if group.group_type == "share" {
+            let request = ShareGroupDescribeRequest::default().with_group_ids(vec![wire(name)]);
+            for found in self.call(broker, &request).await?.groups {
+                codes::check(found.error_code, found.error_message.as_ref(), &action)?;
+                for one in found.members {
+                    group.add([one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()], Vec::new());
+                }
+            }
+        }
+        Ok(group)
+    }
+
+    async fn describe_classic(&self, broker: i32, name: &str, action: &str) -> Result<Option<Described>, Error> {
+        let mut response = self.call(broker, &DescribeGroupsRequest::default().with_groups(vec![wire(name)])).await?;
+        let found = response.groups.pop().ok_or_else(|| codes::unanswered(action))?;
+        if !exists(found.error_code, action)? || found.group_state.as_str() == "Dead" {
+            return Ok(None);
+        }
+        let mut group = Described {
+            state: found.group_state.as_str().to_owned(),
+            protocol_type: found.protocol_type.as_str().to_owned(),
+            group_type: "classic".to_owned(),
+            ..Described::default()
+        };
+        for one in found.members {
+            let assigned = assignment(one.member_assignment).unwrap_or_default();
+            group.add([one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()], assigned);
+        }
+        Ok(Some(group))
+    }
+}
+
+impl Described {
+    fn add(&mut self, texts: [&str; 3], assigned: Vec<(String, Vec<i32>)>) {
+        let [member_id, client_id, client_host] = texts.map(str::to_owned);
+        for (topic, indexes) in assigned {
+            self.owners.extend(indexes.into_iter().map(|index| ((topic.clone(), index), member_id.clone())));
+        }
+        self.members.push(GroupMember { member_id, client_id, client_host });
+    }
+}
+
+/// Checks the error code of a group, and returns whether the group exists.
+fn exists(code: i16, action: &str) -> Result<bool, Error> {
+    match codes::check(code, None, action) {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
+/// Decodes an assignment of the consumer protocol. Any client can write these bytes, so they are checked first.
+fn assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)>> {
+    // All versions start with the fields of version 0.
+    bytes.try_get_i16().ok()?;
+    check_blob("ConsumerProtocolAssignment", 0, &bytes).ok()?;
+    let assigned = ConsumerProtocolAssignment::decode(&mut bytes, 0).ok()?.assigned_partitions;
+    Some(assigned.into_iter().map(|one| (one.topic.as_str().to_owned(), one.partitions)).collect())
+}
+
+/// Replaces the fields of a group's JSON that are incomplete by null.
+fn without_unknown(group: &GroupDetail, mut shown: Value) -> Value {
+    if !DESCRIBED_TYPES.contains(&group.row.group_type.as_str()) {
+        shown["members"] = Value::Null;
+    }
+    for one in group.offsets.iter().filter(|one| one.lag.is_none()) {
+        shown["lag"] = Value::Null;
+        shown["topics"][&one.topic] = Value::Null;
+    }
+    shown
+}

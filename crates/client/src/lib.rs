@@ -1,0 +1,36 @@
+//! The Kafka client behind `--brokers`: topics, records and groups of any cluster from Kafka 2.4 on.
+//!
+//! [`Client`] answers with the JSON of the node's HTTP API, with null for figures that the cluster withholds. [`Log`]
+//! implements the port `Topics`, so that the code of `admin` selects and appends records and resets offsets for both.
+//!
+//! ```text
+//! topics, groups, log  ->  client (routing, retries)  ->  dialer (TLS, SASL)  ->  connection (frames, versions)
+//! ```
+
+mod client;
+mod codes;
+mod connection;
+mod dialer;
+mod fetch;
+mod groups;
+mod log;
+mod offsets;
+mod producer;
+mod scram;
+mod tls;
+mod topic_changes;
+mod topics;
+
+pub use client::Client;
+pub use dialer::{Login, Security};
+pub use log::Log;
+pub use millstream_sasl::Mechanism;
+pub use millstream_task::Error;
+pub use tls::TlsFiles;
+
+use kafka_protocol::protocol::StrBytes;
+
+/// Converts a name to one of the protocol's string types.
+fn wire<T: From<StrBytes>>(name: &str) -> T {
+    StrBytes::from_string(name.to_owned()).into()
+}
