@@ -270,7 +270,9 @@ pub(crate) async fn logical(state: &SessionState, mut statement: Statement) -> R
         label_expressions(&mut statement);
         planned = state.statement_to_plan(statement).await.or(planned);
     }
-    crate::subqueries::rewrite(crate::lateral::rewrite(planned?)?)
+    let planned = planned?;
+    crate::plan_size::check(&planned)?;
+    crate::subqueries::rewrite(crate::lateral::rewrite(planned)?)
 }
 
 pub(crate) async fn physical(

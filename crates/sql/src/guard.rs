@@ -1,5 +1,10 @@
-//! Checks a text before any parser reads it, and splits it into statements. Parsers and planners are recursive, so a
-//! deeply nested statement must be rejected before it overflows the stack, which would end the process.
+//! Checks a text before any parser reads it, and splits it into statements.
+//!
+//! Parsers and planners are recursive, and a stack overflow would end the process. [`token_count`] and
+//! [`crate::plan_size`] keep the recursion of every statement within the stack of a compute thread. The limits on
+//! nesting, operators and tables in this file are lower, because planning time grows faster than these numbers.
+
+mod token_count;
 
 use crate::Error;
 use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TABLES_MAX, TYPE_DEPTH_MAX};
@@ -93,13 +98,16 @@ pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
     Ok(statements)
 }
 
-/// Checks the nesting depth and the number of operators of one statement.
+/// Checks the nesting depth and the numbers of operators and tokens of one statement.
 pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
     let mut depth = Depth::default();
     let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
     let mut previous = None;
     for token in solid {
-        depth.see(token);
+        // A sign at the start of an item of a list does not continue a chain of operators.
+        if (previous, token) != (Some(&Token::Comma), &Token::Minus) {
+            depth.see(token);
+        }
         if let Some(previous) = previous.replace(token) {
             depth.see_type(previous, token);
         }
@@ -114,7 +122,7 @@ pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
             return Err(Error::TooComplex { what, value, limit });
         }
     }
-    Ok(())
+    token_count::check(tokens)
 }
 
 /// Checks the number of tables. The lists after `FROM` and `WITH` are flat in the syntax tree, but deep in the plan.
@@ -289,6 +297,7 @@ mod tests {
         assert!(check(&format!("SELECT {}1", "a[1][2], CASE WHEN a THEN b END, ".repeat(100))).is_ok());
         assert!(check(&"CASE WHEN ".repeat(10_000)).is_err());
         assert!(check(&"SELECT 1 UNION ".repeat(10_000)).is_err());
-        assert!(check(&format!("SELECT a IN ({}1)", "1,".repeat(10_000))).is_ok());
+        assert!(check(&format!("SELECT a IN ({}1)", "-1,".repeat(10_000))).is_ok());
+        assert!(check(&format!("SELECT {}1", "1,".repeat(10_000))).expect_err("wide").to_string().contains("symbols"));
     }
 }

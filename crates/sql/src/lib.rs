@@ -25,6 +25,7 @@ mod limits;
 mod log;
 mod memory_pool;
 mod output;
+mod plan_size;
 mod query;
 mod rows_of_arrays;
 mod session;

@@ -1,7 +1,7 @@
 //! `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`. The JSON functions treat such a
 //! text as a single key.
 
-use crate::Error;
+use crate::{Error, plan_size};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
@@ -12,6 +12,8 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 /// Maximum number of path steps that can be an object key or an array index. Each one doubles the number of possible
 /// paths.
 const INDEXES_MAX: usize = 6;
+/// Maximum number of steps in a path. The JSON parser reads no deeper values.
+const STEPS_MAX: usize = 200;
 
 /// Plans the operators if the right side is text. The JSON functions plan those with an array.
 #[derive(Debug)]
@@ -29,7 +31,11 @@ impl ExprPlanner for PathOperators {
         };
         let name = format!("{} {} '{text}'", expr.left.schema_name(), expr.op);
         let call = |path: Vec<Expr>| function.call([vec![expr.left.clone()], path].concat());
-        let mut ways = ways(&steps(text)?)?.into_iter().map(call);
+        let steps = steps(text)?;
+        let ways = ways(&steps)?;
+        // Each path has a copy of the left side, so a chain of these operators grows exponentially.
+        plan_size::check_nodes(ways.len() * (plan_size::nodes_of(&expr.left)? + steps.len()))?;
+        let mut ways = ways.into_iter().map(call);
         let found = match (ways.next(), ways.len()) {
             (Some(only), 0) => only,
             (first, _) => coalesce(first.into_iter().chain(ways).collect()),
@@ -40,6 +46,9 @@ impl ExprPlanner for PathOperators {
 
 /// Returns the arguments for each possible path: a numeric step can be an array index or an object key.
 fn ways(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
+    if steps.len() > STEPS_MAX {
+        return Err(Error::TooComplex { what: "a JSON path with a length of", value: steps.len(), limit: STEPS_MAX }.into());
+    }
     let mut ways = vec![Vec::new()];
     let mut indexes = 0;
     for step in steps {
