@@ -2,6 +2,7 @@
 
 mod datum;
 mod default;
+mod default_check;
 mod nodes;
 mod plan;
 mod read_json;
@@ -13,11 +14,15 @@ pub(crate) use nodes::{Logical, Node, Nodes, Record};
 pub(crate) use plan::Plan;
 
 use crate::shape::FieldShape;
+use crate::text::Json;
 use crate::{Error, SchemaType};
 use std::collections::BTreeMap;
 
 /// Maximum nesting depth of a value.
 pub(crate) const DEPTH_MAX: usize = 128;
+/// Maximum sum of the nesting depths of all referenced schemas. The library parses a reference where it is used, so
+/// they can all be nested.
+const REFERENCED_LEVELS_MAX: usize = 1_000;
 
 /// Validated Avro schema.
 #[derive(Debug, Clone)]
@@ -29,9 +34,16 @@ impl Parsed {
     /// Parses a schema. `used` has the texts of other schemas whose names it can refer to.
     pub(crate) fn new(text: &str, used: &BTreeMap<String, String>) -> Result<Self, Error> {
         let invalid = |reason: String| Error::InvalidSchema { schema_type: SchemaType::Avro, reason };
-        let (schema, used) = apache_avro::Schema::parse_str_with_list(text, used.values())
+        let used: Vec<Json> = used.values().map(|text| Json::parse(text)).collect::<Result<_, _>>().map_err(invalid)?;
+        let levels: usize = used.iter().map(Json::depth).sum();
+        if levels > REFERENCED_LEVELS_MAX {
+            return Err(invalid(format!("its references nest {levels} levels in total, and the limit is {REFERENCED_LEVELS_MAX}")));
+        }
+        let text = for_library(&Json::parse(text).map_err(invalid)?);
+        let (schema, used) = apache_avro::Schema::parse_str_with_list(&text, used.iter().map(for_library))
             .map_err(|error| invalid(error.to_string()))?;
         let nodes = Nodes::new(&schema, &used).map_err(invalid)?;
+        default_check::check(&nodes).map_err(invalid)?;
         Ok(Self { nodes })
     }
 
@@ -57,4 +69,10 @@ impl Parsed {
     pub(crate) fn encode_json(&self, value: &serde_json::Value) -> Result<Vec<u8>, String> {
         read_json::encode(&self.nodes, value).map_err(|misfit| misfit.words())
     }
+}
+
+fn for_library(schema: &Json) -> String {
+    let mut schema = schema.to_value();
+    default_check::hide(&mut schema);
+    schema.to_string()
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod date;
 pub(crate) mod decode;
+mod recursion;
 pub(crate) mod scan;
 mod shapes;
 
@@ -21,6 +22,8 @@ const BASE: &str = "json-schema:///";
 pub(crate) struct Parsed {
     pub(crate) root: Json,
     references: BTreeMap<String, Json>,
+    /// Maximum nesting depth of a value that the validator can check.
+    pub(crate) value_depth_max: usize,
 }
 
 impl Parsed {
@@ -36,7 +39,12 @@ impl Parsed {
                 Ok((name.clone(), Json::parse(text).map_err(|reason| invalid(format!("in {name}: {reason}")))?))
             })
             .collect::<Result<BTreeMap<_, _>, Error>>()?;
-        let parsed = Self { root, references };
+        let chain = recursion::chain_bound(&references.values().chain([&root]).collect::<Vec<_>>());
+        if chain > recursion::CHAIN_MAX {
+            let limit = recursion::CHAIN_MAX;
+            return Err(invalid(format!("its $refs can form a chain of {chain} subschemas, and the limit is {limit}")));
+        }
+        let parsed = Self { root, references, value_depth_max: recursion::NESTED_MAX / chain.max(1) - 1 };
         parsed.validator()?;
         Ok(parsed)
     }

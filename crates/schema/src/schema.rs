@@ -222,6 +222,41 @@ mod tests {
     }
 
     #[test]
+    fn avro_defaults_are_checked_but_not_expanded() {
+        let parse = |fields: &str| {
+            let text = format!(r#"{{"type":"record","name":"Outer","fields":[{fields}]}}"#);
+            Schema::parse(SchemaType::Avro, &text, &[], &MemorySchemas::new())
+        };
+        let inner = r#"{"name":"x","type":["R",{"type":"map","values":"int"}],"default":{}}"#;
+        let endless = format!(r#"{{"type":"record","name":"R","fields":[{inner}]}}"#);
+        assert!(parse(&format!(r#"{{"name":"r","type":{endless},"default":{{}}}}"#)).is_ok());
+        for (kind, fitting, other) in [
+            (r#""int""#, "1", "4000000000"),
+            (r#""double""#, r#""NaN""#, r#""1""#),
+            (r#"["null","string"]"#, r#""a""#, "1"),
+            (r#"{"type":"array","items":"long"}"#, "[1]", "[1.5]"),
+            (r#"{"type":"enum","name":"E","symbols":["A"]}"#, r#""A""#, r#""B""#),
+            (r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"}]}"#, r#"{"n":1}"#, "{}"),
+        ] {
+            let with = |default: &str| parse(&format!(r#"{{"name":"f","type":{kind},"default":{default}}}"#));
+            assert!(with(fitting).is_ok(), "{kind}");
+            assert!(with(other).expect_err(kind).to_string().contains("default of the field \"f\""));
+        }
+    }
+
+    #[test]
+    fn avro_references_are_bounded_together() {
+        let record = |index: usize| {
+            let name = format!("R{index}");
+            let field = format!(r#"{{"name":"next","type":"R{}"}}"#, index + 1);
+            let text = format!(r#"{{"type":"record","name":"{name}","fields":[{field}]}}"#);
+            (name, text)
+        };
+        let error = avro::Parsed::new(r#""R0""#, &(0..10_000).map(record).collect()).expect_err("a long chain");
+        assert!(error.to_string().contains("nest 30000 levels in total"), "{error}");
+    }
+
+    #[test]
     fn a_reference_to_nothing_names_what_is_missing() {
         let reference = Reference { name: "money.json".into(), subject: "money".into(), version: 3 };
         let error = Schema::parse(SchemaType::Json, "{}", &[reference], &MemorySchemas::new()).expect_err("missing");

@@ -56,6 +56,12 @@ impl Json {
         }
     }
 
+    /// Returns the number of nested arrays and objects that have content.
+    pub(crate) fn depth(&self) -> usize {
+        let children = self.members().iter().map(|(_, member)| member).chain(self.items());
+        children.map(|child| child.depth() + 1).max().unwrap_or_default()
+    }
+
     /// Converts the value to `serde_json`.
     pub(crate) fn to_value(&self) -> serde_json::Value {
         match self {

@@ -3,12 +3,13 @@
 
 use crate::schema::{Body, Schema};
 use crate::{Error, json, wire};
+use serde_json::Value;
 
 /// Validator for values of a schema.
 pub struct Validator(Check);
 
 enum Check {
-    Json(Box<jsonschema::Validator>),
+    Json { validator: Box<jsonschema::Validator>, depth_max: usize },
     Avro(crate::avro::Parsed),
 }
 
@@ -19,7 +20,7 @@ impl Validator {
     /// Fails if a JSON Schema cannot be compiled, which cannot happen after successful parsing.
     pub fn new(schema: &Schema) -> Result<Self, Error> {
         Ok(Self(match &schema.body {
-            Body::Json(parsed) => Check::Json(Box::new(parsed.validator()?)),
+            Body::Json(parsed) => Check::Json { validator: Box::new(parsed.validator()?), depth_max: parsed.value_depth_max },
             Body::Avro(parsed) => Check::Avro(parsed.clone()),
         }))
     }
@@ -31,9 +32,12 @@ impl Validator {
     pub fn check(&self, value: &[u8]) -> Result<(), Error> {
         let misfit = |reason: String| Error::Misfit { reason };
         match &self.0 {
-            Check::Json(validator) => {
+            Check::Json { validator, depth_max } => {
                 let value = serde_json::from_slice(wire::split(value).payload)
                     .map_err(|error| misfit(format!("not JSON: {error}")))?;
+                if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
+                    return Err(misfit(format!("it nests more than {depth_max} deep, the limit for a schema with so many $refs")));
+                }
                 validator.validate(&value).map_err(|error| misfit(json::in_words(&error)))
             }
             Check::Avro(parsed) => {
@@ -45,6 +49,15 @@ impl Validator {
             }
         }
     }
+}
+
+fn depth(value: &Value) -> usize {
+    let deepest = match value {
+        Value::Array(items) => items.iter().map(depth).max(),
+        Value::Object(members) => members.values().map(depth).max(),
+        _ => None,
+    };
+    deepest.map_or(0, |deepest| deepest + 1)
 }
 
 #[cfg(test)]
@@ -66,6 +79,24 @@ mod tests {
         let error = check.check(br#"{"age":-3}"#).expect_err("below the minimum").to_string();
         assert!(error.contains("/age") && error.contains('0'), "{error}");
         assert!(check.check(b"{").expect_err("cut").to_string().contains("not JSON"));
+    }
+
+    #[test]
+    fn chains_of_references_are_bounded() {
+        let schema = |links: usize, name: &str| {
+            let link = |index| format!(r##""a{index}":{{"$ref":"#/$defs/{name}{}"}},"##, index + 1);
+            let chain: String = (0..links).map(link).collect();
+            format!(r##"{{"$ref":"#/$defs/a0","$defs":{{{chain}"a{links}":{{"items":{{"$ref":"#"}}}}}}}}"##)
+        };
+        for name in ["a", "%61"] {
+            let refused = Schema::parse(SchemaType::Json, &schema(20_000, name), &[], &MemorySchemas::new());
+            assert!(refused.expect_err("long").to_string().contains("can form a chain of"));
+        }
+        let nested = format!("{}{}", "[".repeat(120), "]".repeat(120));
+        assert!(validator(SchemaType::Json, &schema(2, "a")).check(nested.as_bytes()).is_ok());
+        let long = validator(SchemaType::Json, &schema(500, "a"));
+        assert!(long.check(b"[[]]").is_ok());
+        assert!(long.check(nested.as_bytes()).expect_err("deep").to_string().contains("so many $refs"));
     }
 
     #[test]

@@ -213,7 +213,7 @@ impl Build {
             fields.push(RecordField {
                 name: field.name.clone(),
                 aliases: field.aliases.clone(),
-                default: field.default.clone(),
+                default: field.custom_attributes.get(super::default_check::HIDDEN).cloned(),
                 node: self.add(&field.schema)?,
             });
         }
