@@ -19,6 +19,9 @@ use millstream_types::TopicId;
 use std::fmt::Display;
 use std::sync::Arc;
 
+/// Topic option that turns cold storage on.
+pub(crate) const COLD_STORAGE: &str = "remote.storage.enable";
+
 /// Permissions of one request.
 pub(crate) struct Access {
     /// `None` if there is nothing to check or audit.
@@ -88,6 +91,17 @@ impl Access {
     /// Checks that the client may create the topic.
     pub(crate) fn creation(&self, name: &str) -> Result<(), Failure> {
         self.cluster_or(Operation::Create, Operation::Create, Resource::topic(name))
+    }
+
+    /// Checks that only an administrator turns a topic's cold storage on or off. Kafka has no such rule. `value` is the
+    /// option's new value, or `None` for the default.
+    pub(crate) fn cold_storage(&self, is_on: bool, value: Option<&str>) -> Result<(), Failure> {
+        if is_on == value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false")) {
+            return Ok(());
+        }
+        self.cluster(Operation::Alter).map_err(|failure| {
+            Failure::new(failure.code, format!("changing {COLD_STORAGE} needs an administrator: {}", failure.message))
+        })
     }
 
     /// Checks that the client may get a producer id without a transactional id (KIP-679).

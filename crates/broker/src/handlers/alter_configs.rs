@@ -1,5 +1,6 @@
 //! IncrementalAlterConfigs, and its predecessor AlterConfigs, which replaces all options of a resource.
 
+use crate::authorization::COLD_STORAGE;
 use crate::client_metrics::subscription::check_patterns;
 use crate::codes::Failure;
 use crate::handlers::describe_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
@@ -87,6 +88,10 @@ impl Broker {
             return Err(no_value(&config.name));
         }
         self.check_permission(call, kind, name)?;
+        if let Some(config) = configs.iter().find(|config| config.name.as_str() == COLD_STORAGE) {
+            let value = config.value.as_deref().filter(|_| config.config_operation != DELETE);
+            self.check_cold_storage(call, kind, name, value)?;
+        }
         match kind {
             TOPIC | CLIENT_METRICS | GROUP => Ok(()),
             BROKER_LOGGER => self.check_is_me(name),
@@ -110,6 +115,14 @@ impl Broker {
         call.access.configs(AlterConfigs, kind, name)
     }
 
+    fn check_cold_storage(&self, call: &Call<'_>, kind: i8, name: &str, value: Option<&str>) -> Result<(), Failure> {
+        if kind != TOPIC {
+            return Ok(());
+        }
+        let is_on = self.image().topic_named(name).is_some_and(|topic| topic.config.remote_storage_enable);
+        call.access.cold_storage(is_on, value)
+    }
+
     /// Runs the check that a Kafka broker leaves to the controller: whether these options can be set on a single
     /// broker.
     fn check_whose(&self, kind: i8, name: &str, configs: &[AlterableConfig]) -> Result<(), Failure> {
@@ -130,7 +143,10 @@ impl Broker {
                 None if kind == BROKER_LOGGER => Err(no_options(kind)),
                 None => self.check_permission(call, kind, &name),
             };
-            let done = match done {
+            // The last value of a repeated option wins, and a missing option gets its default.
+            let cold = resource.configs.iter().rfind(|config| config.name.as_str() == COLD_STORAGE);
+            let cold = cold.and_then(|config| config.value.as_deref());
+            let done = match done.and_then(|()| self.check_cold_storage(call, kind, &name, cold)) {
                 Ok(()) => self.replace(kind, &name, options.collect(), request.validate_only).await,
                 refused => refused,
             };

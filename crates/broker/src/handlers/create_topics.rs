@@ -1,5 +1,6 @@
 //! CreateTopics. Each topic of a request is a separate decision.
 
+use crate::authorization::COLD_STORAGE;
 use crate::codes::Failure;
 use crate::config_views::{self, View};
 use crate::service::{Broker, Call};
@@ -56,6 +57,7 @@ impl Broker {
         }
         crate::topics::check_not_own(&topic.name)?;
         let configs = options(&topic);
+        call.access.cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
         let layout = match self.layout(&topic) {
             Ok(layout) => layout,
             // An invalid name or option takes precedence over an invalid layout.

@@ -90,6 +90,27 @@ def reads_until_revoked(admin):
     consumer.close()
 
 
+def cold_storage(admin):
+    """Checks that all rights on a topic are not enough to turn its cold storage on or off."""
+    assert error_of(admin.create_acls([kafka.AclBinding("topic", "cold-", "prefixed", "User:billing", "*", "all", "allow")])) is None
+    owner, option, refused = kafka.AdminClient(BILLING), "remote.storage.enable", KafkaError.CLUSTER_AUTHORIZATION_FAILED
+
+    def create(client, name, value):
+        return error_of(client.create_topics([kafka.NewTopic(name, 1, config={option: value})]))
+
+    def alter(name, value, operation=kafka.AlterConfigOpType.SET):
+        change = kafka.ConfigEntry(option, value, incremental_operation=operation)
+        return error_of(owner.incremental_alter_configs([kafka.ConfigResource("topic", name, incremental_configs=[change])]))
+
+    def replace(name, options):
+        return error_of(owner.alter_configs([kafka.ConfigResource("topic", name, set_config=options)]))
+
+    assert [create(owner, "cold-off", " TRUE"), create(owner, "cold-off", "false"), create(admin, "cold-on", "true")] == [refused, None, None]
+    assert [alter("cold-off", "true"), alter("cold-on", "false"), alter("cold-on", None, kafka.AlterConfigOpType.DELETE)] == [refused] * 3
+    assert [replace("cold-off", {option: "true"}), replace("cold-on", {"remote.log.delete.on.disable": "true"})] == [refused] * 2
+    assert [alter("cold-on", "true"), replace("cold-on", {option: "true", "retention.ms": "1000"})] == [None, None]
+
+
 def is_refused(text):
     errors = []
     producer = Producer(LOGIN | {"oauth_cb": lambda _: (text, time.time() + 600), "error_cb": errors.append})
@@ -118,6 +139,7 @@ def main():
         assert error_of(admin.create_topics([kafka.NewTopic(topic, 1)])) is None
     writes()
     reads_until_revoked(admin)
+    cold_storage(admin)
     wrong = [{"exp": 1}, {"exp": None}, {"nbf": 2**40}, {"iss": "other"}, {"aud": "other"}, {"sub": ""}]
     for text in (token(FORGED), token(b"k" * 32, "HS256"), *(token(**claims) for claims in wrong)):
         is_refused(text)
