@@ -179,6 +179,10 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     assert!(!one.expect(403, &own("own", "open")).contains("secret"));
     one.expect(201, &own("mine", "open"));
     one.expect(201, &own("mine", "open"));
+    node.ok(&["acl", "create", "one", "--operation", "create", "--operation", "write", "--topic", "empty"]);
+    root.expect(201, r#"POST /v1/topics {"name": "empty"}"#);
+    let view = r#"POST /v1/sql {"query": "CREATE MATERIALIZED VIEW empty AS SELECT count(*) AS n FROM open"}"#;
+    assert!(one.expect(403, view).to_lowercase().contains("permission delete"));
 }
 
 fn changes_and_refusals_are_audited(root: &Curl) {

@@ -2,7 +2,7 @@
 
 use super::access::Client;
 use crate::adapters::schemas::QuorumSchemas;
-use millstream_admin::{Schemas, SchemasError};
+use millstream_admin::{Right, Schemas, SchemasError};
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_runtime::Clock;
@@ -66,6 +66,10 @@ impl Streams {
         let _alone = self.changing.lock().await;
         client.require_new_stream(&spec, self.host.deployment(&key_of(&spec.name)).as_ref())?;
         if spec.view.is_some() {
+            // The view deletes an empty topic with its name, and creates it again with other options.
+            if self.topics.topic(&spec.output).is_some() {
+                client.caller.require(Right::Delete(&spec.output))?;
+            }
             return self.create_view(spec).await;
         }
         let checked = self.schemas.latest(&spec.subject()).map(|latest| latest.version);
