@@ -4,6 +4,8 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests")]
 
+#[path = "listeners/addresses.rs"]
+mod addresses;
 #[path = "listeners/http.rs"]
 mod http;
 #[path = "listeners/permissions.rs"]

@@ -12,6 +12,7 @@ use millstream_runtime::Runtime;
 use parking_lot::Mutex;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -24,7 +25,7 @@ pub struct Server {
     runtime: Runtime,
     logins: Arc<dyn Logins>,
     sessions_max: usize,
-    sessions: Mutex<HashMap<Key, Weak<Notify>>>,
+    sessions: Mutex<HashMap<Key, (IpAddr, Weak<Notify>)>>,
 }
 
 impl Server {
@@ -33,12 +34,12 @@ impl Server {
         Self { runtime, logins, sessions_max, sessions: Mutex::default() }
     }
 
-    /// Serves a connection from its first packet to its end.
-    pub async fn serve(&self, stream: Box<dyn Io>, hello: Hello) {
+    /// Serves a connection from its first packet to its end. `address_max` is the limit of sessions for its address.
+    pub async fn serve(&self, stream: Box<dyn Io>, hello: Hello, address_max: usize) {
         let (mut reader, mut writer) = wire::split(stream);
         let shutdown = self.runtime.tasks.shutdown();
         let served = tokio::select! {
-            served = self.connection(&mut reader, &mut writer, hello) => served,
+            served = self.connection(&mut reader, &mut writer, hello, address_max) => served,
             () = shutdown.requested() => Err(Error::new(code::SHUTDOWN, "the node stops or another one takes over; connect again")),
         };
         if let Err(error) = served {
@@ -46,15 +47,16 @@ impl Server {
         }
     }
 
-    async fn connection(&self, reader: &mut Reader, writer: &mut Writer, hello: Hello) -> Result<(), Error> {
+    async fn connection(&self, reader: &mut Reader, writer: &mut Writer, hello: Hello, address_max: usize) -> Result<(), Error> {
         let mut packet = Fields(hello.packet.clone().into());
         if packet.unsigned()? == CANCEL_REQUEST {
             self.cancel((packet.signed()?, packet.signed()?));
             return Ok(());
         }
+        let from = hello.from;
         let login = Login { logins: self.logins.as_ref(), reader, writer }.run(hello);
         let client = tokio::time::timeout(LOGIN_TIME_MAX, login).await.map_err(std::io::Error::from)??;
-        let ((process, secret), cancelled) = self.register()?;
+        let ((process, secret), cancelled) = self.register(from, address_max)?;
         writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
         let settings = Settings::new(&client, process);
         let mut session = Session::start(writer, client.statements.clone(), settings).await?;
@@ -78,10 +80,10 @@ impl Server {
     }
 
     /// Adds a session, which counts against the session limit until the returned signal is dropped.
-    fn register(&self) -> Result<(Key, Arc<Notify>), Error> {
+    fn register(&self, from: IpAddr, address_max: usize) -> Result<(Key, Arc<Notify>), Error> {
         let key = (i32::from_be_bytes(random()?) & i32::MAX, i32::from_be_bytes(random()?));
         let mut sessions = self.sessions.lock();
-        sessions.retain(|_, signal| signal.strong_count() > 0);
+        sessions.retain(|_, (_, signal)| signal.strong_count() > 0);
         if sessions.len() >= self.sessions_max {
             let message = format!(
                 "{} sessions are open, which is the limit; close one, or raise postgres.max.connections",
@@ -89,13 +91,19 @@ impl Server {
             );
             return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
         }
+        if sessions.values().filter(|(address, _)| *address == from).count() >= address_max {
+            let message = format!(
+                "{address_max} sessions from {from} are open, which is the limit; close one, or raise postgres.max.connections.per.ip"
+            );
+            return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
+        }
         let signal = Arc::new(Notify::new());
-        sessions.insert(key, Arc::downgrade(&signal));
+        sessions.insert(key, (from, Arc::downgrade(&signal)));
         Ok((key, signal))
     }
 
     fn cancel(&self, key: Key) {
-        if let Some(signal) = self.sessions.lock().get(&key).and_then(Weak::upgrade) {
+        if let Some(signal) = self.sessions.lock().get(&key).and_then(|(_, signal)| signal.upgrade()) {
             signal.notify_waiters();
         }
     }

@@ -1,5 +1,6 @@
 //! Start and stop of a node. The parts start in the order of their dependencies and stop in reverse.
 
+mod address_quota;
 pub(crate) mod advertised;
 mod core;
 mod following;

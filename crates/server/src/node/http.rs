@@ -1,5 +1,6 @@
 //! The HTTP server of a node.
 
+use super::address_quota::{AddressLimit, AddressQuota};
 use super::http_listeners::HttpListeners;
 use crate::Settings;
 use arc_swap::ArcSwap;
@@ -105,12 +106,12 @@ impl HttpServing {
 /// eighth of it.
 pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, routers: &Routers, files: Option<u64>) -> HttpServing {
     let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(CONNECTIONS_MAX);
-    let serving =
-        serve_router(runtime, (listeners.api, listeners.tls), routers.clients.clone(), files.clamp(1, CONNECTIONS_MAX));
+    let (api, connections_max) = ((listeners.api, listeners.tls), files.clamp(1, CONNECTIONS_MAX));
+    let serving = serve_router(runtime, api, routers.clients.clone(), connections_max, listeners.per_address_max);
     if let Some(probes) = listeners.probes {
         // Its tasks are children of the API's tasks and stop with them.
         let runtime = Runtime { tasks: serving.tasks.clone(), ..runtime.clone() };
-        serve_router(&runtime, (probes, None), routers.probes.clone(), PROBE_CONNECTIONS_MAX);
+        serve_router(&runtime, (probes, None), routers.probes.clone(), PROBE_CONNECTIONS_MAX, listeners.per_address_max);
     }
     serving
 }
@@ -120,12 +121,15 @@ fn serve_router(
     (listener, tls): (TcpListener, Option<Arc<Tls>>),
     service: Current,
     connections_max: usize,
+    per_address_max: Option<usize>,
 ) -> HttpServing {
+    let limit = AddressLimit::new(per_address_max, connections_max);
     let tasks = runtime.tasks.child();
     let server = Arc::new(Server {
         service,
         tls,
         places: Arc::new(Semaphore::new(connections_max)),
+        addresses: AddressQuota::new("http.max.connections.per.ip", limit, runtime.clock.clone()),
         tasks: tasks.clone(),
         clock: runtime.clock.clone(),
     });
@@ -138,6 +142,7 @@ struct Server {
     service: Current,
     tls: Option<Arc<Tls>>,
     places: Arc<Semaphore>,
+    addresses: AddressQuota,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
 }
@@ -151,10 +156,11 @@ impl Server {
             let Ok(place) = self.places.clone().acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((stream, from)) => {
+                    let Some(of_address) = self.addresses.take(from.ip()) else { continue };
                     let connection = self.clone().connection_of_client(stream, from.ip());
                     self.tasks.spawn("http connection", async move {
                         connection.await;
-                        drop(place);
+                        drop((place, of_address));
                     });
                 }
                 Err(error) => {
@@ -261,7 +267,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", axum::routing::get(async || "here"));
-        (address, serve_router(&Runtime::real(), (listener, None), Current::new(router), connections_max))
+        (address, serve_router(&Runtime::real(), (listener, None), Current::new(router), connections_max, None))
     }
 
     /// Reads until the node closes the connection.

@@ -13,6 +13,8 @@ pub struct HttpListeners {
     pub address: SocketAddr,
     pub tls: Option<Arc<Tls>>,
     pub probes: Option<TcpListener>,
+    /// `http.max.connections.per.ip`, if it is set.
+    pub per_address_max: Option<usize>,
 }
 
 impl HttpListeners {
@@ -20,7 +22,8 @@ impl HttpListeners {
         let security = &settings.http_security;
         let failed = |source| Error::Http { address: settings.http, source };
         let api = TcpListener::bind(settings.http).await.map_err(failed)?;
-        let mut listeners = Self { address: api.local_addr().map_err(failed)?, api, tls: None, probes: None };
+        let (address, per_address_max) = (api.local_addr().map_err(failed)?, security.connections_per_address_max);
+        let mut listeners = Self { address, api, tls: None, probes: None, per_address_max };
         if let Some(files) = &security.tls {
             listeners.tls = Some(Tls::open(runtime, "HTTP", files.clone(), settings.tls_reload_interval).await?);
         } else if security.has_users && !settings.http.ip().is_loopback() {

@@ -1,6 +1,7 @@
 //! The listener for PostgreSQL's clients. It terminates TLS, and then serves or relays each connection,
 //! depending on which node is the home.
 
+use super::address_quota::{AddressLimit, AddressQuota};
 use super::core::Core;
 use crate::cluster::{HomeFinder, Links};
 use crate::kinds::sql::{NodeLogins, Statements};
@@ -29,6 +30,7 @@ pub struct Listener {
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     connections_max: usize,
+    addresses: AddressQuota,
 }
 
 impl Listener {
@@ -49,8 +51,16 @@ impl Listener {
         };
         let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(usize::MAX);
         let connections_max = files.clamp(1, settings.postgres.connections_max + SPARE_CONNECTIONS);
-        Ok(Some(Self { address: socket.local_addr().map_err(failed)?, socket, tls, connections_max }))
+        // An address gets the same share of the connections as of the sessions, so that it can still cancel statements.
+        let mut limit = sessions_per_address(settings);
+        limit.max = limit.max.saturating_mul(connections_max).div_ceil(settings.postgres.connections_max);
+        let addresses = AddressQuota::new("postgres.max.connections.per.ip", limit, runtime.clock.clone());
+        Ok(Some(Self { address: socket.local_addr().map_err(failed)?, socket, tls, connections_max, addresses }))
     }
+}
+
+fn sessions_per_address(settings: &Settings) -> AddressLimit {
+    AddressLimit::new(settings.postgres.connections_per_address_max, settings.postgres.connections_max)
 }
 
 /// Connects clients to the server of the home node.
@@ -58,6 +68,7 @@ pub struct Sessions {
     access: Arc<Access>,
     home: HomeFinder,
     sessions_max: usize,
+    per_address: AddressLimit,
     /// PostgreSQL server that uses the current workers of this node.
     server: ArcSwapOption<Server>,
 }
@@ -66,7 +77,8 @@ impl Sessions {
     pub fn new(core: &Core, settings: &Settings, home: HomeFinder) -> Result<Arc<Self>, Error> {
         let (access, sessions_max) =
             (core.access("postgres", &home.runtime, settings)?, settings.postgres.connections_max);
-        Ok(Arc::new(Self { access, home, sessions_max, server: ArcSwapOption::empty() }))
+        let per_address = sessions_per_address(settings);
+        Ok(Arc::new(Self { access, home, sessions_max, per_address, server: ArcSwapOption::empty() }))
     }
 
     /// Serves later sessions with `statements`, until the tasks of `runtime` stop.
@@ -96,12 +108,13 @@ impl Sessions {
         while let Ok(permit) = permits.clone().acquire_owned().await {
             match listener.socket.accept().await {
                 Ok((stream, from)) => {
+                    let Some(of_address) = listener.addresses.take(from.ip()) else { continue };
                     let (sessions, tls) = (self.clone(), listener.tls.clone());
                     runtime.tasks.spawn_until_stopped("postgres connection", async move {
                         if let Err(error) = sessions.connection(stream, from.ip().to_canonical(), tls).await {
                             tracing::debug!(%error, "a PostgreSQL connection ended early");
                         }
-                        drop(permit);
+                        drop((permit, of_address));
                     });
                 }
                 Err(error) => {
@@ -153,7 +166,10 @@ impl Sessions {
 
     async fn local(&self, stream: Box<dyn Io>, hello: Hello) {
         match self.server.load_full().filter(|_| self.home.is_here()) {
-            Some(server) => server.serve(stream, hello).await,
+            Some(server) => {
+                let address_sessions_max = self.per_address.of(hello.from);
+                server.serve(stream, hello, address_sessions_max).await;
+            }
             None => refuse(stream, "another node is taking over; connect again").await,
         }
     }

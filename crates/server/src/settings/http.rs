@@ -4,7 +4,7 @@ use super::{SettingsError, Values, listeners};
 use millstream_admin::{OIDC_CALLBACK, OidcConfig};
 use millstream_net::{ClientAuth, TlsFiles};
 use millstream_types::ConfigDef;
-use millstream_types::ConfigType::{List, Long, String as Text};
+use millstream_types::ConfigType::{Int, List, Long, String as Text};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,6 +16,13 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
         "",
         "Folders below which connectors may read and write files, separated by commas. If it is empty, a node with users allows no folder, and a node without users all.",
     ),
+    ConfigDef::new(
+        "http.max.connections.per.ip",
+        Int,
+        "0",
+        "Maximum number of HTTP connections from one IP address; further ones are closed. With 0, each address except localhost may use half of the listener's connections.",
+    )
+    .min(0),
     ConfigDef::new(
         "http.probe.listener",
         Text,
@@ -56,6 +63,8 @@ pub struct HttpSecurity {
     pub oidc: Option<OidcConfig>,
     /// Address of the probe listener.
     pub probes: Option<SocketAddr>,
+    /// `http.max.connections.per.ip`, if it is set.
+    pub connections_per_address_max: Option<usize>,
     /// `connector.folders`.
     pub connector_folders: Vec<PathBuf>,
 }
@@ -77,6 +86,7 @@ pub(super) fn read(values: &Values<'_>, address: SocketAddr) -> Result<HttpSecur
         session_lifetime: Duration::from_millis(values.number("http.session.ms")?),
         oidc: (!values.text("oidc.issuer").is_empty()).then(|| oidc(values)).transpose()?,
         probes: probes.map(|text| listeners::address("http.probe.listener", text)).transpose()?,
+        connections_per_address_max: Some(values.number("http.max.connections.per.ip")?).filter(|max| *max > 0),
         connector_folders: values.list("connector.folders").into_iter().map(PathBuf::from).collect(),
     })
 }

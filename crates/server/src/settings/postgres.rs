@@ -7,6 +7,7 @@ use millstream_types::ConfigType::{Int, String as Text};
 use std::net::SocketAddr;
 
 const LISTENER: &str = "postgres.listener";
+const PER_ADDRESS: &str = "postgres.max.connections.per.ip";
 
 pub(super) const CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(
@@ -17,6 +18,13 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     ),
     ConfigDef::new("postgres.max.connections", Int, "100", "Maximum number of PostgreSQL sessions in the cluster.")
         .min(1),
+    ConfigDef::new(
+        PER_ADDRESS,
+        Int,
+        "0",
+        "Maximum number of PostgreSQL sessions from one IP address. With 0, each address except localhost may use half of postgres.max.connections.",
+    )
+    .min(0),
 ];
 
 #[derive(Debug, Clone)]
@@ -27,6 +35,8 @@ pub struct PostgresSettings {
     pub is_default: bool,
     pub tls: Option<TlsFiles>,
     pub connections_max: usize,
+    /// `postgres.max.connections.per.ip`, if it is set.
+    pub connections_per_address_max: Option<usize>,
 }
 
 pub(super) fn read(values: &Values<'_>, has_users: bool) -> Result<PostgresSettings, SettingsError> {
@@ -41,5 +51,7 @@ pub(super) fn read(values: &Values<'_>, has_users: bool) -> Result<PostgresSetti
         return Err(SettingsError::OpenToOthers { name: LISTENER, address });
     }
     let connections_max = values.number("postgres.max.connections")?;
-    Ok(PostgresSettings { listener, is_default: !values.1.contains(LISTENER), tls, connections_max })
+    let connections_per_address_max = Some(values.number(PER_ADDRESS)?).filter(|max| *max > 0);
+    let is_default = !values.1.contains(LISTENER);
+    Ok(PostgresSettings { listener, is_default, tls, connections_max, connections_per_address_max })
 }
