@@ -47,7 +47,13 @@ impl Server {
         }
     }
 
-    async fn connection(&self, reader: &mut Reader, writer: &mut Writer, hello: Hello, address_max: usize) -> Result<(), Error> {
+    async fn connection(
+        &self,
+        reader: &mut Reader,
+        writer: &mut Writer,
+        hello: Hello,
+        address_max: usize,
+    ) -> Result<(), Error> {
         let mut packet = Fields(hello.packet.clone().into());
         if packet.unsigned()? == CANCEL_REQUEST {
             self.cancel((packet.signed()?, packet.signed()?));

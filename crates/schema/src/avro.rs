@@ -37,7 +37,9 @@ impl Parsed {
         let used: Vec<Json> = used.values().map(|text| Json::parse(text)).collect::<Result<_, _>>().map_err(invalid)?;
         let levels: usize = used.iter().map(Json::depth).sum();
         if levels > REFERENCED_LEVELS_MAX {
-            return Err(invalid(format!("its references nest {levels} levels in total, and the limit is {REFERENCED_LEVELS_MAX}")));
+            return Err(invalid(format!(
+                "its references nest {levels} levels in total, and the limit is {REFERENCED_LEVELS_MAX}"
+            )));
         }
         let text = for_library(&Json::parse(text).map_err(invalid)?);
         let (schema, used) = apache_avro::Schema::parse_str_with_list(&text, used.iter().map(for_library))

@@ -20,7 +20,9 @@ impl Validator {
     /// Fails if a JSON Schema cannot be compiled, which cannot happen after successful parsing.
     pub fn new(schema: &Schema) -> Result<Self, Error> {
         Ok(Self(match &schema.body {
-            Body::Json(parsed) => Check::Json { validator: Box::new(parsed.validator()?), depth_max: parsed.value_depth_max },
+            Body::Json(parsed) => {
+                Check::Json { validator: Box::new(parsed.validator()?), depth_max: parsed.value_depth_max }
+            }
             Body::Avro(parsed) => Check::Avro(parsed.clone()),
         }))
     }
@@ -36,7 +38,9 @@ impl Validator {
                 let value = serde_json::from_slice(wire::split(value).payload)
                     .map_err(|error| misfit(format!("not JSON: {error}")))?;
                 if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
-                    return Err(misfit(format!("it nests more than {depth_max} deep, the limit for a schema with so many $refs")));
+                    return Err(misfit(format!(
+                        "it nests more than {depth_max} deep, the limit for a schema with so many $refs"
+                    )));
                 }
                 validator.validate(&value).map_err(|error| misfit(json::in_words(&error)))
             }

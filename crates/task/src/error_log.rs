@@ -40,6 +40,10 @@ impl ErrorLog {
         error
     }
 
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+
     pub fn last(&self) -> Option<LastError> {
         self.0.lock().back().map(|last| last.error.clone())
     }

@@ -37,7 +37,9 @@ pub(super) fn check(nodes: &Nodes) -> Result<(), String> {
                 let (name, record, expected) = (&field.name, &record.names.name, nodes.get(field.node).word());
                 return Err(match check.steps > STEPS_MAX {
                     true => format!("the default of the field {name:?} in {record:?} is too large to be checked"),
-                    false => format!("the default of the field {name:?} in {record:?} does not fit its type {expected}"),
+                    false => {
+                        format!("the default of the field {name:?} in {record:?} does not fit its type {expected}")
+                    }
                 });
             }
         }

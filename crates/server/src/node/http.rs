@@ -111,7 +111,13 @@ pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, routers: &Route
     if let Some(probes) = listeners.probes {
         // Its tasks are children of the API's tasks and stop with them.
         let runtime = Runtime { tasks: serving.tasks.clone(), ..runtime.clone() };
-        serve_router(&runtime, (probes, None), routers.probes.clone(), PROBE_CONNECTIONS_MAX, listeners.per_address_max);
+        serve_router(
+            &runtime,
+            (probes, None),
+            routers.probes.clone(),
+            PROBE_CONNECTIONS_MAX,
+            listeners.per_address_max,
+        );
     }
     serving
 }

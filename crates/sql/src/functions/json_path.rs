@@ -47,7 +47,9 @@ impl ExprPlanner for PathOperators {
 /// Returns the arguments for each possible path: a numeric step can be an array index or an object key.
 fn ways(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
     if steps.len() > STEPS_MAX {
-        return Err(Error::TooComplex { what: "a JSON path with a length of", value: steps.len(), limit: STEPS_MAX }.into());
+        return Err(
+            Error::TooComplex { what: "a JSON path with a length of", value: steps.len(), limit: STEPS_MAX }.into()
+        );
     }
     let mut ways = vec![Vec::new()];
     let mut indexes = 0;

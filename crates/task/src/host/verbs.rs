@@ -164,8 +164,10 @@ impl Host {
         let entry = self.entry(&current);
         let mut slot = entry.slot.lock().await;
         self.inner.halt_held(&mut slot).await;
-        // A new deployment with this name can take over the entry, and must not appear to have caught up.
+        // A new deployment with this name can take over the entry, and must not appear to have caught up. Its owner
+        // may lack the right to read the records that the errors quote.
         entry.board().state(State::Starting);
+        entry.errors.clear();
         let deleted = match self.inner.forget_progress(key).await {
             Ok(()) => self.inner.store.delete(key).await,
             Err(error) => Err(error),

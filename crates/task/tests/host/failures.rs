@@ -28,6 +28,19 @@ async fn fail_stops_before_the_record_and_a_better_generation_goes_on_there() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_deployment_inherits_no_errors_of_a_deleted_one() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    node.produce("in", 0, &["bad"]).await;
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    state(&host, &key(), State::Failed).await;
+    assert!(!host.errors(&key()).is_empty());
+    host.delete(&key()).await.unwrap();
+    assert!(host.errors(&key()).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_deployment_stays_so_over_a_restart_of_its_node_and_resume_tries_again() {
     let node = Node::new();
     node.topic("in", 1).await;
