@@ -14,4 +14,4 @@ pub use cluster::{new_token, read_token};
 pub use error::Error;
 pub use millstream_connect::Environment;
 pub use node::{Bound, Node};
-pub use settings::{KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions};
+pub use settings::{KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem};

@@ -21,7 +21,7 @@ pub use http::HttpSecurity;
 pub use listeners::KafkaListener;
 pub(crate) use listeners::ListenerLimits;
 pub use postgres::PostgresSettings;
-pub use sources::Sources;
+pub use sources::{Sources, toml_problem};
 pub use users::Secrets;
 
 use millstream_broker::NodeOption;

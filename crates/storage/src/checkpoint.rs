@@ -6,6 +6,7 @@
 //! log-start-offset 1200        records below are deleted, even if their segment still exists
 //! recovery-point-offset 4711   records below are synced and need no check after a crash
 //! segments 0 900 1800          optional: base offsets of segments below the recovery point
+//! sizes 0 80213 900 80107      optional: base offset and bytes of each closed segment below the recovery point
 //! missing 900 1800             optional, repeated: offsets whose files were deleted while the node was down
 //! aborted 900 2 81723          optional, repeated: base offset, entries and checksum of a transaction index
 //! crc32c 1290347               optional, last: CRC-32C of all lines before it
@@ -27,6 +28,7 @@ const VERSION: &str = "0";
 const LOG_START: &str = "log-start-offset";
 const RECOVERY_POINT: &str = "recovery-point-offset";
 const SEGMENTS: &str = "segments";
+const SIZES: &str = "sizes";
 const MISSING: &str = "missing";
 const ABORTED: &str = "aborted";
 const CRC: &str = "crc32c";
@@ -37,6 +39,8 @@ pub struct Checkpoint {
     pub recovery_point: Offset,
     /// Base offsets of the segments below the recovery point. Empty for compacted logs, whose segments are merged.
     pub segments: Vec<Offset>,
+    /// Bytes of the closed and synced segments by base offset, except those that are being replaced.
+    pub sizes: BTreeMap<Offset, u64>,
     /// Offsets whose records are missing, in order: see [`crate::Log::missing`].
     pub missing: Vec<Range<Offset>>,
     /// Synced content of the transaction indexes, by base offset.
@@ -85,6 +89,10 @@ impl Checkpoint {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{SEGMENTS} {}", bases.join(" "));
         }
+        if !self.sizes.is_empty() {
+            let sizes: Vec<String> = self.sizes.iter().map(|(base, size)| format!("{base} {size}")).collect();
+            let _ = writeln!(text, "{SIZES} {}", sizes.join(" "));
+        }
         for range in &self.missing {
             let _ = writeln!(text, "{MISSING} {} {}", range.start, range.end);
         }
@@ -125,6 +133,10 @@ impl Checkpoint {
             let offsets: Vec<Offset> = rest.split(' ').filter_map(offset).collect();
             match (name, offsets.as_slice()) {
                 (SEGMENTS, _) => checkpoint.segments = offsets,
+                (SIZES, numbers) => {
+                    checkpoint.sizes =
+                        numbers.chunks_exact(2).map(|pair| (pair[0], pair[1].0.unsigned_abs())).collect();
+                }
                 (MISSING, &[start, end]) if start < end => checkpoint.missing.push(start..end),
                 (ABORTED, &[base, entries, sum]) => {
                     let digest = usize::try_from(entries.0).ok().zip(u32::try_from(sum.0).ok());
@@ -151,9 +163,10 @@ mod tests {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("t-0")).await.unwrap();
         let (segments, missing) = (vec![Offset(0), Offset(8)], vec![Offset(2)..Offset(4), Offset(5)..Offset(6)]);
+        let sizes = [(Offset(0), 700)].into();
         let aborted = [(Offset(8), Digest { entries: 2, sum: u32::MAX })].into();
         for written in [
-            Checkpoint { log_start: Offset(7), recovery_point: Offset(9), segments, missing, aborted },
+            Checkpoint { log_start: Offset(7), recovery_point: Offset(9), segments, sizes, missing, aborted },
             Checkpoint { log_start: Offset(7), ..Checkpoint::default() },
         ] {
             written.write(&disk, Path::new("t-0")).await.unwrap();

@@ -114,6 +114,8 @@ struct State {
     stored: Checkpoint,
     /// Offsets whose records are missing, in order: see [`Log::missing`].
     missing: Vec<Range<Offset>>,
+    /// Base offsets of the segments that a compaction is replacing. The checkpoint omits their sizes.
+    replaced: Range<Offset>,
     /// Offset of the stored producer state, or zero if no usable state is stored.
     kept_to: Offset,
     /// Below this offset every key has only its last record.
@@ -431,6 +433,7 @@ impl Shared {
             log_start: state.log_start,
             recovery_point,
             segments: segments.collect(),
+            sizes: state.closed_sizes(recovery_point),
             missing: state.missing.clone(),
             aborted: self.txn_indexes.lock().digests.clone(),
         }

@@ -119,6 +119,13 @@ impl<'a> ClosedPartition<'a> {
     /// Returns the offset ranges whose files are missing. The recovery point reveals a missing range at the end of the log.
     async fn missing(&self, damages: &[Damage]) -> Result<Vec<Range<Offset>>, Error> {
         let mut missing = self.missing.clone();
+        for pair in self.bases.windows(2) {
+            let Some(size) = self.checkpoint.sizes.get(&pair[0]) else { continue };
+            let segment = Segment::open_closed(self.runtime, self.folder, pair[0], pair[1]).await?;
+            if let Some(end) = segment.end_if_shorter(*size).await? {
+                add_missing(&mut missing, end.max(self.checkpoint.log_start)..pair[1]);
+            }
+        }
         // If the log has no segments, the node creates one at its next start.
         let Some(last) = self.bases.last() else { return Ok(missing) };
         let segment = Segment::open_closed(self.runtime, self.folder, *last, Offset(i64::MAX)).await?;
@@ -155,6 +162,15 @@ impl<'a> ClosedPartition<'a> {
             let base = self.bases.iter().rev().find(|base| **base <= damage.offsets.start);
             by_segment.entry(base.copied().unwrap_or_default()).or_default().push(damage);
         }
+        if !self.checkpoint.sizes.is_empty() {
+            // Repaired segments are smaller. The next start stores their sizes.
+            let checkpoint = Checkpoint {
+                sizes: BTreeMap::new(),
+                missing: missing.iter().map(|one| one.offsets.clone()).collect(),
+                ..self.checkpoint.clone()
+            };
+            checkpoint.write(&*self.runtime.disk, self.folder).await?;
+        }
         let mut repaired = Vec::new();
         for (base, damages) in by_segment {
             repaired.extend(self.rewrite(base, &damages).await?);
@@ -171,8 +187,12 @@ impl<'a> ClosedPartition<'a> {
     /// Changes the folder so that nothing counts as missing. `end` is the end of the last missing range.
     async fn accept_missing(&self, end: Offset) -> Result<(), Error> {
         let disk = &self.runtime.disk;
-        let mut checkpoint =
-            Checkpoint { segments: self.bases.clone(), missing: Vec::new(), ..self.checkpoint.clone() };
+        let mut checkpoint = Checkpoint {
+            segments: self.bases.clone(),
+            sizes: BTreeMap::new(),
+            missing: Vec::new(),
+            ..self.checkpoint.clone()
+        };
         if self.bases.iter().all(|base| *base < end) {
             // The log continues in a new segment, so that no offset is used twice.
             let path = names::file(self.folder, end, Suffix::Log);

@@ -189,6 +189,33 @@ async fn a_log_continues_after_records_that_its_folder_does_not_show() {
 }
 
 #[tokio::test]
+async fn a_closed_segment_that_was_cut_between_batches_is_reported() {
+    for (how, kept) in HOWS.into_iter().flat_map(|how| [(how, 0), (how, 2)]) {
+        let mut node = Node::filled(how).await;
+        let (bases, (_, path)) = (node.bases(), node.files("log").remove(1));
+        let content = node.disk.read(&path).await.unwrap();
+        let bytes: usize = split(content.clone()).unwrap().iter().take(kept).map(millstream_record::Batch::size).sum();
+        node.disk.write_atomic(&path, content.slice(..bytes)).await.unwrap();
+        let lost = Vec::from_iter(Some(Offset(bases[1] + i64::try_from(kept).unwrap())..Offset(bases[2])));
+        let others: Vec<i64> = (0..END).filter(|at| !lost[0].contains(&Offset(*at))).collect();
+        for _ in 0..2 {
+            let log = node.open(how).await;
+            assert_eq!(
+                (log.missing(), read(&log).await),
+                (lost.clone(), (others.clone(), lost.clone())),
+                "{how:?} {kept}"
+            );
+            log.close(None).await.unwrap();
+            node.background_ends().await;
+        }
+        let partition = ClosedPartition::open(&node.runtime, Path::new(FOLDER)).await.unwrap();
+        assert_eq!(partition.repair(&partition.damages().await.unwrap()).await.unwrap().len(), 1);
+        let log = node.open(Recovery::CLEAN).await;
+        assert_eq!((log.missing(), read(&log).await), (vec![], (others, vec![])), "{how:?} {kept}");
+    }
+}
+
+#[tokio::test]
 async fn damaged_checkpoints_are_derived_from_the_log() {
     let garbage: [&[u8]; 4] = [b"", b"\xff\x00garbage", b"0\n", &[0; 80]];
     for (how, garbage) in HOWS.into_iter().flat_map(|how| garbage.map(|garbage| (how, garbage))) {

@@ -147,7 +147,7 @@ fn set(settings: &mut Value, name: &str, value: Value) {
 pub fn read_object(path: &Path) -> Result<Map<String, Value>, Error> {
     let text = std::fs::read_to_string(path).map_err(|error| Error::file("read", path, &error))?;
     let parsed: Result<Value, String> = if path.extension().is_some_and(|extension| extension == "toml") {
-        toml::from_str(&text).map_err(|error| error.to_string())
+        toml::from_str(&text).map_err(|error| millstream_server::toml_problem(&text, &error))
     } else {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     };

@@ -40,13 +40,14 @@ impl Sources {
         }
         for text in &self.set {
             let Some((name, value)) = text.split_once('=') else {
-                let error = ConfigError::Unknown { name: text.clone() };
+                let text = leading_name(text);
+                let error = ConfigError::Unknown { name: text.to_owned() };
                 return Err(SettingsError::Config {
                     source_name: format!("--set {text} (expected NAME=VALUE)"),
                     error,
                 });
             };
-            put(&mut given, &definitions, &format!("--set {name}"), name, value.to_owned())?;
+            put(&mut given, &definitions, &format!("--set {}", leading_name(name)), name, value.to_owned())?;
         }
         let names = given.keys().cloned().collect();
         let mut values = defaults;
@@ -62,11 +63,23 @@ impl Sources {
         let Some(path) = &self.file else { return Ok(Vec::new()) };
         let failed = |reason: String| SettingsError::File { path: self.file_name(), reason };
         let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        let table: toml::Table = toml::from_str(&text).map_err(|error| failed(error.to_string()))?;
+        let table: toml::Table = toml::from_str(&text).map_err(|error| failed(toml_problem(&text, &error)))?;
         let mut found = Vec::new();
         flatten("", &table, &mut found);
         Ok(found)
     }
+}
+
+/// Describes a syntax error in `text`. The parser's own message quotes the line, which can contain a secret.
+#[must_use]
+pub fn toml_problem(text: &str, error: &toml::de::Error) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    format!("line {}: {}", before.matches('\n').count() + 1, error.message().trim())
+}
+
+/// Returns the start of `text` that looks like the name of an option. The rest can be a secret.
+fn leading_name(text: &str) -> &str {
+    text.split(|letter: char| !letter.is_ascii_alphanumeric() && !".-_".contains(letter)).next().unwrap_or_default()
 }
 
 /// Flattens tables to option names: `[log] retention = 1` equals `"log.retention" = 1`.
@@ -94,7 +107,14 @@ fn put(
     value: String,
 ) -> Result<(), SettingsError> {
     let refused = |error| SettingsError::Config { source_name: source.to_owned(), error };
-    let def = definition(definitions, name).ok_or_else(|| refused(ConfigError::Unknown { name: name.to_owned() }))?;
+    let def = definition(definitions, name)
+        .ok_or_else(|| refused(ConfigError::Unknown { name: leading_name(name).to_owned() }))?;
+    let has_user = value.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/') && rest.contains('@'));
+    if has_user && matches!(def.name, "tier.url" | "tier.store.endpoint") {
+        let expected =
+            "a URL without credentials: set tier.store.access.key.id and tier.store.secret.access.key".to_owned();
+        return Err(SettingsError::Value { name: def.name, value: "(not shown)".to_owned(), expected });
+    }
     values.insert(name.to_owned(), def.normal(&value).map_err(|error| refused(error.named(name)))?);
     Ok(())
 }
@@ -129,6 +149,24 @@ mod tests {
         let set = vec!["log.retention.ms=long".into()];
         let error = Sources { set, ..Sources::default() }.resolve().unwrap_err().to_string();
         assert!(error.contains("\"long\" for configuration log.retention.ms: expected an integer"), "{error}");
+    }
+
+    #[test]
+    fn mistakes_beside_a_secret_do_not_show_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("millstream.toml");
+        std::fs::write(&path, "[sasl]\nusers = admin:hush\n").unwrap();
+        let error = Sources { file: Some(path), ..Sources::default() }.resolve().unwrap_err().to_string();
+        assert!(error.contains("line 2") && !error.contains("hush"), "{error}");
+        for set in [
+            "sasl.users admin:hush",
+            "sasl.users:a:hush==",
+            "tier.url=s3://key:hu/hush@b",
+            "tier.store.endpoint=http://a:hush@b",
+        ] {
+            let error = Sources { set: vec![set.into()], ..Sources::default() }.resolve().unwrap_err().to_string();
+            assert!(!error.contains("hush"), "{error}");
+        }
     }
 
     #[test]

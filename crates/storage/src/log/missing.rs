@@ -5,6 +5,7 @@
 //! 0.log  500.log  1000.log   500.log is deleted: 500 to 999 are missing
 //! 0.log  500.log             500.log is deleted: 500 to the recovery point are missing; the next record follows there
 //! 0.log  500.log             0.log is deleted: the log starts at 500
+//! 0.log  500.log             0.log is shorter than the checkpoint says: its last records up to 499 are missing
 //! ```
 
 use super::{Listing, Log, Shared, State};
@@ -12,6 +13,7 @@ use crate::checkpoint::Checkpoint;
 use crate::error::Error;
 use crate::names::{self, Suffix};
 use millstream_types::Offset;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -43,7 +45,7 @@ pub fn find(listing: &Listing, bases: &[Offset], stored: &mut Checkpoint, expect
     if !expected.has_remote && stored.log_start < stored.recovery_point {
         add(&mut missing, stored.log_start..first);
     }
-    let listed = stored.segments.iter().copied().filter(|_| !expected.is_compacted);
+    let listed = stored.segments.iter().copied().filter(|_| !expected.is_compacted).chain(stored.sizes.keys().copied());
     let known: Vec<Offset> = listing.indexes().chain(listed).filter(|base| *base < stored.recovery_point).collect();
     for pair in bases.windows(2) {
         if let Some(lost) = known.iter().filter(|base| pair[0] < **base && **base < pair[1]).min() {
@@ -153,6 +155,20 @@ impl Log {
 }
 
 impl State {
+    /// Returns the sizes of the closed segments below a recovery point. A segment with missing records keeps its stored
+    /// size, so that the next start finds the loss again.
+    pub(super) fn closed_sizes(&self, recovery_point: Offset) -> BTreeMap<Offset, u64> {
+        let mut sizes = BTreeMap::new();
+        for ((base, segment), next) in self.segments.iter().zip(self.segments.keys().skip(1)) {
+            if *next <= recovery_point && !self.replaced.contains(base) {
+                let lacks_records = self.missing.iter().any(|missing| (*base..*next).contains(&missing.start));
+                let stored = self.stored.sizes.get(base).filter(|_| lacks_records);
+                sizes.insert(*base, stored.copied().unwrap_or_else(|| segment.size()));
+            }
+        }
+        sizes
+    }
+
     /// Returns whether the log has no record on the local disk.
     fn is_vacant(&self) -> bool {
         self.segments.values().all(|segment| segment.size() == 0)

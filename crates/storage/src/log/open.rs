@@ -91,6 +91,7 @@ impl Log {
             recovery_point: stored.as_ref().map_or(Offset::ZERO, |stored| stored.recovery_point),
             log_start: stored.as_ref().map_or(Offset::ZERO, |stored| stored.log_start),
             is_ours: stored.is_some(),
+            stored: stored.as_ref(),
             has_epochs: epochs.is_some(),
             epochs: epochs.unwrap_or_default(),
             listing: &listing,
@@ -103,11 +104,8 @@ impl Log {
         let Opener { epochs, opening, segments, missing, .. } = opener;
         let unstored = epochs != epochs_before;
         let log = Self::assemble((runtime.clone(), id, config), recovery, (stored, segments), (epochs, opening));
-        {
-            let mut state = log.0.state.lock();
-            state.epochs_unstored = unstored;
-            state.missing = missing;
-        }
+        log.0.state.lock().epochs_unstored = unstored;
+        log.0.state.lock().missing = missing;
         *log.0.txn_indexes.lock() = TxnIndexes::new(digests);
         log.settle(&listing, recovery).await?;
         Ok(log)
@@ -133,6 +131,7 @@ impl Log {
             recovery_point,
             stored: stored.unwrap_or_default(),
             missing: Vec::new(),
+            replaced: Offset::ZERO..Offset::ZERO,
             kept_to: Offset::ZERO,
             cleaned_to: None,
             epochs,
@@ -263,6 +262,7 @@ struct Opener<'a> {
     log_start: Offset,
     /// Set if the folder has a `millstream.checkpoint`.
     is_ours: bool,
+    stored: Option<&'a Checkpoint>,
     epochs: Epochs,
     /// Set if the leader epochs could be read from their file.
     has_epochs: bool,
@@ -287,6 +287,11 @@ impl Opener<'_> {
         for (place, &base) in bases.iter().enumerate() {
             let next = bases.get(place + 1).copied();
             let (segment, cut) = self.open_one(base, next).await?;
+            if let Some((next, size)) = next.zip(self.stored.and_then(|stored| stored.sizes.get(&base)))
+                && let Some(end) = segment.end_if_shorter(*size).await?
+            {
+                missing::add(&mut self.missing, end.max(self.log_start)..next);
+            }
             let Some(cut) = cut.filter(|cut| cut.problem.is_some()) else {
                 self.segments.insert(base, Arc::new(segment));
                 continue;

@@ -63,7 +63,13 @@ impl Shared {
             self.drop_cleaned(base).await?;
             return Ok(false);
         }
-        if let Err(error) = self.prepare(&swap, &aborted).await {
+        // After a crash, neither the smaller segment nor the merged ones may look like a loss.
+        self.state.lock().replaced = base..until;
+        let prepared = async {
+            self.store_checkpoint().await?;
+            self.prepare(&swap, &aborted).await
+        };
+        if let Err(error) = prepared.await {
             self.drop_cleaned(base).await?;
             return Err(error);
         }
@@ -77,6 +83,7 @@ impl Shared {
             finish(disk, folder, &swap).await
         };
         settled.await.inspect_err(|error| self.fail(error))?;
+        self.state.lock().replaced = base..base;
         Ok(true)
     }
 

@@ -284,6 +284,25 @@ impl Segment {
         }
     }
 
+    /// Returns the offset after the last batch if the file has fewer than `size` bytes and ends with a whole batch.
+    /// Nothing else reveals such a truncation: it looks like a gap that compaction has left.
+    pub async fn end_if_shorter(&self, size: u64) -> Result<Option<Offset>, Error> {
+        if self.size() >= size {
+            return Ok(None);
+        }
+        let mut scan = self.scan(0, self.size()).chunks(BATCH_HEADER_BYTES);
+        let mut end = self.base;
+        loop {
+            match scan.next().await {
+                Ok(Some(place)) => end = place.next,
+                Ok(None) => return Ok(Some(end)),
+                // Readers and checks find this damage by themselves.
+                Err(Error::Corrupt { .. }) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     fn reset(&self) {
         self.offsets.replace(Vec::<OffsetEntry>::new());
         self.times.replace(Vec::<TimeEntry>::new());
