@@ -1,5 +1,6 @@
 //! Settings of the quorum.
 
+use crate::EarlyCalls;
 use crate::network::{NoPeers, Peers};
 use millstream_metadata::Listener;
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
@@ -40,6 +41,11 @@ pub struct Config {
     pub seeds: Vec<String>,
     /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster adds it.
     pub form: bool,
+    /// Set if the settings prepare the node for other nodes. A copy of a data folder that knows no other node may then be from
+    /// before they joined.
+    pub expects_members: bool,
+    /// Calls that have arrived while the quorum starts.
+    pub early_calls: EarlyCalls,
     pub unfence: Unfence,
     /// Validated options of this broker. Topic defaults among them apply to topics that do not set their own value.
     pub static_configs: BTreeMap<String, String>,
@@ -73,6 +79,8 @@ impl Config {
             boot_id: None,
             seeds: Vec::new(),
             form: true,
+            expects_members: false,
+            early_calls: EarlyCalls::default(),
             unfence: Unfence::AtStart,
             static_configs: BTreeMap::new(),
             peers: Arc::new(NoPeers),

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// Time that the controller has to answer.
 const LIMIT: Duration = Duration::from_secs(5);
+/// Number of session timeouts within which the voters replace a controller that has become unreachable.
+const FAILOVER_SESSIONS: u32 = 2;
 
 /// Progress of a member's metadata log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,14 +47,49 @@ impl Handle {
         })
     }
 
-    /// Returns whether this node has recently heard from a controller or, as the controller, from a majority of the voters.
+    /// Returns whether this node is, or has recently reached, a controller that hears from a majority of the voters.
     /// Otherwise its image may be outdated, and dead brokers are not fenced.
     #[must_use]
     pub fn reaches_majority(&self) -> bool {
-        let (shared, QuorumDescription { state, members }) = (self.shared(), self.describe_here());
-        let timeout = shared.config.session_timeout;
-        let heard = members.iter().filter(|member| state.voters.contains(&member.node) && member.silence < timeout);
-        heard.count() * 2 > state.voters.len() || shared.runtime.clock.elapsed() < *shared.called_at.lock() + timeout
+        self.time_without_majority() < self.shared().config.session_timeout
+    }
+
+    /// Checks that the node has not been without a majority for longer than a failover takes.
+    ///
+    /// # Errors
+    /// Returns the reason for an operator.
+    pub fn check_majority(&self) -> Result<(), String> {
+        let time = self.time_without_majority();
+        if time < self.shared().config.session_timeout * FAILOVER_SESSIONS {
+            return Ok(());
+        }
+        let voters: Vec<String> = self.state().voters.iter().map(ToString::to_string).collect();
+        Err(format!(
+            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can still be read",
+            voters.join(", "),
+            time.as_secs()
+        ))
+    }
+
+    /// Notes that a controller has a majority now.
+    pub(crate) fn confirm_majority(&self) {
+        *self.shared().confirmed_at.lock() = self.shared().runtime.clock.elapsed();
+    }
+
+    /// Returns whether a majority of the voters, not counting the node `without`, has recently answered this node.
+    pub(crate) fn hears_majority(&self, without: Option<BrokerId>) -> bool {
+        let QuorumDescription { state, members } = self.describe_here();
+        let timeout = self.shared().config.session_timeout;
+        let heard = members.iter().filter(|member| member.silence < timeout && Some(member.node) != without);
+        heard.filter(|member| state.voters.contains(&member.node)).count() * 2 > state.voters.len()
+    }
+
+    fn time_without_majority(&self) -> Duration {
+        if self.hears_majority(None) {
+            return Duration::ZERO;
+        }
+        let confirmed_at = *self.shared().confirmed_at.lock();
+        self.shared().runtime.clock.elapsed().saturating_sub(confirmed_at)
     }
 
     pub(crate) fn describe_here(&self) -> QuorumDescription {

@@ -76,8 +76,8 @@ pub(crate) struct Shared {
     pub is_active: watch::Sender<bool>,
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
-    /// Time of the last call of a controller, by the clock's `elapsed`.
-    pub called_at: Mutex<Duration>,
+    /// Last time that this node knew of a controller with a majority, by the clock's `elapsed`.
+    pub confirmed_at: Mutex<Duration>,
     /// Snapshot that is being received.
     pub incoming: Mutex<Option<Incoming>>,
     pub lock: Mutex<Option<Arc<dyn DiskFile>>>,

@@ -1,13 +1,15 @@
 //! Durable Raft state next to the log: the vote, the purged index and the clean end of the log.
 //!
-//! Stored in a small file of two lines that is replaced atomically: JSON, and its CRC-32C in hex.
+//! Stored in a small file of two lines that is replaced atomically: JSON, and its CRC-32C in hex. The JSON contains the birth
+//! time of the file itself, which reveals a copy. The file is new after every start, stop and vote, so this also works if a
+//! restore overwrites files in place or skips unchanged ones.
 
 use crate::Error;
 use crate::error::DiskContext;
 use crate::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
 use bytes::Bytes;
-use millstream_runtime::Disk;
+use millstream_runtime::{Disk, OpenMode};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,6 +40,31 @@ pub(crate) struct Stored {
     /// Set from the first start after a power failure until the controller knows of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_writes: bool,
+    /// [`Disk::birth`] of the file that this state was written to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    birth: Option<u64>,
+    /// Set from the moment that the folder is found to be a copy until the node may start on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied: Option<Copied>,
+    /// Set after the node has started on a copy without becoming a new member.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_served_as_copy: bool,
+}
+
+/// State of a data folder that is a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Copied {
+    /// The copy may have the newest state of its node.
+    Unconfirmed,
+    /// Another node has shown that the copy is old.
+    Outdated,
+}
+
+impl Stored {
+    fn content(&self) -> std::io::Result<Bytes> {
+        let json = serde_json::to_string(self)?;
+        Ok(Bytes::from(format!("{json}\n{:08x}\n", crc32c(json.as_bytes()))))
+    }
 }
 
 /// End of a cleanly closed log.
@@ -59,8 +86,12 @@ pub(crate) struct HardState {
 impl HardState {
     /// Reads the file, or starts with an empty state if it does not exist.
     pub(crate) async fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, Error> {
-        let stored = read(&*disk, dir).await?;
-        Ok(Self { disk, path: dir.join(FILE), stored: Mutex::new(stored) })
+        let (mut stored, path) = (read(&*disk, dir).await?, dir.join(FILE));
+        if stored.birth.is_some() && stored.birth != disk.birth(&path).await.while_at("look at", &path)? {
+            // Every later write stores this, because the new file will not look like a copy.
+            stored.copied.get_or_insert(Copied::Unconfirmed);
+        }
+        Ok(Self { disk, path, stored: Mutex::new(stored) })
     }
 
     pub(crate) async fn get(&self) -> Stored {
@@ -73,12 +104,29 @@ impl HardState {
         let mut next = stored.clone();
         change(&mut next);
         if next != *stored {
-            let json = serde_json::to_string(&next)?;
-            let content = format!("{json}\n{:08x}\n", crc32c(json.as_bytes()));
-            self.disk.write_atomic(&self.path, Bytes::from(content)).await?;
+            self.write(&mut next).await?;
             *stored = next;
         }
         Ok(())
+    }
+
+    /// Replaces the file by one that contains its own birth time.
+    async fn write(&self, next: &mut Stored) -> std::io::Result<()> {
+        let (disk, temporary) = (&*self.disk, self.path.with_extension("tmp"));
+        if disk.exists(&temporary).await? {
+            disk.remove_file(&temporary).await?;
+        }
+        let file = disk.open(&temporary, OpenMode::CreateNew).await?;
+        next.birth = disk.birth(&temporary).await?;
+        file.append(&[next.content()?]).await?;
+        file.sync().await?;
+        disk.rename(&temporary, &self.path).await?;
+        if disk.birth(&self.path).await? != next.birth {
+            // On this file system every start would look like one on a copy.
+            next.birth = None;
+            return disk.write_atomic(&self.path, next.content()?).await;
+        }
+        disk.sync_dir(self.path.parent().unwrap_or(Path::new("."))).await
     }
 }
 
@@ -97,6 +145,9 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             boot: None,
             diverged: false,
             lost_writes: false,
+            birth: None,
+            copied: None,
+            has_served_as_copy: false,
         })
     }
 }

@@ -111,7 +111,16 @@ impl Handle {
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
         let Ok(body) = wire::to_json(&BrokerHeartbeat { broker: self.node_id(), epoch }) else { return };
-        let Err(error) = peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await else { return };
+        let error = match peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await {
+            Ok(answer) => {
+                // A controller of an older version does not say whether it has a majority.
+                if wire::from_json::<Option<bool>>(&answer) != Ok(Some(false)) {
+                    self.confirm_majority();
+                }
+                return;
+            }
+            Err(error) => error,
+        };
         tracing::debug!(controller = %controller.id, %error, "heartbeat failed");
         if peers.is_dead(&controller.address).await {
             self.replace_controller(controller).await;

@@ -32,7 +32,6 @@ impl Inbound {
             wire::APPEND => {
                 let request = decode_append(&body)?;
                 self.check(request.vote).await?;
-                *self.0.shared().called_at.lock() = self.0.shared().runtime.clock.elapsed();
                 answer(raft.append_entries(request).await)
             }
             wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),

@@ -132,14 +132,18 @@ impl Handle {
         }
     }
 
-    /// Notes a heartbeat.
-    pub(crate) fn note_heartbeat(&self, beat: BrokerHeartbeat) -> Result<(), Error> {
+    /// Notes a heartbeat. Returns whether this controller has a majority.
+    pub(crate) fn note_heartbeat(&self, beat: BrokerHeartbeat) -> Result<bool, Error> {
         let shared = self.shared();
         let term = shared.raft.as_leader().map_err(|_| Error::Superseded)?.leader_id().term;
+        let has_majority = self.hears_majority(None);
+        if has_majority {
+            self.confirm_majority();
+        }
         let mut sessions = shared.sessions.lock();
         sessions.begin(term);
         sessions.heartbeat(beat.broker, beat.epoch, shared.runtime.clock.elapsed());
-        Ok(())
+        Ok(has_majority)
     }
 
     /// Returns whether another process of the registering broker is alive. A process that has the same data folder *and*

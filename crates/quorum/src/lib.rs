@@ -10,13 +10,14 @@
 //! ```text
 //! <data>/meta.properties                     identity of the data folder (Kafka's file)
 //! <data>/.lock                               lock of the running process
-//! <data>/metadata/quorum-state               vote, last purged entry, clean end
+//! <data>/metadata/quorum-state               vote, last purged entry, clean end, birth time of this file
 //! <data>/metadata/00000000000000000001.log   entries
 //! <data>/metadata/snapshot-<index>.snapshot  an image as records
 //! ```
 
 mod config;
 mod controller;
+mod copied_folder;
 mod description;
 mod entry_codec;
 mod error;
@@ -50,6 +51,7 @@ mod tests;
 mod wire;
 
 pub use config::{Config, Unfence};
+pub use copied_folder::{EarlyCalls, accept_copy};
 pub use description::{MemberProgress, QuorumDescription};
 pub use error::Error;
 pub use handle::{Handle, QuorumState};

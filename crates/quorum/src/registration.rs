@@ -88,6 +88,7 @@ impl Handle {
         loop {
             match self.ask_within(request.clone(), limit).await {
                 Ok(epoch) => {
+                    self.confirm_majority();
                     shared.broker_epoch.send_replace(Some(epoch));
                     return Ok(());
                 }

@@ -1,22 +1,21 @@
-//! Detects a data folder that was restored from an old copy, or that has lost its metadata.
+//! Detects an old data folder by what the other members remember, and a folder that has lost its metadata.
 //!
-//! Raft relies on members that never forget a vote or an acknowledged entry. A member whose disk shows a past state could
-//! vote twice in a term, or elect a leader without committed entries. Before the Raft library starts, the member
-//! therefore asks the others what they remember of it. If they remember more than the disk, the member returns under a
-//! new directory id: as a new member without a vote, whose replicas are not in sync.
+//! Before the Raft library starts, the member asks the others what they remember of it. If they remember more than the
+//! disk, the folder is old, even if it is a snapshot of the whole disk that does not look like a copy. `copied_folder.rs`
+//! decides what follows.
 //!
-//! The check misses an old copy if no other member can be reached during the start. A node on a copy from before the others
-//! joined knows no member to ask, unless it is started with `--join`. That node stops serving when the cluster's controller calls it.
+//! The check misses such a snapshot if no other member can be reached during the start. A node on a snapshot from before the
+//! others joined knows no member to ask, unless it is started with `--join`. That node stops serving when a member calls it.
 
 use crate::error::DiskContext;
 use crate::log_store::LogStore;
-use crate::network::{Peers, listener_address};
+use crate::network::{Peers, cluster_address, listener_address};
 use crate::raft_types::ReplicaId;
 use crate::{Config, Error, Handle, wire};
 use futures::future::join_all;
-use millstream_metadata::{Image, Record};
+use millstream_metadata::{Image, Partition, Record};
 use millstream_runtime::{Disk, EntryKind};
-use millstream_types::{BrokerEpoch, BrokerId};
+use millstream_types::{BrokerEpoch, BrokerId, DirectoryId};
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,6 +38,22 @@ pub(crate) struct Memory {
     acknowledged: Option<u64>,
     /// Latest registration of the member's broker: epoch and process.
     registered: Option<(BrokerEpoch, Uuid)>,
+}
+
+/// Answer to a starting member.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Recalled {
+    #[serde(flatten)]
+    memory: Memory,
+    /// Address of the controller, if it is a third node.
+    #[serde(default)]
+    controller: Option<String>,
+    /// Set if the answering member is the controller and has a majority without the asking node.
+    #[serde(default)]
+    decides_without: bool,
+    /// Set if the asking node is the only eligible leader of a partition that has other replicas.
+    #[serde(default)]
+    is_last_in_sync: bool,
 }
 
 /// Facts on the disk of a starting member.
@@ -74,41 +89,74 @@ pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, E
     Ok(false)
 }
 
-/// Asks the other members whether they know newer state of the member `own` than its disk holds.
-pub(crate) async fn is_old_copy(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> bool {
-    let mut brokers: BTreeMap<BrokerId, (BrokerEpoch, Option<String>)> = BTreeMap::new();
-    for broker in image.brokers() {
-        brokers.insert(broker.id, (broker.epoch, listener_address(&broker.listeners)));
-    }
-    log.reader().each_record(|record| {
-        if let Record::RegisterBroker(broker) = record {
-            brokers.insert(broker.broker, (broker.epoch, listener_address(&broker.listeners)));
+/// State of a starting member according to its disk, and the members that it can ask.
+pub(crate) struct Past {
+    own: ReplicaId,
+    stored: Stored,
+    addresses: Vec<String>,
+    /// Set if the folder has a log that names no other broker.
+    pub is_alone: bool,
+}
+
+/// Summary of the other members' answers.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Answers {
+    /// Set if a member remembers more than the disk.
+    pub has_forgotten: bool,
+    /// Set if a controller has a majority without the asking node.
+    pub has_controller: bool,
+    /// Set if that controller needs the asking node to give some partition a leader.
+    pub is_last_in_sync: bool,
+}
+
+impl Past {
+    pub(crate) async fn read(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> Self {
+        let mut brokers: BTreeMap<BrokerId, (BrokerEpoch, DirectoryId, Option<String>)> = BTreeMap::new();
+        for broker in image.brokers() {
+            brokers.insert(broker.id, (broker.epoch, broker.directory, listener_address(&broker.listeners)));
         }
-    });
-    let registered = brokers.remove(&own.node).map(|(epoch, _)| epoch);
-    let registering = log.hard().get().await.registering;
-    let stored = Stored { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
-    let mut addresses: Vec<String> = brokers.into_values().filter_map(|(_, address)| address).collect();
-    if addresses.is_empty() && registered.is_some() {
-        addresses.clone_from(&config.seeds);
+        log.reader().each_record(|record| {
+            if let Record::RegisterBroker(broker) = record {
+                brokers.insert(broker.broker, (broker.epoch, broker.directory, listener_address(&broker.listeners)));
+            }
+        });
+        let (registered, directory) = brokers.remove(&own.node).map(|(epoch, directory, _)| (epoch, directory)).unzip();
+        // With another directory id, the node is already on its way back into its cluster.
+        let is_alone = brokers.is_empty() && directory == Some(own.directory);
+        let registering = log.hard().get().await.registering;
+        let stored = Stored { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
+        let mut addresses: Vec<String> = brokers.into_values().filter_map(|(_, _, address)| address).collect();
+        if stored.last_index.is_some() {
+            addresses.extend(config.seeds.iter().cloned());
+        }
+        addresses.sort_unstable();
+        addresses.dedup();
+        Self { own, stored, addresses, is_alone }
     }
-    let mut answers = memories(&*config.peers, &addresses, own, LIMIT).await;
-    if answers.is_empty() {
-        answers = memories(&*config.peers, &addresses, own, REPEATED_LIMIT).await;
+
+    /// Asks the other members, and the controller that they name.
+    pub(crate) async fn ask(&self, peers: &dyn Peers) -> Answers {
+        let mut answers = memories(peers, &self.addresses, self.own, LIMIT).await;
+        if answers.is_empty() {
+            answers = memories(peers, &self.addresses, self.own, REPEATED_LIMIT).await;
+        }
+        let named = answers.iter().find_map(|answer| answer.controller.clone());
+        // A node that is alone knows no third node that could be its controller.
+        let misses_nodes = self.is_alone && named.is_some();
+        if let Some(named) = named.filter(|named| !self.addresses.contains(named)) {
+            answers.extend(memories(peers, &[named], self.own, REPEATED_LIMIT).await);
+        }
+        let controller = answers.iter().find(|answer| answer.decides_without);
+        Answers {
+            has_forgotten: misses_nodes || answers.iter().any(|answer| self.stored.has_forgotten(&answer.memory)),
+            has_controller: controller.is_some(),
+            is_last_in_sync: controller.is_some_and(|answer| answer.is_last_in_sync),
+        }
     }
-    let forgotten = answers.iter().find(|memory| stored.has_forgotten(memory));
-    if let Some(memory) = forgotten {
-        tracing::warn!(
-            ?stored,
-            ?memory,
-            "the data folder is an old copy: another node remembers more than this disk; the node returns as a new member and copies the missing data"
-        );
-    }
-    forgotten.is_some()
 }
 
 /// Returns the memories of the members that answer within `limit`.
-async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Memory> {
+async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Recalled> {
     let Ok(question) = wire::to_json(&own) else { return Vec::new() };
     let calls = addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit));
     join_all(calls).await.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
@@ -139,8 +187,22 @@ impl Handle {
         Error::OldCopy { path: self.shared().config.data_dir.clone(), node: self.node_id() }
     }
 
-    /// Returns what this member remembers of another one.
-    pub(crate) fn recall(&self, member: ReplicaId) -> Memory {
+    /// Answers a starting member.
+    pub(crate) fn recall(&self, member: ReplicaId) -> Recalled {
+        let image = self.image();
+        let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
+        let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
+        let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
+        let is_settled = self.leading_now().is_some() && !self.state().is_changing;
+        Recalled {
+            memory: self.memory_of(member),
+            controller: third.and_then(|node| cluster_address(image.broker(node)?)),
+            decides_without: is_settled && self.hears_majority(Some(member.node)),
+            is_last_in_sync,
+        }
+    }
+
+    fn memory_of(&self, member: ReplicaId) -> Memory {
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
         let image = self.image();

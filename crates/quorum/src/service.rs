@@ -1,6 +1,7 @@
 //! Startup of a quorum node: data folder, log and Raft library.
 
 use crate::controller::{Controller, Job, QUEUE_LEN};
+use crate::copied_folder::{FolderCheck, Returns};
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
 use crate::hard_state::HardState;
@@ -11,7 +12,7 @@ use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::restored_folder::{has_data, is_old_copy};
+use crate::restored_folder::has_data;
 use crate::state_machine::{Progress, Published, StateMachine};
 use crate::{Config, Error};
 use millstream_metadata::Image;
@@ -86,7 +87,7 @@ async fn build(
     runtime: &Runtime,
     tasks: &Tasks,
     mut config: Config,
-    (mut identity, lock): (FolderIdentity, Arc<dyn DiskFile>),
+    (stored, lock): (FolderIdentity, Arc<dyn DiskFile>),
 ) -> Result<Handle, Error> {
     let dir = config.data_dir.join(FOLDER);
     let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
@@ -99,18 +100,15 @@ async fn build(
         progress: watch::Sender::new(Progress::default()),
     };
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
-    check_cluster(&config.data_dir, &identity, published.image.borrow().cluster_id())?;
+    check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (past_term, log_commands) = (log.voted_term(), log.commands());
-    let mut id = ReplicaId { node: identity.node_id, directory: identity.directory };
-    let image = published.image.borrow().clone();
-    if has_lost_metadata(runtime, &config, &log).await? || is_old_copy(&config, id, &log, &image).await {
-        config.form = false;
-        identity = renew(&*runtime.disk, &*runtime.random, &config.data_dir, identity).await?;
-        id.directory = identity.directory;
-    }
-    let hard = log.hard();
-    let lost_writes = has_lost_writes(&config, &hard, log.was_closed).await?;
+    let (image, hard) = (published.image.borrow().clone(), log.hard());
+    note_lost_writes(&config, &hard, log.was_closed).await?;
+    let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
+    config.form &= identity.directory == stored.directory;
+    let id = ReplicaId { node: identity.node_id, directory: identity.directory };
+    let lost_writes = hard.get().await.lost_writes;
     let settings = Arc::new(raft_config(&config)?);
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
     let seed = runtime.random.next_u64();
@@ -136,20 +134,27 @@ async fn build(
         past_term,
         is_active: watch::Sender::new(false),
         sessions: Mutex::default(),
-        called_at: Mutex::new(runtime.clock.elapsed()),
+        confirmed_at: Mutex::new(runtime.clock.elapsed()),
         incoming: Mutex::default(),
         broker_epoch: watch::Sender::new(None),
         lock: Mutex::new(Some(lock)),
     }))
 }
 
+/// Returns the identity under which the node starts. It is a new one if the folder may have forgotten something.
+async fn check_folder(check: FolderCheck<'_>, stored: FolderIdentity, image: &Image) -> Result<FolderIdentity, Error> {
+    let FolderCheck { runtime, config, log } = check;
+    let own = ReplicaId { node: stored.node_id, directory: stored.directory };
+    let is_new = has_lost_metadata(runtime, config, log).await? || check.wait(own, image).await? == Returns::AsNewMember;
+    let identity =
+        if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
+    check.finish().await.map(|()| identity)
+}
+
 /// Returns whether the node has to copy all metadata from its cluster. Starting with empty metadata instead would set aside
 /// all partitions.
 async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -> Result<bool, Error> {
     let path = config.data_dir.clone();
-    if log.hard().get().await.diverged {
-        return Err(Error::OldCopy { path, node: config.node_id });
-    }
     if log.last_index().is_some() || !has_data(&*runtime.disk, &path).await? {
         return Ok(false);
     }
@@ -160,14 +165,13 @@ async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -
     Ok(true)
 }
 
-/// Returns whether the machine failed since the last registration. Unsynced writes of all logs are lost then.
-async fn has_lost_writes(config: &Config, hard: &HardState, was_closed: bool) -> Result<bool, Error> {
+/// Stores whether the machine failed since the last registration. Unsynced writes of all logs are lost then.
+async fn note_lost_writes(config: &Config, hard: &HardState, was_closed: bool) -> Result<(), Error> {
     let update = hard.update(|stored| {
         stored.lost_writes |= !was_closed && stored.boot.is_some() && stored.boot != config.boot_id;
         stored.boot.clone_from(&config.boot_id);
     });
-    update.await.while_at("write", &config.data_dir)?;
-    Ok(hard.get().await.lost_writes)
+    update.await.while_at("write", &config.data_dir)
 }
 
 pub(crate) fn check_cluster(

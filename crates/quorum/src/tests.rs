@@ -4,6 +4,7 @@ mod chaos;
 mod cluster;
 mod commit_index;
 mod concurrent;
+mod copies;
 mod faults;
 mod log_model;
 mod network;

@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::http::{Client, rows};
 use crate::output::{print, say};
 use clap::{Args, Subcommand};
+use millstream_runtime::RealDisk;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const COLUMNS: [&str; 10] =
     ["node", "address", "home", "controller", "voter", "fenced", "partitions", "replicas", "out_of_sync", "at_risk"];
 
-/// The cluster: status, join-token, remove.
+/// The cluster: status, join-token, remove, accept-copy.
 #[derive(Args)]
 pub struct Cluster {
     #[command(flatten)]
@@ -48,6 +49,13 @@ enum Verb {
         /// The id of the node.
         #[arg(value_name = "NODE")]
         id: i32,
+    },
+    /// Declare that a copied data folder has the newest state of its node: it was moved, is the backup of a single node, or all nodes were
+    /// restored. A node that waits on the folder continues. Accepting an old copy while its cluster has newer data can lose records.
+    AcceptCopy {
+        /// The first data folder of the node, on this machine.
+        #[arg(value_name = "FOLDER")]
+        folder: PathBuf,
     },
 }
 
@@ -83,6 +91,12 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         Verb::JoinToken { data_dir: None, .. } => {
             let answer = client.get("/v1/cluster/join-token").await?;
             say(node.output, answer["token"].as_str().unwrap_or_default(), &answer)
+        }
+        Verb::AcceptCopy { folder } => {
+            let accepted = millstream_quorum::accept_copy(&RealDisk::new(), &folder).await;
+            accepted.map_err(|error| Error::Local(error.to_string()))?;
+            let folder = folder.display().to_string();
+            say(node.output, &format!("{folder}: accepted for one start"), &json!({"folder": folder}))
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;

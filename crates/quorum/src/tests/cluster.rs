@@ -10,13 +10,13 @@ use millstream_types::{BrokerId, DirectoryId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
 
-struct Cluster {
-    net: Arc<Net>,
-    nodes: Vec<Handle>,
+pub struct Cluster {
+    pub net: Arc<Net>,
+    pub nodes: Vec<Handle>,
 }
 
 /// A node with data, which two others join.
-async fn three(runtime: &Runtime, disks: &[Arc<SimDisk>; 3]) -> Cluster {
+pub async fn three(runtime: &Runtime, disks: &[Arc<SimDisk>; 3]) -> Cluster {
     let net = Arc::new(Net::default());
     let mut nodes = Vec::new();
     for (node, disk) in (1..).zip(disks) {
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes know these voters.
-    async fn has_voters(&self, runtime: &Runtime, voters: &[i32]) {
+    pub async fn has_voters(&self, runtime: &Runtime, voters: &[i32]) {
         let expected: Vec<BrokerId> = voters.iter().copied().map(BrokerId).collect();
         for _ in 0..600 {
             let is_settled = |state: QuorumState| state.voters == expected && !state.is_changing;
@@ -69,11 +69,11 @@ async fn until(runtime: &Runtime, handle: &Handle, expected: impl Fn(&Image) -> 
 }
 
 /// Waits until the node has these topics.
-async fn has(runtime: &Runtime, handle: &Handle, names: &[&str]) {
+pub async fn has(runtime: &Runtime, handle: &Handle, names: &[&str]) {
     until(runtime, handle, |image| topic_names(image) == names).await;
 }
 
-fn disks() -> [Arc<SimDisk>; 3] {
+pub fn disks() -> [Arc<SimDisk>; 3] {
     [(); 3].map(|()| Arc::new(SimDisk::new()))
 }
 
@@ -367,6 +367,39 @@ fn without_a_majority_a_change_is_refused_in_words_and_reads_go_on() {
         let refused = cluster.nodes[0].ask(topic("alone", 2)).await.unwrap_err();
         assert!(refused.to_string().contains("less than a majority of the nodes 1, 2, 3 answers"), "{refused}");
         assert_eq!(topic_names(&cluster.nodes[0].image()), ["before"]);
+    });
+}
+
+#[test]
+fn a_missing_majority_is_reported_but_a_failover_is_not() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = three(&runtime, &disks).await;
+        for node in [4, 5] {
+            let (own, disk) = (settings(&cluster.net, node), Arc::new(SimDisk::new()));
+            cluster.nodes.push(start_node(&runtime, &cluster.net, own, &disk).await);
+        }
+        cluster.has_voters(&runtime, &[1, 2, 3, 4, 5]).await;
+        kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
+        for step in 0..400 {
+            if step == 200 {
+                let controller = cluster.leader_among(&runtime, &[0, 1, 2, 3]).await;
+                cluster.net.isolate(cluster.nodes.remove(controller).node_id().0);
+            }
+            cluster.nodes.iter().for_each(|node| node.check_majority().unwrap());
+            runtime.clock.sleep(Duration::from_millis(50)).await;
+        }
+        // The controller still reaches one follower.
+        let controller = cluster.leader_among(&runtime, &[0, 1, 2]).await;
+        cluster.net.isolate(cluster.nodes[(controller + 1) % 3].node_id().0);
+        runtime.clock.sleep(Duration::from_secs(10)).await;
+        for node in &cluster.nodes {
+            assert!(node.check_majority().unwrap_err().contains("1, 2, 3, 4, 5"));
+            assert!(!node.reaches_majority());
+        }
+        cluster.net.heal();
+        runtime.clock.sleep(Duration::from_secs(10)).await;
+        cluster.nodes.iter().for_each(|node| node.check_majority().unwrap());
     });
 }
 

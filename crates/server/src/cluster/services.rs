@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_net::Adopted;
 use millstream_peer::{Services, Stream};
-use millstream_quorum::Inbound;
+use millstream_quorum::{EarlyCalls, Inbound};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
@@ -16,6 +16,7 @@ pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 /// Services that have started. A connection for any other service is closed, and the calling node retries.
 #[derive(Default)]
 pub struct NodeServices {
+    pub early_calls: EarlyCalls,
     quorum: OnceLock<Inbound>,
     audit: OnceLock<Arc<AuditTopic>>,
     kafka: OnceLock<Adopted>,
@@ -53,10 +54,11 @@ impl Services for NodeServices {
             let topic = self.audit.get().ok_or("the node is still starting, or has audit.log.enable=false")?;
             return topic.append(&body).await.map(|()| Bytes::new());
         }
-        match self.quorum.get() {
-            Some(quorum) => quorum.handle(api, body).await,
-            None => Err("the node is still starting".to_owned()),
-        }
+        let Some(quorum) = self.quorum.get() else {
+            self.early_calls.note(api);
+            return Err("the node is still starting".to_owned());
+        };
+        quorum.handle(api, body).await
     }
 
     fn kafka(&self, stream: Stream, from: SocketAddr) {

@@ -232,6 +232,8 @@ async fn enter(
     config.directory = links.directory;
     config.form = links.directory.is_none();
     config.seeds.clone_from(&settings.cluster.join);
+    config.expects_members = !settings.cluster.is_default && settings.cluster.listener.port() != 0;
+    config.early_calls = links.services.early_calls.clone();
     config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
     let quorum = QuorumService::open(runtime, config).await?;

@@ -1,0 +1,259 @@
+//! Start of a node on a data folder that is a copy: a restored backup, or a folder that was moved to another disk.
+//!
+//! Raft relies on members that never forget a vote or an acknowledged entry, and a copy may show a past state. The Raft
+//! library therefore does not start on a copy, and the node neither votes nor serves, until one of these happens:
+//!
+//! - A controller has a majority without this node. The node returns as a new member, which is safe whatever it has forgotten.
+//! - An operator accepts the copy as the newest state of its node ([`accept_copy`]).
+//! - Nothing suggests that the node ever had other nodes in its cluster, and none of them calls.
+//!
+//! `hard_state.rs` detects copied files. `restored_folder.rs` detects an old folder by what the other members remember.
+
+use crate::error::DiskContext;
+use crate::hard_state::{self, Copied, Stored};
+use crate::log_store::LogStore;
+use crate::raft_types::ReplicaId;
+use crate::restored_folder::{Answers, Past};
+use crate::service::FOLDER;
+use crate::{Config, Error, wire};
+use bytes::Bytes;
+use millstream_metadata::Image;
+use millstream_runtime::{Disk, Runtime};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// File in the quorum's folder by which an operator accepts a copy. The next start removes it.
+const ACCEPTED: &str = "copy-accepted";
+/// Time that the copy of a single node waits for the call of a member. Controllers and candidates call more often.
+const CALL_WAIT: Duration = Duration::from_secs(3);
+/// Pause between two rounds of questions to the other members.
+const RETRY: Duration = Duration::from_millis(250);
+/// Interval between log messages while the node waits.
+const REPORT: Duration = Duration::from_secs(5);
+
+/// Notes calls that arrive before the quorum can answer them. Clones share the notes.
+#[derive(Debug, Clone, Default)]
+pub struct EarlyCalls(Arc<AtomicBool>);
+
+impl EarlyCalls {
+    /// Notes a call of another node. Only calls of the Raft library count: their sender regards this node as a member.
+    pub fn note(&self, api: u16) {
+        self.0.fetch_or(api < wire::FORWARD, Ordering::AcqRel);
+    }
+}
+
+/// Declares that a copied data folder has the newest state of its node. A node that waits on the folder continues.
+///
+/// # Errors
+/// The folder has no metadata, or can't be written.
+pub async fn accept_copy(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+    let (state, accepted) = (data_dir.join(FOLDER).join(hard_state::FILE), data_dir.join(FOLDER).join(ACCEPTED));
+    if !disk.exists(&state).await.while_at("look for", &state)? {
+        let source = std::io::Error::other("it does not exist; name the first data folder of a node");
+        return Err(Error::Disk { action: "look for", path: state, source });
+    }
+    disk.write_atomic(&accepted, Bytes::from_static(b"accepted\n")).await.while_at("write", &accepted)
+}
+
+/// Role in which a node starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Returns {
+    /// The node keeps its vote and its place among the in-sync replicas.
+    AsItself,
+    /// The node needs a new directory id. It has no vote, and none of its replicas is in sync.
+    AsNewMember,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Start(Returns),
+    /// The logs may have records that the cluster does not have.
+    Diverged,
+    Wait(&'static str),
+}
+
+/// Knowledge of a starting node about its data folder.
+#[derive(Debug, Clone, Copy)]
+struct Evidence {
+    copied: Option<Copied>,
+    is_accepted: bool,
+    /// Set if the folder knows no other broker.
+    is_alone: bool,
+    /// Set if the folder, or the one that it was copied from, has served as a copy.
+    has_served_as_copy: bool,
+    /// Set if the settings prepare the node for other nodes.
+    expects_members: bool,
+    waited: Duration,
+    answers: Answers,
+}
+
+impl Evidence {
+    fn verdict(&self) -> Verdict {
+        let Answers { has_forgotten, has_controller, is_last_in_sync } = self.answers;
+        if self.is_alone && has_controller {
+            // Only a copy that was never started is certain to be a part of the cluster's history.
+            let is_untouched = self.copied.is_some() && !self.has_served_as_copy;
+            return if is_untouched { Verdict::Start(Returns::AsNewMember) } else { Verdict::Diverged };
+        }
+        if has_forgotten && has_controller {
+            return Verdict::Start(Returns::AsNewMember);
+        }
+        if self.is_accepted || self.copied.is_none() && !has_forgotten {
+            return Verdict::Start(Returns::AsItself);
+        }
+        match (has_controller, is_last_in_sync) {
+            (true, false) => Verdict::Start(Returns::AsNewMember),
+            (true, true) => Verdict::Wait("this node is the last in-sync replica of some partitions"),
+            _ if !self.is_alone => Verdict::Wait("no majority of the other voters answers; start them"),
+            _ if self.copied == Some(Copied::Outdated) => Verdict::Wait(
+                "other nodes have joined its cluster since the copy was made; start this node with --join HOST:PORT of one of them, while they run",
+            ),
+            _ if self.expects_members => Verdict::Wait(
+                "other nodes may have joined its cluster since the copy was made; if so, start this node with --join HOST:PORT of one of them, while they run",
+            ),
+            _ if self.waited < CALL_WAIT => Verdict::Wait("the node waits a few seconds for calls of other nodes"),
+            _ => Verdict::Start(Returns::AsItself),
+        }
+    }
+}
+
+/// Check of the data folder before the Raft library starts.
+#[derive(Clone, Copy)]
+pub(crate) struct FolderCheck<'a> {
+    pub runtime: &'a Runtime,
+    pub config: &'a Config,
+    pub log: &'a LogStore,
+}
+
+impl FolderCheck<'_> {
+    /// Waits until the role of the member `own` is clear. The caller must call [`FolderCheck::finish`] after it has stored the role.
+    pub(crate) async fn wait(&self, own: ReplicaId, image: &Image) -> Result<Returns, Error> {
+        let (clock, past) = (&*self.runtime.clock, Past::read(self.config, own, self.log, image).await);
+        let begun = clock.elapsed();
+        let mut reported: Option<(Duration, &str)> = None;
+        loop {
+            let evidence = self.evidence(&past, clock.elapsed() - begun).await?;
+            let reason = match evidence.verdict() {
+                Verdict::Start(returns) => return self.begin(&evidence, returns).await.map(|()| returns),
+                Verdict::Diverged => {
+                    self.store(|stored| stored.diverged = true).await?;
+                    self.finish().await?;
+                    return Err(self.old_copy());
+                }
+                Verdict::Wait(reason) => reason,
+            };
+            if evidence.answers.has_forgotten {
+                self.store(|stored| {
+                    // A snapshot of a whole disk may have served any number of times without being noticed.
+                    stored.has_served_as_copy |= stored.copied.is_none();
+                    stored.copied = Some(Copied::Outdated);
+                })
+                .await?;
+            }
+            if reported.is_none_or(|(at, said)| said != reason || clock.elapsed() - at >= REPORT) {
+                let folder = self.config.data_dir.display();
+                tracing::warn!(
+                    "the data folder {folder} is a copy that may be old, so the node neither votes nor serves yet: {reason}. If the folder was only moved, is the backup of a single node, or all nodes were restored, run `millstream cluster accept-copy {folder}`"
+                );
+                reported = Some((clock.elapsed(), reason));
+            }
+            clock.sleep(RETRY).await;
+        }
+    }
+
+    /// Forgets that the folder is a copy, and that an operator has accepted it.
+    pub(crate) async fn finish(&self) -> Result<(), Error> {
+        self.store(|stored| stored.copied = None).await?;
+        if self.is_accepted().await? {
+            let (disk, dir) = (&*self.runtime.disk, self.config.data_dir.join(FOLDER));
+            disk.remove_file(&dir.join(ACCEPTED)).await.while_at("remove", &dir.join(ACCEPTED))?;
+            disk.sync_dir(&dir).await.while_at("sync", &dir)?;
+        }
+        Ok(())
+    }
+
+    async fn evidence(&self, past: &Past, waited: Duration) -> Result<Evidence, Error> {
+        if past.is_alone && self.config.early_calls.0.load(Ordering::Acquire) {
+            self.store(|stored| stored.copied = stored.copied.and(Some(Copied::Outdated))).await?;
+        }
+        let (stored, is_accepted) = (self.log.hard().get().await, self.is_accepted().await?);
+        if stored.diverged && !is_accepted {
+            return Err(self.old_copy());
+        }
+        Ok(Evidence {
+            // A folder without entries has nothing to forget.
+            copied: stored.copied.filter(|_| self.log.last_index().is_some()),
+            is_accepted,
+            is_alone: past.is_alone,
+            has_served_as_copy: stored.has_served_as_copy || stored.diverged,
+            expects_members: self.config.expects_members || !self.config.seeds.is_empty(),
+            waited,
+            answers: past.ask(&*self.config.peers).await,
+        })
+    }
+
+    /// Stores and logs the consequences of a start.
+    async fn begin(&self, evidence: &Evidence, returns: Returns) -> Result<(), Error> {
+        let folder = self.config.data_dir.display();
+        if returns == Returns::AsNewMember {
+            tracing::warn!(%folder, "the data folder is a copy that may be old; the node returns as a new member and copies the missing data");
+            return self.store(|stored| stored.has_served_as_copy = false).await;
+        }
+        let has_diverged = self.log.hard().get().await.diverged;
+        if evidence.copied.is_none() && !evidence.answers.has_forgotten && !has_diverged {
+            return Ok(());
+        }
+        tracing::warn!(%folder, accepted = evidence.is_accepted, "the data folder is a copy; the node starts on it");
+        let is_old = evidence.answers.has_forgotten || evidence.copied == Some(Copied::Outdated);
+        self.store(|stored| {
+            (stored.has_served_as_copy, stored.diverged) = (true, false);
+            stored.lost_writes |= is_old;
+        })
+        .await
+    }
+
+    async fn is_accepted(&self) -> Result<bool, Error> {
+        let path = self.config.data_dir.join(FOLDER).join(ACCEPTED);
+        self.runtime.disk.exists(&path).await.while_at("look for", &path)
+    }
+
+    async fn store(&self, change: impl FnOnce(&mut Stored)) -> Result<(), Error> {
+        self.log.hard().update(change).await.while_at("write", &self.config.data_dir)
+    }
+
+    fn old_copy(&self) -> Error {
+        Error::OldCopy { path: self.config.data_dir.clone(), node: self.config.node_id }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COPY: Evidence = Evidence {
+        copied: Some(Copied::Unconfirmed),
+        is_accepted: false,
+        is_alone: false,
+        has_served_as_copy: false,
+        expects_members: false,
+        waited: CALL_WAIT,
+        answers: Answers { has_forgotten: false, has_controller: true, is_last_in_sync: true },
+    };
+
+    #[test]
+    fn the_last_in_sync_replica_gives_up_its_place_only_if_it_is_old() {
+        assert!(matches!(COPY.verdict(), Verdict::Wait(_)));
+        assert_eq!(Evidence { is_accepted: true, ..COPY }.verdict(), Verdict::Start(Returns::AsItself));
+        let old = Evidence { answers: Answers { has_forgotten: true, ..COPY.answers }, ..COPY };
+        assert_eq!(old.verdict(), Verdict::Start(Returns::AsNewMember));
+        assert_eq!(Evidence { is_accepted: true, ..old }.verdict(), Verdict::Start(Returns::AsNewMember));
+    }
+
+    #[test]
+    fn an_old_snapshot_keeps_its_id_while_no_controller_can_replace_it() {
+        let answers = Answers { has_forgotten: true, ..Answers::default() };
+        assert!(matches!(Evidence { copied: None, answers, ..COPY }.verdict(), Verdict::Wait(_)));
+    }
+}

@@ -1,0 +1,160 @@
+//! Nodes that start on copies of their data folders.
+
+use super::cluster::{Cluster, disks, has, three};
+use super::network::{Net, address, kill, settings, start_node};
+use super::{DATA, life, topic, topic_names};
+use crate::{Config, Error, Service, accept_copy, wire};
+use millstream_runtime::{Runtime, SimDisk, Tasks};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Starts the quorum without its broker. Returns `None` if it still waits after a minute.
+async fn try_open(runtime: &Runtime, config: Config, disk: &Arc<SimDisk>) -> Option<Result<(), Error>> {
+    let own = Runtime { disk: disk.clone(), tasks: Tasks::new(), ..runtime.clone() };
+    let opened = tokio::time::timeout(MINUTE, Service::open(&own, config)).await;
+    own.tasks.stop();
+    opened.ok().map(|opened| opened.map(drop))
+}
+
+/// Returns the disk after the end of a process that has only waited.
+fn released(disk: &SimDisk) -> Arc<SimDisk> {
+    Arc::new(disk.after_power_cut(|len| len))
+}
+
+/// Returns a cluster whose first node was killed, and that node's disk from before the others joined.
+async fn grown_after_a_snapshot(runtime: &Runtime) -> (Cluster, Arc<SimDisk>) {
+    let (net, disks) = (Arc::new(Net::default()), disks());
+    let mut nodes = vec![start_node(runtime, &net, settings(&net, 1), &disks[0]).await];
+    let snapshot = released(&disks[0]);
+    for (node, disk) in (2..).zip(&disks[1..]) {
+        nodes.push(start_node(runtime, &net, settings(&net, node), disk).await);
+    }
+    let mut cluster = Cluster { net, nodes };
+    cluster.has_voters(runtime, &[1, 2, 3]).await;
+    kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
+    cluster.nodes[0].ask(topic("since", 1)).await.unwrap();
+    (cluster, snapshot)
+}
+
+#[test]
+fn a_copy_that_reaches_nobody_has_no_vote() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = three(&runtime, &disks).await;
+        let copy = Arc::new(disks[2].copied());
+        // Only the nodes 1 and 3 have this entry. With the vote of the copy, node 2 would lead without it.
+        cluster.net.isolate(2);
+        cluster.nodes[0].ask(topic("since", 1)).await.unwrap();
+        let gone = cluster.nodes.pop().unwrap();
+        let old = gone.replica_id();
+        kill(&cluster.net, gone, &disks[2]).await;
+        cluster.net.heal();
+        cluster.net.isolate(1);
+        assert!(try_open(&runtime, settings(&cluster.net, 3), &copy).await.is_none());
+
+        // The first start has rewritten the state file. The folder is still a copy.
+        let copy = released(&copy);
+        assert!(try_open(&runtime, settings(&cluster.net, 3), &copy).await.is_none());
+        cluster.net.heal();
+        let returned = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &released(&copy)).await;
+        assert_ne!(returned.replica_id(), old);
+        assert_eq!(topic_names(&returned.image()), ["since"]);
+        cluster.nodes.push(returned);
+        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn all_nodes_start_from_backups_once_a_majority_is_accepted() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let Cluster { net, nodes } = three(&runtime, &disks).await;
+        nodes[0].ask(topic("kept", 1)).await.unwrap();
+        for node in &nodes {
+            has(&runtime, node, &["kept"]).await;
+        }
+        let copies: Vec<Arc<SimDisk>> = disks.iter().map(|disk| Arc::new(disk.copied())).collect();
+        let old: Vec<_> = nodes.iter().map(crate::Handle::replica_id).collect();
+        for (node, disk) in nodes.into_iter().zip(&disks) {
+            kill(&net, node, disk).await;
+        }
+        let starts = (1..).zip(&copies).map(|(node, disk)| start_node(&runtime, &net, settings(&net, node), disk));
+        let mut starts = std::pin::pin!(futures::future::join_all(starts));
+        assert!(tokio::time::timeout(MINUTE, &mut starts).await.is_err());
+        for copy in &copies[..2] {
+            accept_copy(&**copy, Path::new(DATA)).await.unwrap();
+        }
+        let nodes = tokio::time::timeout(MINUTE, starts).await.unwrap();
+        let kept: Vec<bool> = nodes.iter().zip(old).map(|(node, old)| node.replica_id() == old).collect();
+        assert_eq!(kept, [true, true, false]);
+        assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["kept"]));
+        Cluster { net, nodes }.has_voters(&runtime, &[1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn the_backup_of_a_single_node_needs_acceptance_only_if_it_expects_members() {
+    let disk = Arc::new(SimDisk::new());
+    life(1, &disk, async |runtime| {
+        let net = Arc::new(Net::default());
+        let first = start_node(&runtime, &net, settings(&net, 1), &disk).await;
+        first.ask(topic("kept", 1)).await.unwrap();
+        let backup = kill(&net, first, &disk).await;
+        let plain = start_node(&runtime, &net, settings(&net, 1), &Arc::new(backup.copied())).await;
+        assert_eq!(topic_names(&plain.image()), ["kept"]);
+
+        let expecting = || Config { expects_members: true, ..settings(&net, 1) };
+        let copy = Arc::new(backup.copied());
+        assert!(try_open(&runtime, expecting(), &copy).await.is_none());
+        let copy = released(&copy);
+        accept_copy(&*copy, Path::new(DATA)).await.unwrap();
+        let accepted = start_node(&runtime, &net, expecting(), &copy).await;
+        assert_eq!(topic_names(&accepted.image()), ["kept"]);
+        let later = kill(&net, accepted, &copy).await;
+        assert!(try_open(&runtime, expecting(), &Arc::new(later.copied())).await.is_none(), "acceptance counts once");
+        assert!(matches!(try_open(&runtime, expecting(), &later).await, Some(Ok(()))));
+    });
+}
+
+#[test]
+fn a_backup_from_before_the_cluster_does_not_serve_after_a_member_has_called() {
+    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
+        let (copy, called) = (Arc::new(snapshot.copied()), settings(&cluster.net, 1));
+        called.early_calls.note(wire::APPEND);
+        assert!(try_open(&runtime, called, &copy).await.is_none());
+        let copy = released(&copy);
+        assert!(try_open(&runtime, settings(&cluster.net, 1), &copy).await.is_none(), "it remembers the call");
+        let joining = Config { seeds: vec![address(3)], ..settings(&cluster.net, 1) };
+        let returned = start_node(&runtime, &cluster.net, joining, &released(&copy)).await;
+        assert_eq!(topic_names(&returned.image()), ["since"]);
+    });
+}
+
+#[test]
+fn a_folder_that_has_served_alone_is_kept_out_of_its_old_cluster() {
+    for is_file_copy in [true, false] {
+        life(1, &Arc::new(SimDisk::new()), async |runtime| {
+            let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
+            let disk = if is_file_copy { Arc::new(snapshot.copied()) } else { snapshot };
+            let apart = Arc::new(Net::default());
+            let alone = start_node(&runtime, &apart, settings(&apart, 1), &disk).await;
+            alone.ask(topic("alone", 2)).await.unwrap();
+            let disk = kill(&apart, alone, &disk).await;
+            let joining = || Config { seeds: vec![address(2)], ..settings(&cluster.net, 1) };
+            let refused = try_open(&runtime, joining(), &disk).await;
+            assert!(matches!(refused, Some(Err(Error::OldCopy { .. }))), "{refused:?}");
+            let disk = released(&disk);
+            let refused = try_open(&runtime, settings(&apart, 1), &disk).await;
+            assert!(matches!(refused, Some(Err(Error::OldCopy { .. }))), "{refused:?}");
+
+            let disk = released(&disk);
+            accept_copy(&*disk, Path::new(DATA)).await.unwrap();
+            let read = start_node(&runtime, &apart, settings(&apart, 1), &disk).await;
+            assert_eq!(topic_names(&read.image()), ["alone"]);
+        });
+    }
+}
