@@ -145,7 +145,8 @@ async fn build(
 async fn check_folder(check: FolderCheck<'_>, stored: FolderIdentity, image: &Image) -> Result<FolderIdentity, Error> {
     let FolderCheck { runtime, config, log } = check;
     let own = ReplicaId { node: stored.node_id, directory: stored.directory };
-    let is_new = has_lost_metadata(runtime, config, log).await? || check.wait(own, image).await? == Returns::AsNewMember;
+    let is_new =
+        has_lost_metadata(runtime, config, log).await? || check.wait(own, image).await? == Returns::AsNewMember;
     let identity =
         if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
     check.finish().await.map(|()| identity)

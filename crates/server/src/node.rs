@@ -81,6 +81,7 @@ impl Node {
         let metrics = Metrics::new();
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
+        let (http, routers) = http::serve(&runtime, http, files);
         let links = Links::open(&runtime, &settings).await?;
         settings.be_node(links.node);
         let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
@@ -117,8 +118,7 @@ impl Node {
             home: Arc::new(finder),
         };
         let create = Box::new(move |runtime: &Runtime| workers::create(runtime, &parts));
-        let (home, routers) = HomeNode::start(&core.quorum, &runtime, create)?;
-        let http = http::serve(&runtime, http, &routers, files);
+        let home = HomeNode::start(&core.quorum, &runtime, create, &routers)?;
         links.services.serve_http(Box::new(http.for_nodes(&routers)));
         #[cfg(feature = "sql")]
         let postgres = sessions.serve(postgres, &links);

@@ -3,6 +3,8 @@
 use crate::{PATIENCE, json_lines, refusal, reserved_address};
 use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use serde_json::json;
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -14,6 +16,13 @@ fn until_records(node: &Node, count: usize) {
     eventually(&format!("the topic has {count} records"), PATIENCE, || {
         (node.run_if_alive(&["topic", "consume", "numbers"])?.lines().count() == count).then_some(())
     });
+}
+
+/// Returns the whole response to a request for `path`.
+fn probe(http: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(http).unwrap();
+    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+    std::io::read_to_string(stream).unwrap()
 }
 
 fn node_with_a_record(settings: &[&str]) -> Cluster {
@@ -81,9 +90,18 @@ fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
     restore(&mut cluster.nodes[0]);
     until_first_is_replaced(&cluster);
 
-    // The others must not reach the node before its start is complete.
+    // The node does not serve on the copy until an operator says so, here by mistake.
     cluster.nodes[1..].iter().for_each(|node| node.signal("STOP"));
-    cluster.nodes[0].restart();
+    let first = &mut cluster.nodes[0];
+    let (http, log, data) = (first.http.clone(), first.folder().join("node.log"), first.data());
+    std::thread::scope(|scope| {
+        scope.spawn(|| first.restart());
+        let asks = || std::fs::read_to_string(&log).unwrap().contains("may have joined its cluster").then_some(());
+        eventually("the node asks for acceptance", PATIENCE, asks);
+        let probes = [probe(&http, "/healthz"), probe(&http, "/readyz")];
+        run_program(Command::new(binary()).args(["cluster", "accept-copy"]).arg(&data), "");
+        assert!(probes[0].contains(" 200 ") && probes[1].contains(" 503 "), "{probes:?}");
+    });
     cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
     let first = &mut cluster.nodes[0];
     eventually("the node gives up its partitions", PATIENCE, || {
@@ -136,6 +154,10 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     eventually("the status names the missing majority", PATIENCE, || {
         home.ok(&["cluster", "status", "-o", "json"]).contains("less than a majority of the voters").then_some(())
     });
+    eventually("the node is not ready", PATIENCE, || {
+        probe(&home.http, "/readyz").contains("not ready: this node has not reached a controller").then_some(())
+    });
+    assert!(probe(&home.http, "/healthz").contains(" 200 "));
     until_records(home, 3);
 }
 

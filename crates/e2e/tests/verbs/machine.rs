@@ -75,6 +75,7 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
         shell.try_typed(&["cluster", "remove", "2"], "").status.success().then_some(())
     });
     assert_eq!(shell.rows(&["cluster", "status"]).len(), 1);
+    assert!(shell.ok(&["cluster", "accept-copy", &newcomer]).contains("accepted"));
     first.stop();
 }
 

@@ -123,6 +123,7 @@ impl Cluster for QuorumCluster {
         if self.log.quorum.broker_epoch().is_none() {
             return Err("the broker is not registered with a controller yet".to_owned());
         }
+        self.log.quorum.check_majority()?;
         for folder in self.log.partitions.folders() {
             if let Some(cause) = folder.refusal {
                 let folder = folder.path.display();

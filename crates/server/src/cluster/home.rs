@@ -45,15 +45,16 @@ struct Current {
 }
 
 impl HomeNode {
-    /// Creates the workers and starts their tasks if this node is the home.
-    pub fn start(quorum: &Quorum, runtime: &Runtime, create: Create) -> Result<(Self, Routers), Error> {
+    /// Creates the workers and starts their tasks if this node is the home. `served` gets their routers.
+    pub fn start(quorum: &Quorum, runtime: &Runtime, create: Create, served: &Routers) -> Result<Self, Error> {
         let Workers { host, routers, tasks, queries } = create(runtime)?;
         let current = Mutex::new(Current { host, tasks, queries, runs: false });
         let home = Self(Arc::new(Inner { quorum: quorum.clone(), runtime: runtime.clone(), create, current }));
         home.start_if_home();
-        let (following, published) = (home.clone(), routers.clone());
+        served.replace(&routers);
+        let (following, published) = (home.clone(), served.clone());
         runtime.tasks.spawn_until_stopped("tasks of the home node", async move { following.follow(&published).await });
-        Ok((home, routers))
+        Ok(home)
     }
 
     pub fn cancel_queries(&self) {

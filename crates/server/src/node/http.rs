@@ -5,7 +5,9 @@ use super::http_listeners::HttpListeners;
 use crate::Settings;
 use arc_swap::ArcSwap;
 use axum::Router;
-use axum::http::Request;
+use axum::http::{Request, StatusCode};
+use axum::response::IntoResponse;
+use axum::routing::get;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::Service;
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::server::TlsStream;
 
 /// Time for unfinished responses when the node stops. A response that follows a topic never ends by itself.
@@ -34,6 +36,9 @@ const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, for example because no file descriptor is free.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
+const STARTING: &str =
+    "not ready: the node is starting, or waits for other nodes of its cluster; its log says what it waits for\n";
+
 type RouterService = TowerToHyperService<Router>;
 
 /// A router that can be replaced while it serves, and the client of the connection if it is not a node.
@@ -43,6 +48,28 @@ struct Current(Arc<ArcSwap<RouterService>>, Option<Peer>);
 impl Current {
     fn new(router: Router) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))), None)
+    }
+
+    /// Creates the router of a starting node, which can wait for other nodes for any length of time. It answers probes. Other
+    /// requests wait until `replaced` announces the real router.
+    fn starting(replaced: watch::Receiver<bool>) -> Self {
+        let current = Self::new(Router::new());
+        let slot = current.0.clone();
+        let later = move |request: axum::extract::Request| {
+            let (mut replaced, slot) = (replaced.clone(), slot.clone());
+            async move {
+                if replaced.wait_for(|is_replaced| *is_replaced).await.is_err() {
+                    return (StatusCode::SERVICE_UNAVAILABLE, "the node did not start\n").into_response();
+                }
+                slot.load_full().call(request).await.into_response()
+            }
+        };
+        let router = Router::new()
+            .route("/healthz", get(async || "ok\n"))
+            .route("/readyz", get(async || (StatusCode::SERVICE_UNAVAILABLE, STARTING)))
+            .fallback(later);
+        current.0.store(Arc::new(TowerToHyperService::new(router)));
+        current
     }
 }
 
@@ -65,6 +92,7 @@ pub struct Routers {
     clients: Current,
     probes: Current,
     nodes: Current,
+    replaced: watch::Sender<bool>,
 }
 
 impl Routers {
@@ -73,7 +101,14 @@ impl Routers {
             clients: Current::new(millstream_admin::router(api.clone())),
             probes: Current::new(millstream_admin::router_for_probes(api.clone())),
             nodes: Current::new(millstream_admin::router_for_nodes(api.clone())),
+            replaced: watch::Sender::new(false),
         }
+    }
+
+    fn starting() -> Self {
+        let replaced = watch::Sender::new(false);
+        let [clients, probes, nodes] = [(); 3].map(|()| Current::starting(replaced.subscribe()));
+        Self { clients, probes, nodes, replaced }
     }
 
     /// Uses the routers of `other` for all later requests.
@@ -81,6 +116,7 @@ impl Routers {
         self.clients.0.store(other.clients.0.load_full());
         self.probes.0.store(other.probes.0.load_full());
         self.nodes.0.store(other.nodes.0.load_full());
+        self.replaced.send_replace(true);
     }
 }
 
@@ -103,8 +139,9 @@ impl HttpServing {
 }
 
 /// Serves the API until it is stopped. `files` is the limit of open files of the process; HTTP connections may use an
-/// eighth of it.
-pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, routers: &Routers, files: Option<u64>) -> HttpServing {
+/// eighth of it. Only probes are answered until the returned routers are replaced.
+pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, files: Option<u64>) -> (HttpServing, Routers) {
+    let routers = Routers::starting();
     let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(CONNECTIONS_MAX);
     let (api, connections_max) = ((listeners.api, listeners.tls), files.clamp(1, CONNECTIONS_MAX));
     let serving = serve_router(runtime, api, routers.clients.clone(), connections_max, listeners.per_address_max);
@@ -119,7 +156,7 @@ pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, routers: &Route
             listeners.per_address_max,
         );
     }
-    serving
+    (serving, routers)
 }
 
 fn serve_router(
@@ -272,7 +309,7 @@ mod tests {
     async fn started(connections_max: usize) -> (SocketAddr, HttpServing) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let router = Router::new().route("/", axum::routing::get(async || "here"));
+        let router = Router::new().route("/", get(async || "here"));
         (address, serve_router(&Runtime::real(), (listener, None), Current::new(router), connections_max, None))
     }
 
@@ -306,6 +343,20 @@ mod tests {
         stream.write_all(WHOLE.as_bytes()).await.unwrap();
         assert!(answer(stream).await.contains("here"));
         serving.stop_and_wait().await;
+    }
+
+    #[tokio::test]
+    async fn a_starting_node_answers_probes_and_lets_other_requests_wait() {
+        let routers = Routers::starting();
+        let get_path = |path: &str| routers.clients.0.load_full().call(Request::get(path).body(String::new()).unwrap());
+        assert_eq!(get_path("/healthz").await.unwrap().status(), StatusCode::OK);
+        assert_eq!(get_path("/readyz").await.unwrap().status(), StatusCode::SERVICE_UNAVAILABLE);
+        let mut waiting = pin!(get_path("/v1/topics/flights"));
+        assert!(futures::FutureExt::now_or_never(waiting.as_mut()).is_none());
+        let named = async |axum::extract::Path(name): axum::extract::Path<String>| name;
+        let clients = Current::new(Router::new().route("/v1/topics/{name}", get(named)));
+        routers.replace(&Routers { clients, ..Routers::starting() });
+        assert_eq!(waiting.await.unwrap().status(), StatusCode::OK);
     }
 
     #[test]
