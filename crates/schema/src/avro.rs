@@ -7,6 +7,7 @@ mod nodes;
 mod plan;
 mod read_json;
 mod shapes;
+mod spellings;
 mod text;
 mod write_json;
 
@@ -67,9 +68,9 @@ impl Parsed {
         write_json::whole(&self.nodes, payload).map_err(|misfit| misfit.words())
     }
 
-    /// Encodes a JSON value.
-    pub(crate) fn encode_json(&self, value: &serde_json::Value) -> Result<Vec<u8>, String> {
-        read_json::encode(&self.nodes, value).map_err(|misfit| misfit.words())
+    /// Encodes JSON text.
+    pub(crate) fn encode_json(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        read_json::encode(&self.nodes, json).map_err(|misfit| misfit.words())
     }
 }
 

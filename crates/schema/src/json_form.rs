@@ -45,11 +45,7 @@ impl JsonForm {
     pub fn encode<'a>(&self, json: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
             Body::Json(_) => self.validator.check(json).map(|()| Cow::Borrowed(json)),
-            Body::Avro(parsed) => {
-                let misfit = |reason: String| Error::Misfit { reason };
-                let value = serde_json::from_slice(json).map_err(|error| misfit(format!("it is not JSON: {error}")))?;
-                parsed.encode_json(&value).map(Cow::Owned).map_err(misfit)
-            }
+            Body::Avro(parsed) => parsed.encode_json(json).map(Cow::Owned).map_err(|reason| Error::Misfit { reason }),
         }
     }
 }
@@ -111,6 +107,41 @@ mod tests {
         let error = json.encode(br#"{"amount":"much"}"#).expect_err("text").to_string();
         assert!(error.contains("amount") && error.contains("number"), "{error}");
         assert_eq!(json.encode(br#"{ "amount": 1 }"#).expect("it fits").as_ref(), br#"{ "amount": 1 }"#);
+    }
+
+    #[test]
+    fn a_number_is_stored_exactly_or_refused() {
+        let decimal = |precision: u32, scale: u32| {
+            format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#)
+        };
+        let price = form(SchemaType::Avro, &decimal(5, 2));
+        for json in [r#""12.345""#, r#""12,50""#, r#""n/a""#, r#""""#, r#""-""#, r#""1e3""#, "12.345", "1000"] {
+            let error = price.encode(json.as_bytes()).expect_err(json).to_string();
+            assert!(error.contains("at most 2 digits after the point and 3 before it"), "{json}: {error}");
+        }
+        for json in [r#""12.500""#, "12.5", "1.25e1"] {
+            assert_eq!(there_and_back(&price, json), r#""12.50""#, "{json}");
+        }
+        let long = form(SchemaType::Avro, &format!(r#"{{"type":"map","values":{}}}"#, decimal(38, 18)));
+        assert_eq!(
+            there_and_back(&long, r#"{"a \" 1.0":1.000000000000000001,"b":98765432109876543211}"#),
+            r#"{"a \" 1.0":"1.000000000000000001","b":"98765432109876543211.000000000000000000"}"#
+        );
+        assert!(long.encode(br#"{"a":1.000000000000000001,"b":1.0}"#).is_err(), "both parse to the same number");
+        assert!(form(SchemaType::Avro, r#""float""#).encode(b"1e40").is_err());
+        let either = form(SchemaType::Avro, r#"["float","double"]"#);
+        assert_eq!(there_and_back(&either, "0.123456789012"), "0.123456789012");
+    }
+
+    #[test]
+    fn a_decimal_of_any_size_is_no_valid_type() {
+        for text in [
+            r#"{"type":"bytes","logicalType":"decimal","precision":2000000000,"scale":2000000000}"#,
+            r#"{"type":"fixed","name":"F","size":1099511627776,"logicalType":"decimal","precision":9,"scale":2}"#,
+        ] {
+            let error = Schema::parse(SchemaType::Avro, text, &[], &MemorySchemas::new()).expect_err(text);
+            assert!(error.to_string().contains("at most 1000"), "{error}");
+        }
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::collections::HashMap;
 
 /// Maximum number of nodes in a schema.
 const NODES_MAX: usize = 100_000;
+/// Maximum number of digits and of bytes of a decimal. Each value is padded to the scale and the size of its type.
+const DECIMAL_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Nodes {
@@ -138,6 +140,14 @@ impl Build {
     fn push(&mut self, node: Node) -> Result<usize, String> {
         if self.nodes.list.len() >= NODES_MAX {
             return Err(format!("it has more than {NODES_MAX} types"));
+        }
+        let largest = match node {
+            Node::Bytes(Logical::Decimal(precision, scale)) => precision.max(scale),
+            Node::Fixed(size, Logical::Decimal(precision, scale)) => precision.max(scale).max(size),
+            _ => 0,
+        };
+        if largest > DECIMAL_MAX {
+            return Err(format!("a decimal has a precision, scale or size of {largest}, expected at most {DECIMAL_MAX}"));
         }
         self.nodes.list.push(node);
         Ok(self.nodes.list.len() - 1)

@@ -2,24 +2,32 @@
 
 use super::DEPTH_MAX;
 use super::nodes::{Logical, Node, Nodes, Record};
+use super::spellings::Spellings;
 use crate::avro_encoder::put_long;
 use crate::decimal::{shortest, unscaled};
 use crate::json::date;
 use crate::misfit::{Fit, Misfit};
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
+use std::cell::OnceCell;
 
 /// Maximum number of schema nodes visited for one value. Nested unions multiply the number of branches to try.
 const VISITS_MAX: usize = 1 << 20;
 
-/// Encodes `value` with the schema.
-pub(super) fn encode(nodes: &Nodes, value: &Value) -> Fit<Vec<u8>> {
-    let mut writer = Writer { nodes, out: Vec::new(), visits: VISITS_MAX };
-    writer.put(nodes.root, value, 0)?;
+/// Encodes JSON text with the schema.
+pub(super) fn encode(nodes: &Nodes, json: &[u8]) -> Fit<Vec<u8>> {
+    let value: Value = serde_json::from_slice(json).map_err(|error| Misfit::new(format!("it is not JSON: {error}")))?;
+    let spellings = OnceCell::new();
+    let mut writer = Writer { nodes, json, spellings, is_default: false, out: Vec::new(), visits: VISITS_MAX };
+    writer.put(nodes.root, &value, 0)?;
     Ok(writer.out)
 }
 
 struct Writer<'a> {
     nodes: &'a Nodes,
+    json: &'a [u8],
+    spellings: OnceCell<Spellings>,
+    /// Set while the default of a field is encoded.
+    is_default: bool,
     out: Vec<u8>,
     visits: usize,
 }
@@ -46,7 +54,7 @@ impl Writer<'_> {
                 self.long(number);
             }
             (Node::Float, _) => {
-                let number = real(value).ok_or_else(unfit)? as f32;
+                let number = real(value).and_then(single).ok_or_else(unfit)?;
                 self.out.extend_from_slice(&number.to_le_bytes());
             }
             (Node::Double, _) => {
@@ -55,13 +63,12 @@ impl Writer<'_> {
             }
             (Node::String, Value::String(text)) => self.bytes(text.as_bytes()),
             (Node::Bytes(logical), _) => {
-                let bytes = bytes(value, *logical).ok_or_else(unfit)?;
+                let bytes = self.content(value, *logical).ok_or_else(unfit)?;
                 self.bytes(&bytes);
             }
             (Node::Fixed(size, logical), _) => {
-                let bytes =
-                    bytes(value, *logical).and_then(|bytes| widened(bytes, *size, *logical)).ok_or_else(unfit)?;
-                self.out.extend_from_slice(&bytes);
+                let bytes = self.content(value, *logical).and_then(|bytes| widened(bytes, *size, *logical));
+                self.out.extend_from_slice(&bytes.ok_or_else(unfit)?);
             }
             (Node::Enum(one), Value::String(symbol)) => {
                 let index = one.symbols.iter().position(|known| known == symbol).ok_or_else(|| {
@@ -91,14 +98,41 @@ impl Writer<'_> {
             return Err(Misfit::new(reason).within(unknown));
         }
         for field in &record.fields {
-            let given = members.get(&field.name).or(field.default.as_ref());
-            let put = match given {
-                Some(value) => self.put(field.node, value, depth + 1),
-                None => Err(Misfit::new("it is missing, and the schema has no default for it".to_owned())),
+            let put = match (members.get(&field.name), &field.default) {
+                (Some(value), _) => self.put(field.node, value, depth + 1),
+                (None, Some(default)) => {
+                    let outer = std::mem::replace(&mut self.is_default, true);
+                    let put = self.put(field.node, default, depth + 1);
+                    self.is_default = outer;
+                    put
+                }
+                (None, None) => Err(Misfit::new("it is missing, and the schema has no default for it".to_owned())),
             };
             put.map_err(|misfit| misfit.within(&field.name))?;
         }
         Ok(())
+    }
+
+    /// Returns the content of bytes or of a fixed.
+    fn content(&self, value: &Value, logical: Logical) -> Option<Vec<u8>> {
+        let Logical::Decimal(precision, scale) = logical else { return bytes(value.as_str()?, logical) };
+        let text = match value {
+            Value::Number(number) => self.digits(number)?,
+            other => other.as_str()?.to_owned(),
+        };
+        // Only defaults, and decimals of more than 128 bits, are written as characters that stand for bytes. Any other
+        // text would become an unrelated number.
+        let is_wide = text.chars().count() > 16 && text.chars().any(char::is_control);
+        decimal(&text, precision, scale).or_else(|| bytes(&text, logical).filter(|_| self.is_default || is_wide))
+    }
+
+    /// Returns the digits of a number as they were written, or `None` if parsing has lost them.
+    fn digits(&self, number: &Number) -> Option<String> {
+        let Some(parsed) = number.as_f64().filter(|_| number.is_f64()) else { return Some(number.to_string()) };
+        if self.is_default {
+            return Some(parsed.to_string());
+        }
+        self.spellings.get_or_init(|| Spellings::of(self.json)).get(parsed).map(str::to_owned)
     }
 
     /// Encodes a value of a union with the branch of the value's JSON type, otherwise with the first branch that
@@ -174,9 +208,11 @@ fn unfit(node: &Node, value: &Value) -> Box<Misfit> {
         }
         Node::Int(_) => "an integer of 32 bits".to_owned(),
         Node::Long(_) => "an integer of 64 bits".to_owned(),
-        Node::Float | Node::Double => "a number".to_owned(),
-        Node::Bytes(Logical::Decimal(_, scale)) | Node::Fixed(_, Logical::Decimal(_, scale)) => {
-            format!("a decimal of at most {scale} digits after the point")
+        Node::Float => "a number of 32 bits".to_owned(),
+        Node::Double => "a number".to_owned(),
+        Node::Bytes(Logical::Decimal(precision, scale)) | Node::Fixed(_, Logical::Decimal(precision, scale)) => {
+            let whole = precision.saturating_sub(*scale);
+            format!("a decimal of at most {scale} digits after the point and {whole} before it, best as a string")
         }
         Node::Bytes(_) => "text whose characters stand for bytes".to_owned(),
         Node::Fixed(size, _) => format!("text whose characters stand for {size} bytes"),
@@ -203,7 +239,8 @@ fn natural(node: &Node, value: &Value) -> bool {
     match value {
         Value::Null => matches!(node, Node::Null),
         Value::Bool(_) => matches!(node, Node::Boolean),
-        Value::Number(number) if number.is_f64() => matches!(node, Node::Double | Node::Float),
+        // A float would round the number, so it is used only if no other branch accepts it.
+        Value::Number(number) if number.is_f64() => matches!(node, Node::Double),
         Value::Number(_) => matches!(node, Node::Int(_) | Node::Long(_)),
         Value::String(_) => matches!(node, Node::String | Node::Enum(_)),
         Value::Array(_) => matches!(node, Node::Array(_)),
@@ -243,17 +280,21 @@ fn real(value: &Value) -> Option<f64> {
     }
 }
 
-fn bytes(value: &Value, logical: Logical) -> Option<Vec<u8>> {
-    if let Logical::Decimal(_, scale) = logical {
-        let digits = match value {
-            Value::Number(number) => number.to_string(),
-            other => other.as_str()?.to_owned(),
-        };
-        if let Some(unscaled) = unscaled(&digits, scale) {
-            return Some(shortest(unscaled));
-        }
+/// Rounds a number to 32 bits. Returns `None` if it is too large for them.
+fn single(number: f64) -> Option<f32> {
+    Some(number as f32).filter(|rounded| rounded.is_finite() == number.is_finite())
+}
+
+/// Encodes a decimal. Returns `None` if the text is no number, or has more digits than the type.
+fn decimal(text: &str, precision: usize, scale: usize) -> Option<Vec<u8>> {
+    if !text.bytes().any(|byte| byte.is_ascii_digit()) {
+        return None;
     }
-    let text = value.as_str()?;
+    let number = unscaled(if text.contains('.') { text.trim_end_matches('0') } else { text }, scale)?;
+    (number.unsigned_abs().to_string().len() <= precision).then(|| shortest(number))
+}
+
+fn bytes(text: &str, logical: Logical) -> Option<Vec<u8>> {
     if logical == Logical::Uuid && text.len() == 36 {
         let digits: String = text.split('-').collect();
         let pairs = (0..16).map(|at| u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok());

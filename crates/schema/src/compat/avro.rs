@@ -5,9 +5,16 @@ use super::CONFLICTS_MAX;
 use crate::avro::{DEPTH_MAX, Logical, Node, Nodes, Record};
 use std::collections::HashSet;
 
+/// Maximum number of compared pairs of types, because unions of named types can multiply them.
+const STEPS_MAX: usize = 500_000;
+
 pub(super) fn conflicts(writer: &Nodes, reader: &Nodes) -> Vec<String> {
-    let mut check = Check { writer, reader, seen: HashSet::new(), path: Vec::new(), depth: 0, conflicts: Vec::new() };
+    let (seen, order, path, conflicts) = (HashSet::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut check = Check { writer, reader, seen, order, steps: 0, path, depth: 0, conflicts };
     check.pair(writer.root, reader.root);
+    if check.steps > STEPS_MAX {
+        return vec!["the schemas are too large to be compared".to_owned()];
+    }
     check.conflicts
 }
 
@@ -16,6 +23,9 @@ struct Check<'a> {
     reader: &'a Nodes,
     /// Pairs that were or are being compared. Needed for recursive types.
     seen: HashSet<(usize, usize)>,
+    /// The pairs of `seen` in the order of their comparison.
+    order: Vec<(usize, usize)>,
+    steps: usize,
     path: Vec<&'a str>,
     depth: usize,
     conflicts: Vec<String>,
@@ -30,17 +40,26 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns whether a pair is compatible, without recording conflicts.
+    /// Returns whether a pair is compatible, without recording conflicts. The parts of a compatible pair stay in `seen`,
+    /// so that a named type is compared once and not once for each path to it.
     fn agrees(&mut self, w: usize, r: usize) -> bool {
-        let mut trial = Check { seen: self.seen.clone(), path: Vec::new(), conflicts: Vec::new(), ..*self };
-        trial.pair(w, r);
-        trial.conflicts.is_empty()
+        let (known, earlier) = (self.order.len(), std::mem::take(&mut self.conflicts));
+        self.pair(w, r);
+        let agrees = std::mem::replace(&mut self.conflicts, earlier).is_empty();
+        if !agrees {
+            for pair in self.order.drain(known..) {
+                self.seen.remove(&pair);
+            }
+        }
+        agrees
     }
 
     fn pair(&mut self, w: usize, r: usize) {
-        if !self.seen.insert((w, r)) {
+        self.steps += 1;
+        if self.steps > STEPS_MAX || !self.seen.insert((w, r)) {
             return;
         }
+        self.order.push((w, r));
         if self.depth >= DEPTH_MAX {
             return self.say(format!("the types nest more than {DEPTH_MAX} deep"));
         }
@@ -198,6 +217,23 @@ mod tests {
         assert!(Compatibility::check(Level::Full, &list(""), &[list("")]).is_compatible());
         let more = list(r#",{"name":"v","type":"int"}"#);
         assert!(!Compatibility::check(Level::Backward, &more, &[list("")]).is_compatible());
+    }
+
+    #[test]
+    fn a_named_type_with_many_paths_to_it_is_compared_in_limited_time() {
+        let nested = |leaf: &str| {
+            let first = format!(r#"{{"type":"record","name":"T0","fields":[{{"name":"n","type":"{leaf}"}}]}}"#);
+            let next = |level: usize| {
+                let field = |name: usize| format!(r#"{{"name":"f{name}","type":["null","T{}"]}}"#, level - 1);
+                let fields: Vec<String> = (0..8).map(field).collect();
+                format!(r#"{{"type":"record","name":"T{level}","fields":[{}]}}"#, fields.join(","))
+            };
+            let types = std::iter::once(first).chain((1..16).map(next)).enumerate();
+            let fields: Vec<String> = types.map(|(at, one)| format!(r#"{{"name":"t{at}","type":["null",{one}]}}"#)).collect();
+            record(&fields.join(","))
+        };
+        assert!(Compatibility::check(Level::Backward, &nested("long"), &[nested("int")]).is_compatible());
+        assert!(!Compatibility::check(Level::Backward, &nested("string"), &[nested("int")]).is_compatible());
     }
 
     #[test]
