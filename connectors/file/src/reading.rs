@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Uncompressed bytes per read. A batch contains at most one row more than this.
 const BLOCK_BYTES: usize = 128 << 10;
-/// Size limit of the dead-letter record for a row without an end.
+/// Size limit of the dead-letter record for a line that is longer than `row_bytes_max`.
 const RAW_BYTES_MAX: usize = 1024;
 /// Minimum number of NUL bytes at the start of a file that count as a hole and are skipped. A truncated log has such a
 /// hole if its writer does not use append mode.
@@ -305,9 +305,13 @@ impl Reading {
     }
 
     /// Reports the row at the start of the buffer as a failure and skips its first line.
-    fn break_off(&mut self, message: String) -> Result<SourceBatch, OperatorError> {
+    fn break_off(&mut self, mut message: String) -> Result<SourceBatch, OperatorError> {
         let line_len = self.splitter.line_end().first(&self.buffer).unwrap_or(self.buffer.len());
-        let raw = self.buffer[..line_len.min(RAW_BYTES_MAX)].trim_ascii_end();
+        let is_cut = line_len >= self.settings.row_bytes_max.max(RAW_BYTES_MAX);
+        if is_cut && self.policy == ErrorPolicy::DeadLetter {
+            message += &format!(" The dead letter has only its first {RAW_BYTES_MAX} bytes");
+        }
+        let raw = self.buffer[..if is_cut { RAW_BYTES_MAX } else { line_len }].trim_ascii_end();
         let failure = self.rows.failure(self.consumed.lines + 1, message, raw);
         if self.policy != ErrorPolicy::Fail {
             self.discarding = true;

@@ -2,7 +2,7 @@
 
 use crate::cell;
 use crate::settings::{ColumnType, Format, Settings, TimestampFormat};
-use crate::splitter::LineEnd;
+use crate::splitter::{LineEnd, Splitter};
 use crate::timestamp;
 use bytes::Bytes;
 use millstream_connect::{ErrorPolicy, OperatorError, SourceFailure, field_text};
@@ -11,8 +11,10 @@ use millstream_types::{ErrorKind, TimestampMs};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Size limit of the dead-letter record for an invalid row.
-const RAW_BYTES_MAX: usize = 64 << 10;
+/// Size of records and error messages at which a batch ends. Each of them repeats the column names, so short rows
+/// under a long header can grow by a factor of thousands.
+const BATCH_BYTES: usize = 4 << 20;
+const STRAY_QUOTE: &str = "text follows a closing quote; is an earlier quote not closed, or a quote within a value not doubled?";
 
 /// Parser of rows.
 pub(crate) struct Rows {
@@ -136,6 +138,7 @@ impl Rows {
         let Some(columns) = &self.columns else { return parsed };
         let mut reader = self.reader(rows);
         let (mut row, mut json, mut counted) = (csv::ByteRecord::new(), Vec::new(), 0);
+        let (delimiter, mut message_bytes) = (self.settings.delimiter(), 0);
         loop {
             let before = usize::try_from(reader.position().byte()).unwrap_or(rows.len()).min(rows.len());
             // The reader returns no errors, because it reads from memory and accepts any bytes and any number of values.
@@ -146,13 +149,18 @@ impl Rows {
             let end = usize::try_from(reader.position().byte()).unwrap_or(rows.len()).clamp(begin, rows.len());
             let outcome = match read {
                 Ok(false) => return parsed,
+                Ok(true) if parsed.records.payload_bytes() + message_bytes >= BATCH_BYTES => {
+                    return Parsed { stopped: Some(begin), ..parsed };
+                }
                 Ok(true) if end - begin > self.settings.row_bytes_max => Err(self.too_long()),
+                Ok(true) if Splitter::has_text_after_quote(delimiter, &rows[begin..end]) => Err(STRAY_QUOTE.to_owned()),
                 Ok(true) => self.push_csv(columns, &row, &mut json, &mut parsed.records),
                 Err(error) => Err(error.to_string()),
             };
             if let Err(message) = outcome {
                 line += LineEnd::Any.count(&rows[counted..begin]);
                 counted = begin;
+                message_bytes += message.len();
                 parsed.failures.push(self.failure(line, message, rows[begin..end].trim_ascii_end()));
                 if self.stops {
                     parsed.stopped = Some(begin);
@@ -257,7 +265,7 @@ impl Rows {
 
     /// Creates the failure of the row on the given line.
     pub fn failure(&self, line: u64, message: String, raw: &[u8]) -> SourceFailure {
-        let raw = Bytes::copy_from_slice(&raw[..raw.len().min(RAW_BYTES_MAX)]);
+        let raw = Bytes::copy_from_slice(raw);
         SourceFailure { place: format!("line {line} of {}", self.settings.path.display()), message, raw }
     }
 }
@@ -273,4 +281,20 @@ fn plain(value: &Value) -> Option<String> {
 
 pub(crate) fn invalid(message: String) -> OperatorError {
     OperatorError::new(ErrorKind::Invalid, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_rows_under_a_long_header_give_batches_of_limited_size() {
+        let settings: Settings = serde_json::from_str(r#"{"path": "/f.csv"}"#).unwrap();
+        let mut rows = Rows::new(Arc::new(settings), ErrorPolicy::Skip).unwrap();
+        rows.take_header(&vec![b'a'; BATCH_BYTES / 4]).unwrap();
+        for row in ["1\r\n", "1,2\n"] {
+            let parsed = rows.parse(row.repeat(9).as_bytes(), 2, LineEnd::Any);
+            assert_eq!((parsed.records.len() + parsed.failures.len(), parsed.stopped), (4, Some(4 * row.len())));
+        }
+    }
 }

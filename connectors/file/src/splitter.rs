@@ -122,6 +122,18 @@ impl Splitter {
         })
     }
 
+    /// Returns whether text follows a closing quote within a value. The csv crate would drop the quotes of such a value,
+    /// and a quote that was never closed would take in all rows up to the next quote.
+    pub fn has_text_after_quote(delimiter: u8, row: &[u8]) -> bool {
+        let mut state = State::FieldStart;
+        row.contains(&b'"')
+            && row.iter().any(|byte| {
+                let before = state;
+                state = state.after(*byte, delimiter);
+                (before, state) == (State::QuoteInQuoted, State::InField)
+            })
+    }
+
     /// Restarts the scan at the start of a record, after bytes were removed from the start of the buffer.
     pub fn restart(&mut self) {
         *self = Self::new(self.delimiter, self.line_end);

@@ -8,6 +8,11 @@ const WITHOUT_ZONE: [&str; 2] = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M:%S%.f"]
 
 /// Returns milliseconds since the Unix epoch. The error says what was expected.
 pub(crate) fn parse(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
+    // A record can't have a negative timestamp: it would get the time of reading instead.
+    Some(signed(text, format)?).filter(|time| *time >= 0).ok_or("a time in 1970 or later")
+}
+
+fn signed(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
     match format {
         TimestampFormat::Rfc3339 => rfc3339(text).ok_or("a time such as 2013-01-01T10:00:00Z"),
         TimestampFormat::Seconds => {
@@ -48,6 +53,7 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(parse(text, TimestampFormat::Rfc3339), Ok(expected), "{text}");
         }
+        assert_eq!(parse("1969-07-20", TimestampFormat::Rfc3339), Err("a time in 1970 or later"));
         assert!(parse("01/02/2013", TimestampFormat::Rfc3339).is_err());
     }
 

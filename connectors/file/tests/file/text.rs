@@ -75,3 +75,20 @@ async fn text_that_would_be_read_wrong_is_refused_in_words() {
         assert!(host.stop().await);
     }
 }
+
+#[tokio::test]
+async fn a_stray_quote_does_not_swallow_rows_and_dead_letters_are_whole() {
+    let swallowing = "1,\"5 inch\n2,b\n3,\"c\"";
+    let long = format!("6,{},extra", "x".repeat(100_000));
+    let content = format!("id,name\n{swallowing}\n4,\"Big\" Joe\n5,\"a \"\"b\"\"\"\r\n{long}\n7,5\" nail\n");
+    let node = Node::new();
+    let path = node.write("f.csv", content.as_bytes());
+    let host = node.start();
+    host.deploy(key(), spec(&path, json!({}), json!({"errors": "dead-letter"}))).await.unwrap();
+    state(&host, State::Finished).await;
+    assert_eq!(node.values(), [r#"{"id":5,"name":"a \"b\""}"#, r#"{"id":7,"name":"5\" nail"}"#]);
+    let letters = node.topics.records("c-dead-letters", 0);
+    let raw: Vec<&[u8]> = letters.values.iter().flatten().collect();
+    assert!(raw == [swallowing.as_bytes(), b"4,\"Big\" Joe", long.as_bytes()]);
+    assert!(crate::header(&letters, 0, "millstream.error").starts_with("text follows a closing quote"));
+}
