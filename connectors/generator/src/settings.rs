@@ -6,6 +6,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// Maximum number of letters in all text fields of an event.
+const LETTERS_MAX: usize = 4_000_000;
+
 /// Settings of the generator.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -150,6 +153,15 @@ impl Settings {
                 field: "settings.key".to_owned(),
                 value: Some(format!("{key:?}")),
                 expected: format!("one of the fields: {}", names.join(", ")),
+            });
+        }
+        let length = |field: &Field| if let Field::Text { length } = field { *length } else { 0 };
+        let letters = self.fields.values().map(length).fold(0, usize::saturating_add);
+        if letters > LETTERS_MAX {
+            problems.push(Problem {
+                field: "settings.fields".to_owned(),
+                value: Some(format!("{letters} letters")),
+                expected: format!("at most {LETTERS_MAX} letters in all text fields together"),
             });
         }
         if problems.is_empty() { Ok(()) } else { Err(Error::Spec(problems)) }

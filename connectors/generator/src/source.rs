@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Minimum interval between two batches. A high rate produces larger batches.
 const TICK: Duration = Duration::from_millis(10);
+/// Size at which a batch ends before it has `batch_max` events.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// Source connector that generates events.
 pub struct GeneratorSource;
@@ -78,10 +80,14 @@ impl SourceWorker for GeneratorWorker {
             let event = event::make(&self.settings, n, now);
             let value = event.value.to_string();
             output.records.push(event.time, event.key.as_deref().map(str::as_bytes), Some(value.as_bytes()), []);
+            if output.records.payload_bytes() >= BATCH_BYTES {
+                break;
+            }
         }
-        self.next += due;
-        self.made += due;
-        let left = left.map(|left| left - due);
+        let made = output.records.len() as u64;
+        self.next += made;
+        self.made += made;
+        let left = left.map(|left| left - made);
         Ok(SourceBatch {
             outputs: vec![output],
             position: Some(self.position()),

@@ -119,3 +119,20 @@ async fn settings_that_can_not_work_are_refused_with_their_names() {
         assert!(error.kind == ErrorKind::Invalid && error.message.starts_with(expected), "{}", error.message);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn events_and_batches_have_a_limited_size() {
+    let node = Node::new();
+    let host = node.start();
+    let text = json!({"type": "text", "length": 1_000_000});
+    let fields = json!({"id": text, "b": text, "c": text, "d": text, "e": text});
+    let error = host.deploy(key(), spec(json!({"fields": fields, "count": 1}))).await.unwrap_err();
+    assert!(error.message.contains("at most 4000000 letters"), "{error}");
+    // Each batch without keys goes to another partition.
+    let fields = json!({"id": {"type": "sequence"}, "pad": {"type": "constant", "value": "x".repeat(600_000)}});
+    let mut large = spec(json!({"fields": fields, "count": 4, "key": null}));
+    large["partitions"] = json!(2);
+    host.deploy(key(), large).await.unwrap();
+    finished(&host).await;
+    assert_eq!([0, 1].map(|partition| node.topics.records("t", partition).len()), [2, 2]);
+}
