@@ -5,6 +5,9 @@ use millstream_record::Columns;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+/// Maximum size of all copies of the request's key. Each event gets one.
+const KEYS_BYTES_MAX: usize = 64 << 20;
+
 /// Format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -63,6 +66,11 @@ pub(crate) fn records(kind: Kind, body: &[u8], keys: &Keys<'_>) -> Result<Column
 }
 
 fn push(records: &mut Columns, event: &[u8], keys: &Keys<'_>) -> Result<(), String> {
+    if keys.given.is_some_and(|key| key.len().saturating_mul(records.len() + 1) > KEYS_BYTES_MAX) {
+        return Err(format!(
+            "too large: the key in millstream-key, once for each event, has more than {KEYS_BYTES_MAX} bytes; send fewer events per request"
+        ));
+    }
     let not_json = |error: serde_json::Error| format!("not JSON: {error}");
     let Some(field) = keys.field.filter(|_| keys.given.is_none()) else {
         serde_json::from_slice::<serde::de::IgnoredAny>(event).map_err(not_json)?;
@@ -117,5 +125,12 @@ mod tests {
         assert_eq!(by_field.keys.iter().collect::<Vec<_>>(), [Some(&b"a"[..]), Some(b"7"), None]);
         let given = records(Kind::Json, body, &Keys { given: Some(b"k"), field: Some("id") }).unwrap();
         assert_eq!(given.keys.get(2), Some(&b"k"[..]));
+    }
+
+    #[test]
+    fn a_long_key_is_not_copied_without_limit() {
+        let key = vec![b'k'; KEYS_BYTES_MAX / 2];
+        let error = records(Kind::Json, b"[1,2,3]", &Keys { given: Some(&key), field: None }).err().unwrap();
+        assert!(error.contains("millstream-key"), "{error}");
     }
 }

@@ -1,6 +1,8 @@
 //! Builds the requests of the http sink and interprets the responses.
 
 use crate::settings::{PostFormat, SinkSettings};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use chrono::DateTime;
 use millstream_connect::Failure;
 use millstream_record::Columns;
@@ -119,9 +121,6 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
     let value = input.values.get(at).unwrap_or(b"null");
     let raw: &RawValue = serde_json::from_slice(value)
         .map_err(|error| format!("its value is not JSON, which the sink's format needs: {error}"))?;
-    let headers = || -> Map<String, Value> {
-        input.headers.get(at).map(|(name, value)| (name.to_owned(), bytes(value))).collect()
-    };
     // A line break within a value would end its line.
     let value = if settings.format == PostFormat::JsonLines {
         raw.get().replace(['\n', '\r'], " ")
@@ -137,7 +136,7 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
         "offset": input.offsets[at],
         "timestamp": input.timestamps[at],
         "key": bytes(input.keys.get(at)),
-        "headers": headers(),
+        "headers": headers(input, at),
     });
     // The value is inserted as text, because parsing would round its numbers.
     let mut fields = envelope.to_string();
@@ -145,9 +144,18 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
     Ok(format!("{fields},\"value\":{value}}}"))
 }
 
-/// Converts bytes to a JSON string. Invalid UTF-8 becomes replacement characters.
+/// Returns the headers of a record by name. A name that occurs several times has an array of values.
+fn headers(input: &Columns, at: usize) -> Map<String, Value> {
+    let mut all: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    input.headers.get(at).for_each(|(name, value)| all.entry(name).or_default().push(bytes(value)));
+    let field = |mut values: Vec<Value>| if values.len() == 1 { values.remove(0) } else { Value::Array(values) };
+    all.into_iter().map(|(name, values)| (name.to_owned(), field(values))).collect()
+}
+
+/// Converts bytes to a JSON string, or to `{"base64": "..."}` if they are not UTF-8.
 fn bytes(value: Option<&[u8]>) -> Value {
-    value.map_or(Value::Null, |value| Value::from(String::from_utf8_lossy(value).into_owned()))
+    let Some(value) = value else { return Value::Null };
+    std::str::from_utf8(value).map_or_else(|_| json!({"base64": STANDARD.encode(value)}), Value::from)
 }
 
 /// Meaning of a response status.
@@ -235,6 +243,16 @@ mod tests {
         let sent: Value = serde_json::from_str(&posts[0].0).unwrap();
         let expected = json!({"topic": "t", "partition": 3, "offset": 10, "timestamp": 5, "key": "k", "headers": {"h": "1"}, "value": {}});
         assert_eq!(sent[0], expected);
+    }
+
+    #[test]
+    fn an_envelope_keeps_binary_keys_and_repeated_headers() {
+        let mut records = Columns::default();
+        records.push(5, Some(&[0xff, 0]), Some(b"1"), [("h", Some(&b"1"[..])), ("h", Some(&b"\xff"[..]))]);
+        let sent = text(&settings(json!({"envelope": true})), &origin(), &records, 0).unwrap();
+        let sent: Value = serde_json::from_str(&sent).unwrap();
+        assert_eq!(sent["key"], json!({"base64": "/wA="}));
+        assert_eq!(sent["headers"], json!({"h": ["1", {"base64": "/w=="}]}));
     }
 
     #[test]

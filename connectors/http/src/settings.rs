@@ -52,8 +52,8 @@ pub struct SinkSettings {
     /// Format of the request body.
     #[serde(default)]
     pub format: PostFormat,
-    /// Send each record as an object with its topic, partition, offset, timestamp, key, headers and value. Not
-    /// available with "single".
+    /// Send each record as an object with its topic, partition, offset, timestamp, key, headers and value. Bytes that
+    /// are not text become {"base64": "..."}, and a repeated header has an array of values. Not available with "single".
     #[serde(default)]
     pub envelope: bool,
     /// Maximum number of records per request.

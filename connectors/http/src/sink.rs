@@ -3,7 +3,7 @@
 use crate::post::{Origin, Post, Progress, Verdict, judge, posts, request_records_max, retry_after};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
-use millstream_connect::{About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext};
+use millstream_connect::{About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext, whole_words};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_types::ErrorKind;
@@ -288,13 +288,17 @@ impl SentBefore {
 /// Returns the start of a response body as one line.
 async fn answer(mut response: Response) -> String {
     let mut body = Vec::new();
-    while body.len() < ANSWER_BYTES_MAX
+    while body.len() <= ANSWER_BYTES_MAX
         && let Ok(Some(chunk)) = response.chunk().await
     {
         body.extend_from_slice(&chunk);
     }
-    body.truncate(ANSWER_BYTES_MAX);
-    String::from_utf8_lossy(&body).replace(['\n', '\r'], " ")
+    shown(&body)
+}
+
+fn shown(body: &[u8]) -> String {
+    let line = String::from_utf8_lossy(&body[..body.len().min(ANSWER_BYTES_MAX)]).replace(['\n', '\r'], " ");
+    if body.len() > ANSWER_BYTES_MAX { format!("{}...", whole_words(&line)) } else { line }
 }
 
 /// Formats an error with its sources. The innermost one names the actual cause ("connection refused").
@@ -306,4 +310,15 @@ fn chain(error: &dyn std::error::Error) -> String {
         cause = inner.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_answer_is_not_cut_within_a_secret() {
+        let start = format!("{} Bearer ", "x".repeat(ANSWER_BYTES_MAX - 20));
+        assert_eq!(shown(format!("{start}0123456789abcdef0123456789").as_bytes()), format!("{start}..."));
+    }
 }

@@ -3,7 +3,7 @@
 use crate::spec::{Http, Retry};
 use bytes::Bytes;
 use millstream_runtime::Runtime;
-use millstream_task::secret::Secrets;
+use millstream_task::secret::{Secrets, whole_words};
 use millstream_types::ErrorKind;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Response, StatusCode, redirect};
@@ -125,9 +125,13 @@ async fn start_of(mut response: Response) -> String {
             break;
         }
     }
-    let words = String::from_utf8_lossy(&start).split_whitespace().collect::<Vec<_>>().join(" ");
+    shown(&start)
+}
+
+fn shown(start: &[u8]) -> String {
+    let words = String::from_utf8_lossy(start).split_whitespace().collect::<Vec<_>>().join(" ");
     match words.char_indices().nth(SHOWN_CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}...", &words[..end]),
+        Some((end, _)) => format!("{}...", whole_words(&words[..end])),
         None => words,
     }
 }
@@ -153,5 +157,11 @@ mod tests {
         assert!(shortest >= Duration::from_secs(retry.max_age_seconds), "{shortest:?}");
         assert_eq!(retry.max_age_seconds, 24 * 60 * 60);
         assert!(delay(u32::MAX, u64::MAX) <= WAIT_MAX && delay(1, 0) >= WAIT_MIN / 2);
+    }
+
+    #[test]
+    fn a_long_answer_is_not_cut_within_a_secret() {
+        let start = format!("{} Bearer ", "x".repeat(SHOWN_CHARACTERS_MAX - 20));
+        assert_eq!(shown(format!("{start}0123456789abcdef0123456789").as_bytes()), format!("{start}..."));
     }
 }

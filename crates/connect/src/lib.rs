@@ -20,7 +20,7 @@ pub use problem::Problem;
 pub use registry::Connectors;
 pub use spec::Spec;
 
-pub use millstream_task::secret::{Environment, SECRET_PREFIX};
+pub use millstream_task::secret::{Environment, SECRET_PREFIX, whole_words};
 pub use millstream_task::{
     ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, Refused, SourceBatch, SourceFailure, SourceOutput,
     SourceWorker,

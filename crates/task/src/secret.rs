@@ -66,6 +66,13 @@ pub fn written_in(settings: &Value) -> Secrets {
     secrets
 }
 
+/// Returns the start of an answer that was cut, without its last word. That word may be a part of a secret, which
+/// [`Secrets::hide_in`] would not recognize.
+#[must_use]
+pub fn whole_words(cut: &str) -> &str {
+    cut.trim_end_matches(|letter: char| !letter.is_whitespace() && !"\"',;<>{}()".contains(letter))
+}
+
 /// Returns whether a text contains a reference to a variable.
 #[must_use]
 pub fn is_named_in(text: &str) -> bool {
