@@ -3,6 +3,7 @@
 //! Object names contain only offsets. They do not show whether an object comes from a topic that was deleted and recreated, or from another
 //! cluster.
 
+use crate::encoding::TOPIC_ID;
 use crate::settings::Format;
 use arrow::array::AsArray;
 use arrow::datatypes::{Int64Type, TimestampMillisecondType};
@@ -15,8 +16,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Content {
     Lines(Bytes),
-    /// Timestamps by offset.
-    Rows(BTreeMap<i64, i64>),
+    /// Timestamps by offset, and the topic's id unless the object is from a version that did not store it. Timestamps
+    /// alone are not enough, because functions and streams copy them to their outputs.
+    Rows(BTreeMap<i64, i64>, Option<String>),
 }
 
 impl Content {
@@ -24,7 +26,7 @@ impl Content {
     pub fn read(format: Format, object: Bytes) -> Result<Self, String> {
         match format {
             Format::JsonLines => Ok(Self::Lines(object)),
-            Format::Parquet => rows(object).map(Self::Rows),
+            Format::Parquet => rows(object),
         }
     }
 
@@ -38,8 +40,9 @@ impl Content {
                 }
                 is_same
             }
+            (Self::Rows(_, Some(one)), Self::Rows(_, Some(other))) if *one != *other => false,
             // Rows that only one side has are ignored, because a schema change can make records valid or invalid.
-            (Self::Rows(all), Self::Rows(part)) => {
+            (Self::Rows(all, _), Self::Rows(part, _)) => {
                 part.iter().all(|(offset, time)| all.remove(offset).is_none_or(|there| there == *time))
             }
             _ => false,
@@ -47,8 +50,10 @@ impl Content {
     }
 }
 
-fn rows(object: Bytes) -> Result<BTreeMap<i64, i64>, String> {
+fn rows(object: Bytes) -> Result<Content, String> {
     let builder = ParquetRecordBatchReaderBuilder::try_new(object).map_err(|error| error.to_string())?;
+    let mut pairs = builder.metadata().file_metadata().key_value_metadata().into_iter().flatten();
+    let topic_id = pairs.find(|pair| pair.key == TOPIC_ID).and_then(|pair| pair.value.clone());
     let mask = ProjectionMask::columns(builder.parquet_schema(), ["_offset", "_timestamp"]);
     let reader = builder.with_projection(mask).build().map_err(|error| error.to_string())?;
     let mut rows = BTreeMap::new();
@@ -62,7 +67,7 @@ fn rows(object: Bytes) -> Result<BTreeMap<i64, i64>, String> {
         };
         rows.extend((0..offsets.len()).map(|at| (offsets.value(at), times.value(at))));
     }
-    Ok(rows)
+    Ok(Content::Rows(rows, topic_id))
 }
 
 #[cfg(test)]
@@ -79,7 +84,7 @@ mod tests {
 
     #[test]
     fn rows_of_another_topic_have_other_times() {
-        let rows = |rows: [(i64, i64); 2]| Content::Rows(BTreeMap::from(rows));
+        let rows = |rows: [(i64, i64); 2]| Content::Rows(BTreeMap::from(rows), None);
         assert!(rows([(0, 5), (1, 6)]).take(&rows([(0, 5), (2, 7)])));
         assert!(!rows([(0, 5), (1, 6)]).take(&rows([(0, 5), (1, 7)])));
     }

@@ -6,16 +6,19 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
-use millstream_connect::OperatorError;
+use millstream_connect::{OperatorError, SinkContext};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::{Decoder, Registered, SchemaLookup, TableSchema, value_subject};
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, TopicId};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, ZstdLevel};
+use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 use std::sync::Arc;
 
 const UTC: &str = "UTC";
+/// Key of the topic's id in the metadata of a Parquet object. Stored.
+pub(crate) const TOPIC_ID: &str = "millstream.topic.id";
 
 /// Buffered records of an incomplete object.
 pub(crate) enum Encoding {
@@ -25,6 +28,7 @@ pub(crate) enum Encoding {
 
 /// Buffered records of a Parquet object.
 pub(crate) struct Parquet {
+    topic_id: TopicId,
     partition: i32,
     text: bool,
     schema: SchemaRef,
@@ -40,13 +44,13 @@ impl Encoding {
     /// Starts an object with the current schema of the topic.
     pub fn begin(
         settings: &Settings,
-        topic: &str,
-        partition: i32,
+        context: &SinkContext,
         lookup: &Arc<dyn SchemaLookup>,
     ) -> Result<Self, OperatorError> {
         if settings.format == Format::JsonLines {
             return Ok(Self::Lines(Vec::new()));
         }
+        let (topic, topic_id, partition) = (context.topic.as_str(), context.topic_id, context.partition);
         let registered = lookup.latest(&value_subject(topic));
         let decoder = registered.map(|registered| decoder(&registered, topic, lookup)).transpose()?;
         let values: Vec<FieldRef> = match &decoder {
@@ -66,7 +70,7 @@ impl Encoding {
             return Err(OperatorError::new(ErrorKind::Invalid, message));
         }
         let schema = Arc::new(Schema::new(fields));
-        Ok(Self::Parquet(Parquet { partition, text: settings.text, schema, decoder, batches: Vec::new() }))
+        Ok(Self::Parquet(Parquet { topic_id, partition, text: settings.text, schema, decoder, batches: Vec::new() }))
     }
 
     /// Adds records and returns those that do not fit. With `stop_at_bad`, it stops before the first record that does
@@ -175,7 +179,10 @@ impl Parquet {
         let failed = |error: parquet::errors::ParquetError| {
             OperatorError::new(ErrorKind::Internal, format!("could not encode Parquet: {error}"))
         };
-        let properties = WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default())).build();
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::ZSTD(ZstdLevel::default()))
+            .set_key_value_metadata(Some(vec![KeyValue::new(TOPIC_ID.to_owned(), self.topic_id.to_string())]))
+            .build();
         let mut writer = ArrowWriter::try_new(Vec::new(), self.schema.clone(), Some(properties)).map_err(failed)?;
         for batch in &self.batches {
             writer.write(batch).map_err(failed)?;

@@ -9,6 +9,8 @@ use std::time::Duration;
 /// An incomplete object.
 pub(crate) struct Open {
     pub folder: String,
+    /// Id of the schema that gave the object its columns.
+    pub schema_id: Option<i32>,
     pub range: Range,
     pub encoding: Arc<parking_lot::Mutex<Encoding>>,
     pub bytes: usize,

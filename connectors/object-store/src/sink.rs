@@ -5,13 +5,13 @@ use crate::destination::Destination;
 use crate::encoding::Encoding;
 use crate::name::Range;
 use crate::object::Open;
-use crate::settings::Settings;
+use crate::settings::{Format, Settings};
 use crate::template::Template;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_connect::{About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext};
 use millstream_record::Columns;
-use millstream_schema::SchemaLookup;
+use millstream_schema::{SchemaLookup, value_subject};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -122,7 +122,10 @@ impl ObjectWriter {
     /// Adds a run of records that belong to one object, starting at `at`. Returns the index after it.
     async fn take(&mut self, input: &Columns, at: usize) -> Result<usize, OperatorError> {
         let folder = self.template.render(&self.context.topic, self.context.partition, input.timestamps[at]);
-        if self.open.as_ref().is_some_and(|open| open.folder != folder || open.is_full(&self.settings)) {
+        // The columns of an object are fixed, so the fields that a newer schema adds would be lost in it.
+        let schema_id = self.schema_id();
+        let ends = |open: &Open| open.folder != folder || open.schema_id != schema_id || open.is_full(&self.settings);
+        if self.open.as_ref().is_some_and(ends) {
             self.roll().await?;
         }
         if self.open.is_none() {
@@ -140,6 +143,12 @@ impl ObjectWriter {
             self.roll().await?;
         }
         Ok(at + taken)
+    }
+
+    /// Returns the id of the schema that gives a new object its columns.
+    fn schema_id(&self) -> Option<i32> {
+        let latest = self.lookup.latest(&value_subject(&self.context.topic));
+        latest.filter(|_| self.settings.format == Format::Parquet).map(|registered| registered.id)
     }
 
     /// Returns the end of the run of records that belong to one object, starting at `at`.
@@ -187,7 +196,7 @@ impl ObjectWriter {
     /// Skips records that are in an existing object, and reports those that could not be encoded. The previous worker
     /// may have stopped before it could report them.
     fn pass_over(&mut self, folder: &str, run: &Columns, at: usize) -> Result<usize, OperatorError> {
-        let mut encoding = Encoding::begin(&self.settings, &self.context.topic, self.context.partition, &self.lookup)?;
+        let mut encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
         let bad = encoding.add(run, false)?;
         if let Some(object) = encoding.finish()? {
             let part = Content::read(self.settings.format, object).map_err(|error| {
@@ -210,7 +219,7 @@ impl ObjectWriter {
     fn foreign(&self, folder: &str, name: &str, why: &str) -> OperatorError {
         let topic = &self.context.topic;
         let message = format!(
-            "{name} in {}/{folder} already exists with other records than those of topic {topic:?} ({why}). Was the topic deleted and created again, or does another cluster write there? Set another `url` or `path`, or move the old objects away, and resume",
+            "{name} in {}/{folder} already exists with other records than those of topic {topic:?} ({why}). Was the topic deleted and created again, or does another topic or cluster write there? Set another `url` or `path`, or move the old objects away, and resume",
             self.settings.url.trim_end_matches('/')
         );
         OperatorError::new(ErrorKind::Conflict, message)
@@ -223,13 +232,15 @@ impl ObjectWriter {
             return Ok(0);
         };
         let stops = self.context.policy == ErrorPolicy::Fail;
+        let schema_id = self.schema_id();
         let open = match &mut self.open {
             Some(open) => open,
             None => {
                 let encoding =
-                    Encoding::begin(&self.settings, &self.context.topic, self.context.partition, &self.lookup)?;
+                    Encoding::begin(&self.settings, &self.context, &self.lookup)?;
                 self.open.insert(Open {
                     folder,
+                    schema_id,
                     range: Range { partition: self.context.partition, first, last },
                     encoding: Arc::new(parking_lot::Mutex::new(encoding)),
                     bytes: 0,

@@ -292,7 +292,7 @@ async fn a_topic_that_was_created_again_is_not_taken_for_the_old_one() {
         host.delete(&key()).await.unwrap();
         node.topics.delete_topic("t");
         node.topics.create("t", 1, &BTreeMap::new()).await.unwrap();
-        node.produce(&[(NEW_YEAR + 1, b"1"), (NEW_YEAR + 1, b"3")]).await;
+        node.produce(&[(NEW_YEAR, b"1"), (NEW_YEAR, b"3")]).await;
         host.deploy(key(), node.spec(settings, "fail")).await.unwrap();
         let message = state(&host, State::Failed).await;
         assert!(message.contains("already exists with other records than those of topic \"t\""), "{message}");
@@ -334,4 +334,21 @@ async fn settings_that_can_not_work_are_refused_with_their_names() {
         let message = host.deploy(key(), node.spec(settings, "fail")).await.unwrap_err().message;
         assert!(message.starts_with(expected), "{message}");
     }
+}
+
+#[tokio::test]
+async fn a_new_schema_ends_the_object_so_that_its_fields_are_kept() {
+    let node = Node::new().await;
+    let schema = |more: &str| format!(r#"{{"type": "object", "properties": {{"n": {{"type": "integer"}}{more}}}}}"#);
+    node.schemas.register("t-value", SchemaType::Json, &schema(""), &[]).unwrap();
+    node.numbers(0, 1).await;
+    let host = node.start();
+    host.deploy(key(), node.spec(json!({"roll_records": 2, "roll_ms": 86_400_000}), "fail")).await.unwrap();
+    until("the object is open", || host.status_one(&key()).unwrap().counts.records_in == 1).await;
+    node.schemas.register("t-value", SchemaType::Json, &schema(r#", "s": {"type": "string"}"#), &[]).unwrap();
+    node.produce(&[(NEW_YEAR, br#"{"n": 1, "s": "a"}"#), (NEW_YEAR, br#"{"n": 2, "s": "b"}"#)]).await;
+    until("an object is committed", || node.committed() >= 2).await;
+    assert_eq!(node.objects(), [name(0, 0), name(1, 2)]);
+    assert_eq!(node.read(&name(1, 2))["s"].as_string::<i32>().value(0), "a");
+    assert!(host.stop().await);
 }
