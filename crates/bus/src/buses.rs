@@ -14,7 +14,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex as AsyncMutex, OnceCell};
+use tokio::sync::{Mutex as AsyncMutex, OnceCell, oneshot};
 
 /// Prefix of the topics that store buses.
 const TOPIC_PREFIX: &str = "bus.";
@@ -65,7 +65,7 @@ pub struct Buses {
 /// Remembered events of one bus.
 struct BusHistory {
     seen: Mutex<RecentIds>,
-    turns: Vec<AsyncMutex<()>>,
+    turns: Vec<Arc<AsyncMutex<()>>>,
     rebuilt: OnceCell<()>,
 }
 
@@ -105,49 +105,19 @@ impl Buses {
         let turns: BTreeSet<usize> = identities.iter().map(|identity| turn_of(identity)).collect();
         let mut held = Vec::with_capacity(turns.len());
         for turn in turns {
-            held.push(known.turns[turn].lock().await);
+            held.push(known.turns[turn].clone().lock_owned().await);
         }
-        let now = self.runtime.clock.now();
-        let mut accepted = Accepted::default();
-        let mut new: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
-        let mut within = BTreeSet::new();
-        for (place, event) in events.iter().enumerate() {
-            if known.seen.lock().contains(&identities[place], now.0) || !within.insert(&identities[place]) {
-                accepted.duplicates += 1;
-            } else {
-                new.entry(partition_of(event.key().as_bytes(), topic.partitions)).or_default().push(place);
-            }
-        }
-        for (partition, places) in new {
-            let partition = TopicPartition::new(topic.id, PartitionIndex(partition));
-            for chunk in chunks(&events, &places) {
-                self.append(partition, &events, chunk, now).await?;
-                let mut seen = known.seen.lock();
-                chunk.iter().for_each(|place| seen.insert(identities[*place].clone(), now.0));
-                accepted.accepted += chunk.len();
-            }
-        }
-        Ok(accepted)
-    }
-
-    async fn append(
-        &self,
-        partition: TopicPartition,
-        events: &[CloudEvent],
-        places: &[usize],
-        now: TimestampMs,
-    ) -> Result<(), TaskError> {
-        let mut records = Columns::default();
-        for place in places {
-            let event = &events[*place];
-            records.push(
-                now.0,
-                Some(event.key().as_bytes()),
-                Some(&event.to_json()),
-                [("content-type", Some(CONTENT_TYPE))],
-            );
-        }
-        self.topics.append(partition, &records).await.map(|_| ())
+        let put = Put { topics: self.topics.clone(), topic, known, events, identities, now: self.runtime.clock.now() };
+        // The caller is dropped when its client stops waiting. Its events must be remembered even then, because that
+        // client sends them again.
+        let (done, outcome) = oneshot::channel();
+        self.runtime.tasks.spawn_until_stopped("bus-put", async move {
+            let accepted = put.write().await;
+            drop(held);
+            let _ = done.send(accepted);
+        });
+        let stopping = |_| TaskError::new(ErrorKind::Unavailable, "the node is stopping: send the events again");
+        outcome.await.map_err(stopping)?
     }
 
     fn known(&self, topic: TopicId) -> Arc<BusHistory> {
@@ -161,7 +131,7 @@ impl Buses {
         let limits = Limits { window_ms, ids: self.config.ids_max, bytes: self.config.id_bytes_max };
         let new = || BusHistory {
             seen: Mutex::new(RecentIds::new(limits)),
-            turns: (0..TURNS).map(|_| AsyncMutex::new(())).collect(),
+            turns: (0..TURNS).map(|_| Arc::default()).collect(),
             rebuilt: OnceCell::new(),
         };
         all.entry(topic).or_insert_with(|| Arc::new(new())).clone()
@@ -224,6 +194,57 @@ impl Buses {
             from = next;
         }
         Ok(())
+    }
+}
+
+/// The checked events of one request.
+struct Put {
+    topics: Arc<dyn Topics>,
+    topic: TopicView,
+    known: Arc<BusHistory>,
+    events: Vec<CloudEvent>,
+    identities: Vec<String>,
+    now: TimestampMs,
+}
+
+impl Put {
+    /// Appends and remembers the new events. The caller holds the locks of all events.
+    async fn write(&self) -> Result<Accepted, TaskError> {
+        let Self { topic, known, events, identities, now, .. } = self;
+        let mut accepted = Accepted::default();
+        let mut new: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
+        let mut within = BTreeSet::new();
+        for (place, event) in events.iter().enumerate() {
+            if known.seen.lock().contains(&identities[place], now.0) || !within.insert(&identities[place]) {
+                accepted.duplicates += 1;
+            } else {
+                new.entry(partition_of(event.key().as_bytes(), topic.partitions)).or_default().push(place);
+            }
+        }
+        for (partition, places) in new {
+            let partition = TopicPartition::new(topic.id, PartitionIndex(partition));
+            for chunk in chunks(events, &places) {
+                self.append(partition, chunk).await?;
+                let mut seen = known.seen.lock();
+                chunk.iter().for_each(|place| seen.insert(identities[*place].clone(), now.0));
+                accepted.accepted += chunk.len();
+            }
+        }
+        Ok(accepted)
+    }
+
+    async fn append(&self, partition: TopicPartition, places: &[usize]) -> Result<(), TaskError> {
+        let mut records = Columns::default();
+        for place in places {
+            let event = &self.events[*place];
+            records.push(
+                self.now.0,
+                Some(event.key().as_bytes()),
+                Some(&event.to_json()),
+                [("content-type", Some(CONTENT_TYPE))],
+            );
+        }
+        self.topics.append(partition, &records).await.map(|_| ())
     }
 }
 

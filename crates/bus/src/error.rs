@@ -50,6 +50,11 @@ pub enum Error {
     /// A field in the spec of a rule is invalid.
     #[error("rule {rule:?}: {field}: expected {expected}, found {found}")]
     Field { rule: String, field: String, expected: String, found: String },
+    /// A change of a rule would abandon events that wait for a retry.
+    #[error(
+        "rule {rule:?} has {events} events that wait for its HTTP target, and they would be lost with another input or with a topic as the target. Correct the URL first, or set retry.attempts to 1, which makes them dead letters; `millstream rule reset {rule} --to ...` drops them"
+    )]
+    Undelivered { rule: String, events: usize },
     /// A rule writes to its own input.
     #[error("rule {rule:?} would read its own output: its {role} is its input {topic:?}; choose another topic")]
     Loop {
@@ -90,6 +95,7 @@ impl Error {
             | Self::Field { .. }
             | Self::Loop { .. } => ErrorKind::Invalid,
             Self::NoBus { .. } => ErrorKind::NotFound,
+            Self::Undelivered { .. } => ErrorKind::Conflict,
         }
     }
 }

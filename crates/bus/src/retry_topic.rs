@@ -84,6 +84,15 @@ impl RetryTopic {
         Ok(index.events.get(&owner.0).into_iter().flat_map(|events| events.values().cloned()).collect())
     }
 
+    /// Returns the number of stored events of a rule that belong to none of these owners.
+    pub async fn count_outside(&self, rule: &str, owners: &[Owner]) -> Result<usize, Error> {
+        let mut index = self.index.lock().await;
+        self.catch_up(&mut index).await?;
+        let prefix = format!("{rule}/");
+        let is_outside = |owner: &str| owner.starts_with(&prefix) && owners.iter().all(|one| one.0 != owner);
+        Ok(index.events.iter().filter(|(owner, _)| is_outside(owner)).map(|(_, events)| events.len()).sum())
+    }
+
     /// Stores events. Storing an event again replaces it.
     pub async fn store(&self, owner: &Owner, events: &[(Event, u32)]) -> Result<Vec<Stored>, Error> {
         let partition = self.partition().await?;

@@ -11,7 +11,7 @@ use millstream_pattern::{Event, Matcher};
 use millstream_runtime::Runtime;
 use millstream_task::secret::{self, Environment, Secrets};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind, Operator, Plan, Topics,
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind, Operator, Plan, TopicView, Topics,
 };
 use serde_json::Value;
 use std::sync::Arc;
@@ -60,11 +60,17 @@ impl Kind for Rules {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let checked = RuleSpec::of(deployment)?;
-        match &checked.spec.input {
-            Input::Bus(bus) if self.topics.topic(&checked.spec.input.topic()).is_none() => {
-                Err(Error::NoBus { bus: bus.clone() }.into())
-            }
-            Input::Bus(_) | Input::Topic(_) => Ok(()),
+        let (rule, input) = (&deployment.key.name, self.topics.topic(&checked.spec.input.topic()));
+        if let (Input::Bus(bus), None) = (&checked.spec.input, &input) {
+            return Err(Error::NoBus { bus: bus.clone() }.into());
+        }
+        // The progress of the rule is past its stored events, and only an HTTP target of their partition retries them.
+        let retried = input.filter(|_| matches!(checked.spec.target, Target::Http(_)));
+        let partitions = retried.iter().flat_map(TopicView::topic_partitions);
+        let owners: Vec<Owner> = partitions.map(|partition| Owner::new(rule, partition)).collect();
+        match self.retries.count_outside(rule, &owners).await? {
+            0 => Ok(()),
+            events => Err(Error::Undelivered { rule: rule.clone(), events }.into()),
         }
     }
 

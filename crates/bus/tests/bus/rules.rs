@@ -194,7 +194,7 @@ fn live(harness: &Harness) -> usize {
 }
 
 #[tokio::test]
-async fn a_reset_rule_forgets_its_retries() {
+async fn only_a_reset_makes_a_rule_forget_its_retries() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
@@ -205,8 +205,17 @@ async fn a_reset_rule_forgets_its_retries() {
         .unwrap();
     put(&harness.buses, &[about("slow", 0)]).await.unwrap();
     until("the stored event", || live(&harness) == 2).await;
+    harness.produce("t", &["{}"]).await;
+    let spec = |input: Value, target: Value| json!({"input": input, "pattern": {"a": [1]}, "target": target});
+    let to_topic = spec(json!({"bus": "shop"}), json!({"topic": "out"}));
+    for abandons in [to_topic.clone(), spec(json!({"topic": "t"}), target.clone())] {
+        let error = harness.rule(abandons).await.unwrap_err();
+        assert!(error.message.contains("has 1 events that wait for its HTTP target"), "{error}");
+    }
+    harness.rule(spec(json!({"bus": "shop"}), target)).await.unwrap();
     harness.host.reset(&key, ResetTo::Latest).await.unwrap();
     assert_eq!(live(&harness), 0);
+    harness.rule(to_topic).await.unwrap();
 }
 
 #[tokio::test]

@@ -47,6 +47,7 @@ pub(super) struct State {
     pub(super) holders: BTreeMap<String, Holder>,
     faults: HashMap<Operation, VecDeque<Error>>,
     record_bytes_max: Option<usize>,
+    acknowledges_late: bool,
 }
 
 impl MemoryTopics {
@@ -103,6 +104,11 @@ impl MemoryTopics {
         if let Some(log) = state.partition(topic, partition).and_then(|at| state.logs.get_mut(&at)) {
             log.compact(offsets);
         }
+    }
+
+    /// Makes each append wait between its write and its result, like a log that waits for its replicas.
+    pub fn acknowledge_late(&self) {
+        self.state.lock().acknowledges_late = true;
     }
 
     /// Damages the batches at these offsets.
@@ -287,6 +293,10 @@ impl Topics for MemoryTopics {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let base = self.state.lock().append(partition, records, TxnState::Plain)?;
         self.tick();
+        let is_late = self.state.lock().acknowledges_late;
+        if is_late {
+            tokio::task::yield_now().await;
+        }
         Ok(base)
     }
 
