@@ -62,6 +62,9 @@ pub struct Appended {
     appended: usize,
     offsets: Vec<Placed>,
     failed: Vec<Failed>,
+    /// Set if records are older than the retention of the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 /// A range of consecutive offsets.
@@ -112,6 +115,7 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<
     for (index, batch) in batches {
         append(log, &topic, index, batch, &mut outcome).await?;
     }
+    outcome.warning = retention_warning(&node, &topic, &produce.records);
     outcome.failed.sort_by_key(|one| one.record);
     match outcome.failed.first().filter(|_| !produce.partial) {
         Some(first) => {
@@ -155,6 +159,17 @@ fn batches(
     }
     full.extend(open.into_iter().filter(|(_, batch)| !batch.places.is_empty()));
     full
+}
+
+/// Returns a warning if retention can delete some of the records at once, as in a copy of an old topic.
+fn retention_warning(node: &Node, topic: &TopicView, records: &[NewRecord]) -> Option<String> {
+    let (name, retention_ms) = (&topic.name, node.topics.retention_ms(topic)?);
+    let expired = 0..node.runtime.clock.now().0.saturating_sub(retention_ms);
+    records.iter().filter_map(|record| record.timestamp).any(|time| expired.contains(&time)).then(|| {
+        format!(
+            "records have timestamps older than the topic's retention.ms of {retention_ms}, so retention can delete them at once. To keep them: millstream topic alter {name} --config retention.ms=-1"
+        )
+    })
 }
 
 /// Bytes of a record.

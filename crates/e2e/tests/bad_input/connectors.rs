@@ -174,3 +174,25 @@ fn a_topic_deleted_under_its_writers_is_reported_or_recreated() {
     }
     bystander.unharmed(&node);
 }
+
+#[test]
+fn records_that_retention_would_delete_at_once_come_with_a_warning() {
+    let node = Node::start(&[]);
+    let warned = |args: &[&str]| {
+        let output = node.run(args);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).matches("so retention can delete them at once").count()
+    };
+    let csv = file(&node, "old.csv", "n,at\n1,2013-01-01\n");
+    let path = format!("path={csv}");
+    let import = |name: &str| {
+        let settings = ["--set", &path, "--set", "timestamp.column=at"];
+        warned(&[&["connector", "create", name, "--type", "file", "--topic", name][..], &settings].concat())
+    };
+    node.ok(&["topic", "create", "kept", "--config", "retention.ms=-1"]);
+    assert_eq!((import("kept"), import("lost")), (0, 1));
+    let rule = ["rule", "create", "copy", "--topic", "kept", "--pattern", r#"{"n":[1]}"#, "--to-topic", "copied"];
+    assert_eq!(warned(&rule), 1);
+    let produce = |age: &str| warned(&["topic", "produce", "lost", &csv, "--timestamp", age]);
+    assert_eq!((produce("6d"), produce("8d")), (0, 1));
+}

@@ -30,6 +30,7 @@ pub struct Sender<'a> {
     pub has_misfit: bool,
     /// Whether a failed record may be in the log nevertheless.
     pub has_unknown: bool,
+    has_warned: bool,
 }
 
 #[derive(Serialize)]
@@ -43,6 +44,7 @@ struct Request<'a> {
 struct Answer {
     appended: usize,
     failed: Vec<Failed>,
+    warning: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -66,6 +68,7 @@ impl<'a> Sender<'a> {
             failed: 0,
             has_misfit: false,
             has_unknown: false,
+            has_warned: false,
         }
     }
 
@@ -105,6 +108,10 @@ impl<'a> Sender<'a> {
             Error::Node(format!("{appended} appended; {from}{to} may not be appended: {error}"))
         })?;
         self.appended += answer.appended;
+        if let Some(warning) = answer.warning.filter(|_| !self.has_warned) {
+            eprintln!("warning: {warning}");
+            self.has_warned = true;
+        }
         for Failed { record, message } in answer.failed {
             self.fail(places.get(record).copied().unwrap_or_default(), &message);
         }
