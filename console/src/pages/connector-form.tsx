@@ -101,7 +101,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
     return pairs.sort((a, b) => Number(b.required) - Number(a.required))
   }, [schema.data])
   // Fields that this form does not show, such as the error policy, stay as they are.
-  const body = { ...spec, name, type, topics: own, settings }
+  const body = { ...spec, name, type, topics: own, settings, replace: Boolean(edited) }
   const submit = async (validate: boolean) => {
     setValid(undefined)
     const done = await attempt(validate ? 'use these settings' : 'save the connector', () => send('POST', validate ? '/v1/connectors/validate' : '/v1/connectors', body))

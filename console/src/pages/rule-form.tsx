@@ -55,7 +55,7 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
   const save = async () => {
     const done = await attempt('save the rule', async () => {
       const next = { ...spec, input: { [from]: source }, pattern: parsed(), target: to === 'url' ? { http: { ...target.http, url: destination } } : { topic: destination } }
-      return send('POST', '/v1/rules', { name, spec: next })
+      return send('POST', '/v1/rules', { name, spec: next, replace: Boolean(edited) })
     })
     if (!done) return
     succeeded(`The rule ${name} runs.`)

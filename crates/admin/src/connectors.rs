@@ -20,6 +20,7 @@ pub fn routes() -> Api {
     let file = json!({"type": "file", "topics": ["people"], "settings": {"path": "/data/people.csv", "key": "name"}});
     let mut named = file.clone();
     named["name"] = json!("people");
+    named["replace"] = json!(true);
     let types_about = About::new("List the connector types.").needs(Need::Login);
     let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic."});
     let schema = json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
@@ -41,6 +42,9 @@ pub fn routes() -> Api {
 struct Connector {
     /// Name of the connector.
     name: String,
+    /// `false` refuses the request with status 409 if the name exists with another spec. The default is `true`.
+    #[serde(default)]
+    replace: Option<bool>,
     /// Spec: the connector's type, topics, settings and other fields.
     #[serde(flatten)]
     #[schema(value_type = Object)]
@@ -63,8 +67,8 @@ async fn create(
     caller: Caller,
     Body(connector): Body<Connector>,
 ) -> Answer<(StatusCode, Json<Value>)> {
-    let spec = Value::Object(connector.spec);
-    deploy(&node, &caller, DeploymentKind::Connector, Body(Deploy { name: connector.name, spec })).await
+    let Connector { name, replace, spec } = connector;
+    deploy(&node, &caller, DeploymentKind::Connector, Body(Deploy { name, spec: Value::Object(spec), replace })).await
 }
 
 async fn validate(

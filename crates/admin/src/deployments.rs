@@ -11,8 +11,8 @@ use crate::position::TopicPosition;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, LoggedError, secret};
-use millstream_types::TimestampMs;
+use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError, secret};
+use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl RouteDescriptions {
 pub fn deploy_about(kind: &str, name: &str, spec: Value) -> About {
     About::new(format!("Deploy a {kind}, or the next generation of an existing one."))
         .needs(Need::Login)
-        .takes::<Deploy>(json!({"name": name, "spec": spec}))
+        .takes::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
         .status(201)
         .shows(json!({"name": name, "generation": 1}))
 }
@@ -265,6 +265,9 @@ pub struct Deploy {
     /// Spec, whose fields depend on the kind. A secret shown as `***` keeps its stored value.
     #[serde(deserialize_with = "millstream_pattern::distinct")]
     pub spec: Value,
+    /// `false` refuses the request with status 409 if the name exists with another spec. The default is `true`.
+    #[serde(default)]
+    pub replace: Option<bool>,
 }
 
 /// Stores the next generation of a deployment and returns its number.
@@ -277,6 +280,13 @@ pub async fn deploy(
     let key = DeploymentKey { kind, name: deploy.name };
     require_stored(node, caller, &key)?;
     caller.require_deployment(&key, &deploy.spec)?;
+    if deploy.replace == Some(false) && node.host.deployment(&key).is_some_and(|stored| stored.spec != deploy.spec) {
+        let (kind, name) = (key.kind.word(), &key.name);
+        let message = format!(
+            "{kind} {name:?} already exists with other settings, which `millstream {kind} describe {name}` shows: choose another name, or change it with --replace (\"replace\": true)"
+        );
+        return Err(Error::new(ErrorKind::Conflict, message).into());
+    }
     let stored = node.host.deploy(key, deploy.spec).await?;
     audit(caller, "deploy", &stored.key);
     Ok((StatusCode::CREATED, Json(json!({"name": stored.key.name, "generation": stored.generation}))))

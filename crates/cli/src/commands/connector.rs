@@ -32,10 +32,13 @@ enum Verb {
     },
     /// Check settings without creating anything.
     Validate(Settings),
-    /// Create a connector, or change its settings.
+    /// Create a connector, or change its settings with --replace.
     Create {
         #[command(flatten)]
         settings: Settings,
+        /// Replace the settings of an existing connector. It keeps its progress.
+        #[arg(long)]
+        replace: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -91,8 +94,10 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             let answer = client.call(Method::POST, "/v1/connectors/validate", &body(&settings)?).await?;
             say(node.output, &format!("{}: the settings are valid", settings.name), &answer)
         }
-        Verb::Create { settings, wait } => {
-            let answer = client.call(Method::POST, "/v1/connectors", &body(&settings)?).await?;
+        Verb::Create { settings, replace, wait } => {
+            let mut request = body(&settings)?;
+            request["replace"] = json!(replace);
+            let answer = client.call(Method::POST, "/v1/connectors", &request).await?;
             say(node.output, &format!("{}: created, generation {}", settings.name, answer["generation"]), &answer)?;
             let deployed = Deployed { path: "connectors", name: &settings.name, generation: &answer["generation"] };
             wait.run(&client, &deployed).await

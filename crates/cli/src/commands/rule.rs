@@ -23,7 +23,7 @@ pub struct Rule {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create or change a rule, which forwards the events that match a pattern to a topic or an HTTP endpoint.
+    /// Create a rule, which forwards the events that match a pattern to a topic or an HTTP endpoint.
     Create(Create),
     /// Show which rules match an event.
     Test {
@@ -62,6 +62,9 @@ struct Create {
     /// A JSON or TOML file with the whole rule. Options override the file.
     #[arg(long, short)]
     file: Option<PathBuf>,
+    /// Replace the settings of an existing rule. It keeps its progress.
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     wait: Wait,
 }
@@ -71,7 +74,7 @@ pub async fn run(command: Rule) -> Result<(), Error> {
     let (node, client) = (&command.node, Client::new(&command.node.http));
     match command.verb {
         Verb::Create(create) => {
-            let body = json!({"name": create.name, "spec": spec(&create)?});
+            let body = json!({"name": create.name, "spec": spec(&create)?, "replace": create.replace});
             let answer = client.call(Method::POST, "/v1/rules", &body).await?;
             say(node.output, &format!("{}: created, generation {}", create.name, answer["generation"]), &answer)?;
             let deployed = Deployed { path: "rules", name: &create.name, generation: &answer["generation"] };

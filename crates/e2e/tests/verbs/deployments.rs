@@ -163,9 +163,17 @@ pub fn connectors(shell: &Shell<'_>) {
     assert_eq!(shell.rows(&["topic", "describe", "people"])[0]["partitions"], 2);
     shared_verbs(shell, "connector", "people");
     assert_eq!(shell.lines_of("people", 4).len(), 4, "it was reset to the start, so it read the file once more");
-    shell.ok(&["connector", "create", "people", "--type", "file", "--topic", "people", "--set", &path, "--no-wait"]);
+    let other = ["connector", "create", "people", "--type", "file", "--topic", "people", "--set", &path, "--no-wait"];
+    replaces_only_if_told(shell, &other);
     taken_back(shell, "connector", "people", &first);
     deleted(shell, "connector", "people");
+}
+
+/// Runs a `create` whose name exists with other settings.
+fn replaces_only_if_told(shell: &Shell<'_>, create: &[&str]) {
+    let error = shell.fails(create);
+    assert!(error.contains("already exists") && error.contains("--replace"), "{error}");
+    shell.ok(&[create, &["--replace"]].concat());
 }
 
 pub fn streams(shell: &Shell<'_>) {
@@ -226,7 +234,8 @@ pub fn events(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "plain"]);
     let whole = shell.file("rule.json", &json!({"pattern": {"n": [1]}}).to_string());
     let posted = format!("http://{}/v1/topics/ones/records", shell.http());
-    shell.ok(&["rule", "create", "large", "--topic", "plain", "--file", &whole, "--to-url", &posted, "--no-wait"]);
+    let other = ["rule", "create", "large", "--topic", "plain", "--file", &whole, "--to-url", &posted, "--no-wait"];
+    replaces_only_if_told(shell, &other);
     taken_back(shell, "rule", "large", &first);
     deleted(shell, "rule", "large");
     assert_eq!(shell.ok(&["bus", "delete", "shop"]), "shop: deleted\n");
