@@ -145,6 +145,30 @@ mod tests {
     }
 
     #[test]
+    fn branches_that_look_alike_are_named() {
+        let event = |name: &str| format!(r#"{{"type":"record","name":"x.{name}","fields":[{{"name":"id","type":"long"}}]}}"#);
+        let union = format!(r#"["null","string","bytes",{},{}]"#, event("Created"), event("Deleted"));
+        let form = form(SchemaType::Avro, &union);
+        for json in ["null", r#"{"Deleted":{"id":1}}"#, r#"{"Created":{"id":1}}"#, r#"{"bytes":"a"}"#] {
+            assert_eq!(there_and_back(&form, json), json);
+        }
+        assert_eq!(there_and_back(&form, r#"{"x.Deleted":{"id":1}}"#), r#"{"Deleted":{"id":1}}"#);
+        assert_eq!(there_and_back(&form, r#""a""#), r#"{"string":"a"}"#);
+    }
+
+    #[test]
+    fn long_defaults_and_symbols_do_not_multiply_without_limit() {
+        let long = "x".repeat(500_000);
+        let array = |items: String| form(SchemaType::Avro, &format!(r#"{{"type":"array","items":{items}}}"#));
+        let defaults =
+            array(format!(r#"{{"type":"record","name":"A","fields":[{{"name":"s","type":"string","default":"{long}"}}]}}"#));
+        assert!(defaults.encode(format!("[{}{{}}]", "{},".repeat(20)).as_bytes()).is_err());
+        let symbols = array(format!(r#"{{"type":"enum","name":"E","symbols":["{long}"]}}"#));
+        // A block of 140 times the first symbol, and the end of the array.
+        assert!(symbols.decode(&[&[0x98, 0x02][..], &[0; 141]].concat()).is_err());
+    }
+
+    #[test]
     fn branches_within_branches_end() {
         let text =
             r#"{"type":"record","name":"N","fields":[{"name":"a","type":["null","N",{"type":"map","values":"N"}]}]}"#;

@@ -19,6 +19,8 @@ use utoipa::ToSchema;
 
 /// Maximum size of a batch, below Kafka's default for `max.message.bytes`.
 const BATCH_BYTES: usize = 512 << 10;
+/// Maximum size of all values of a request. The defaults of a schema can make them much larger than the request.
+const VALUES_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -107,7 +109,7 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<
         None => None,
     };
     let mut outcome = Appended::default();
-    let batches = batches(log, &topic, encoder.as_ref(), &produce.records, &mut outcome.failed);
+    let batches = batches(log, &topic, encoder.as_ref(), &produce.records, &mut outcome.failed)?;
     if let Some(first) = outcome.failed.first().filter(|_| !produce.partial) {
         let message = format!("record {}: {}; no record was appended", first.record, first.message);
         return Err(Refusal(Error::new(first.kind, message)));
@@ -115,7 +117,7 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<
     for (index, batch) in batches {
         append(log, &topic, index, batch, &mut outcome).await?;
     }
-    outcome.warning = retention_warning(&node, &topic, &produce.records);
+    outcome.warning = retention_warning(log, &topic, &produce.records);
     outcome.failed.sort_by_key(|one| one.record);
     match outcome.failed.first().filter(|_| !produce.partial) {
         Some(first) => {
@@ -135,12 +137,12 @@ fn batches(
     encoder: Option<&Encoder>,
     records: &[NewRecord],
     failed: &mut Vec<Failed>,
-) -> Vec<(i32, Batch)> {
+) -> Result<Vec<(i32, Batch)>, Error> {
     let now = log.runtime.clock.now().0;
     // Like the sticky partitioner, all records of a request without key and partition go to one partition.
     let sticky = i32::try_from(log.runtime.random.below(u64::try_from(topic.partitions).unwrap_or(1))).unwrap_or(0);
     let mut open: BTreeMap<i32, Batch> = BTreeMap::new();
-    let mut full = Vec::new();
+    let (mut full, mut bytes) = (Vec::new(), 0);
     for (place, record) in records.iter().enumerate() {
         let (index, content) = match record.placed(topic, sticky, encoder) {
             Ok(placed) => placed,
@@ -149,6 +151,12 @@ fn batches(
                 continue;
             }
         };
+        bytes += content.value.as_ref().map_or(0, Vec::len);
+        if bytes > VALUES_BYTES_MAX {
+            let message =
+                format!("the encoded values have more than {VALUES_BYTES_MAX} bytes: send fewer records per request");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
         let batch = open.entry(index).or_default();
         let headers = content.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
         batch.records.push(record.timestamp.unwrap_or(now), content.key.as_deref(), content.value.as_deref(), headers);
@@ -158,13 +166,13 @@ fn batches(
         }
     }
     full.extend(open.into_iter().filter(|(_, batch)| !batch.places.is_empty()));
-    full
+    Ok(full)
 }
 
 /// Returns a warning if retention can delete some of the records at once, as in a copy of an old topic.
-fn retention_warning(node: &Node, topic: &TopicView, records: &[NewRecord]) -> Option<String> {
-    let (name, retention_ms) = (&topic.name, node.topics.retention_ms(topic)?);
-    let expired = 0..node.runtime.clock.now().0.saturating_sub(retention_ms);
+fn retention_warning(log: &Records, topic: &TopicView, records: &[NewRecord]) -> Option<String> {
+    let (name, retention_ms) = (&topic.name, log.topics.retention_ms(topic)?);
+    let expired = 0..log.runtime.clock.now().0.saturating_sub(retention_ms);
     records.iter().filter_map(|record| record.timestamp).any(|time| expired.contains(&time)).then(|| {
         format!(
             "records have timestamps older than the topic's retention.ms of {retention_ms}, so retention can delete them at once. To keep them: millstream topic alter {name} --config retention.ms=-1"

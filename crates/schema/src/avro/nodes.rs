@@ -53,6 +53,14 @@ impl Node {
             Self::Record(_) => "record",
         }
     }
+
+    /// Returns the name of the type as a branch of a union, without its namespace.
+    pub(crate) fn branch_name(&self) -> &str {
+        match self {
+            Self::Record(Record { names, .. }) | Self::Enum(Enum { names, .. }) => &names.name,
+            other => other.word(),
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -123,6 +131,24 @@ impl Nodes {
 
     pub(crate) fn get(&self, index: usize) -> &Node {
         self.list.get(index).unwrap_or(&Node::Null)
+    }
+
+    /// Returns whether two branches of a union look alike in JSON, such as two records. The JSON form of such a union
+    /// is `{"branch": value}`, as in Avro's JSON encoding.
+    pub(crate) fn is_ambiguous(&self, branches: &[usize]) -> bool {
+        let (mut objects, mut strings, mut integers, mut has_time) = (0, 0, 0, false);
+        branches.iter().any(|branch| {
+            match self.get(*branch) {
+                Node::Record(_) | Node::Map(_) => objects += 1,
+                Node::String | Node::Enum(_) | Node::Bytes(_) | Node::Fixed(..) => strings += 1,
+                Node::Int(logical) | Node::Long(logical) => {
+                    integers += 1;
+                    has_time |= *logical != Logical::None;
+                }
+                Node::Null | Node::Boolean | Node::Float | Node::Double | Node::Array(_) | Node::Union(_) => {}
+            }
+            objects > 1 || strings > 1 || integers > 1 && has_time
+        })
     }
 }
 

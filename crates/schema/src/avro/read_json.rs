@@ -12,6 +12,8 @@ use std::cell::OnceCell;
 
 /// Maximum number of schema nodes visited for one value. Nested unions multiply the number of branches to try.
 const VISITS_MAX: usize = 1 << 20;
+/// Maximum size that a value can have beyond what its own text accounts for. Each `{}` repeats all defaults of a record.
+const DEFAULTS_BYTES_MAX: usize = 4 << 20;
 
 /// Encodes JSON text with the schema.
 pub(super) fn encode(nodes: &Nodes, json: &[u8]) -> Fit<Vec<u8>> {
@@ -36,6 +38,9 @@ impl Writer<'_> {
     fn put(&mut self, index: usize, value: &Value, depth: usize) -> Fit {
         self.visits =
             self.visits.checked_sub(1).ok_or_else(|| Misfit::new("it is too large to be checked".to_owned()))?;
+        if self.out.len() > self.json.len().saturating_mul(8) + DEFAULTS_BYTES_MAX {
+            return Err(Misfit::new(format!("the defaults of its fields add more than {DEFAULTS_BYTES_MAX} bytes")));
+        }
         if depth > DEPTH_MAX {
             return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
         }
@@ -139,6 +144,10 @@ impl Writer<'_> {
     /// accepts it. `{"branch": value}` selects a branch, as in Avro's JSON encoding.
     fn union(&mut self, branches: &[usize], value: &Value, depth: usize) -> Fit {
         let nodes = self.nodes;
+        let is_ambiguous = nodes.is_ambiguous(branches);
+        if is_ambiguous && let Some(Ok(())) = self.named_branch(branches, value, depth) {
+            return Ok(());
+        }
         let own = |branch: &usize| natural(nodes.get(*branch), value);
         let (first, others): (Vec<_>, Vec<_>) = branches.iter().enumerate().partition(|(_, branch)| own(branch));
         let mut misfits = Vec::new();
@@ -149,10 +158,8 @@ impl Writer<'_> {
                 Err(_) => {}
             }
         }
-        if let Some((name, inner)) = value.as_object().filter(|one| one.len() == 1).and_then(|one| one.iter().next())
-            && let Some(index) = branches.iter().position(|branch| is_called(nodes.get(*branch), name))
-        {
-            return self.branch(index, branches[index], inner, depth);
+        if let Some(put) = self.named_branch(branches, value, depth) {
+            return put;
         }
         match (misfits.pop(), misfits.is_empty()) {
             // If null is the only other branch, the branch's own error is more specific.
@@ -162,6 +169,19 @@ impl Writer<'_> {
                 Err(Misfit::new(format!("expected one of {}, found {}", words.join(", "), shown(value))))
             }
         }
+    }
+
+    /// Encodes `{"branch": value}`. Returns `None` if the value names no branch.
+    fn named_branch(&mut self, branches: &[usize], value: &Value, depth: usize) -> Option<Fit> {
+        let (name, inner) = value.as_object().filter(|one| one.len() == 1)?.iter().next()?;
+        let (nodes, last, mut put) = (self.nodes, name.rsplit('.').next().unwrap_or(name), None);
+        // Types of different namespaces can have the same name.
+        for (index, branch) in branches.iter().enumerate().filter(|(_, one)| nodes.get(**one).branch_name() == last) {
+            if put.insert(self.branch(index, *branch, inner, depth)).is_ok() {
+                break;
+            }
+        }
+        put
     }
 
     fn branch(&mut self, index: usize, branch: usize, value: &Value, depth: usize) -> Fit {
@@ -245,15 +265,6 @@ fn natural(node: &Node, value: &Value) -> bool {
         Value::String(_) => matches!(node, Node::String | Node::Enum(_)),
         Value::Array(_) => matches!(node, Node::Array(_)),
         Value::Object(_) => matches!(node, Node::Record(_) | Node::Map(_)),
-    }
-}
-
-fn is_called(node: &Node, name: &str) -> bool {
-    let last = name.rsplit('.').next().unwrap_or(name);
-    match node {
-        Node::Record(record) => record.names.name == last,
-        Node::Enum(one) => one.names.name == last,
-        other => other.word() == name,
     }
 }
 

@@ -56,8 +56,12 @@ fn value(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: usize) -> Fi
             members.into()
         }
         Node::Union(branches) => {
-            let branch = datum.index(branches.len(), "branch")?;
-            value(nodes, branches[branch], datum, depth + 1)?
+            let branch = branches[datum.index(branches.len(), "branch")?];
+            let inner = value(nodes, branch, datum, depth + 1)?;
+            if inner.is_null() || !nodes.is_ambiguous(branches) {
+                return Ok(inner);
+            }
+            Value::Object(serde_json::Map::from_iter([(nodes.get(branch).branch_name().to_owned(), inner)]))
         }
         Node::Record(record) => {
             let mut members = serde_json::Map::new();

@@ -1,6 +1,6 @@
 //! Writes an Avro value as JSON text, with fields in the schema's order.
 //!
-//! The format is Avro's JSON encoding with two differences: a union's value has no branch name, and a decimal is written as digits.
+//! The format is Avro's JSON encoding with two differences: a union's value has a branch name only if it needs one, and a decimal is written as digits.
 //! [`super::read_json`] accepts this format.
 
 use super::datum::Datum;
@@ -10,9 +10,15 @@ use crate::misfit::{Fit, Misfit};
 use serde_json::Value;
 use std::fmt::Write as _;
 
+/// Maximum size of the text. A single byte can stand for a long symbol or for the names of a whole record.
+const TEXT_BYTES_MAX: usize = 64 << 20;
+
 /// Appends the value at `datum` to `out`.
 pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: usize, out: &mut String) -> Fit {
     datum.visit(depth)?;
+    if out.len() > TEXT_BYTES_MAX {
+        return Err(Misfit::new(format!("it has more than {TEXT_BYTES_MAX} bytes as JSON")));
+    }
     match nodes.get(index) {
         Node::Null => out.push_str("null"),
         Node::Boolean => number(out, datum.boolean()?),
@@ -32,8 +38,15 @@ pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: u
         Node::Fixed(size, logical) => bytes(out, datum.take(*size)?, *logical),
         Node::Enum(one) => text(out, &one.symbols[datum.index(one.symbols.len(), "symbol")?]),
         Node::Union(branches) => {
-            let branch = datum.index(branches.len(), "branch")?;
-            write(nodes, branches[branch], datum, depth + 1, out)?;
+            let branch = branches[datum.index(branches.len(), "branch")?];
+            if matches!(nodes.get(branch), Node::Null) || !nodes.is_ambiguous(branches) {
+                return write(nodes, branch, datum, depth + 1, out);
+            }
+            out.push('{');
+            text(out, nodes.get(branch).branch_name());
+            out.push(':');
+            write(nodes, branch, datum, depth + 1, out)?;
+            out.push('}');
         }
         Node::Array(item) => {
             let mut between = Separator::begin(out, '[');
