@@ -20,6 +20,8 @@ pub(crate) struct Other {
     pub modified_us: i64,
     /// Set if the name is that of a rotated file.
     pub is_rotated: bool,
+    /// Set if the name starts with the whole name of the log: `app.log.1`, but not `app-1.log`.
+    pub extends_name: bool,
 }
 
 impl Other {
@@ -63,6 +65,7 @@ pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
                     identity: Identity::of(&metadata),
                     modified_us: modified_us(&metadata),
                     is_rotated: is_rotated(&name, &entry.file_name().to_string_lossy()),
+                    extends_name: entry.file_name().to_string_lossy().starts_with(&*name),
                     path: other,
                 });
             }

@@ -127,6 +127,12 @@ impl Reading {
         Ok(!self.buffer.is_empty() || self.read_block()? > 0)
     }
 
+    /// Returns whether the position is between two bytes of one line.
+    pub fn is_within_line(&mut self) -> Result<bool, OperatorError> {
+        let is_text = |byte: Option<&u8>| byte.is_some_and(|byte| !matches!(byte, b'\n' | b'\r'));
+        Ok(is_text(self.consumed.tail.last()) && self.has_more()? && is_text(self.buffer.first()))
+    }
+
     /// Marks the file as complete: nothing will be appended to it.
     pub fn end(&mut self) {
         self.ended = true;

@@ -14,7 +14,8 @@ use std::sync::Arc;
 /// Size of records and error messages at which a batch ends. Each of them repeats the column names, so short rows
 /// under a long header can grow by a factor of thousands.
 const BATCH_BYTES: usize = 4 << 20;
-const STRAY_QUOTE: &str = "text follows a closing quote; is an earlier quote not closed, or a quote within a value not doubled?";
+const STRAY_QUOTE: &str =
+    "text follows a closing quote; is an earlier quote not closed, or a quote within a value not doubled?";
 
 /// Parser of rows.
 pub(crate) struct Rows {

@@ -149,10 +149,13 @@ impl Tracker {
             return Ok(SourceBatch { position: Some(stored(&position)?), finished: true, ..SourceBatch::default() });
         }
         match self.search(&position)? {
-            Search::Found(reading) => self.continue_in(*reading, &position),
+            Search::Found(mut reading) => {
+                let notice = (position.finished && reading.is_within_line()?).then(|| self.split(&position));
+                Ok(SourceBatch { notice, ..self.continue_in(*reading, &position)? })
+            }
             Search::Lost(candidates) => {
                 let expected = position.finished || position.blocked && !self.settings.follow;
-                let notice = (!expected).then(|| self.lost(&position, &candidates));
+                let notice = if expected { self.changed(&position) } else { Some(self.lost(&position, &candidates)) };
                 self.open_next(&position, notice)
             }
         }
@@ -227,7 +230,8 @@ impl Tracker {
         if settings.follow {
             self.history.finish(done);
         }
-        for other in self.rotated_after(done)? {
+        let (rotated, foreign) = self.rotated_after(done)?;
+        for other in rotated {
             if !other.is_readable() {
                 unreadable.push(other.name());
                 continue;
@@ -251,7 +255,10 @@ impl Tracker {
             let names = unreadable.join(", ");
             format!("{names} may have records that were not read: rotated files can be plain, .gz or .zst")
         });
-        self.begin(reading, notice.or(skipped))
+        let foreign = foreign.first().map(|other| {
+            format!("{} was not read: it seems to be another log, because rotated files have other names", other.name())
+        });
+        self.begin(reading, notice.or(skipped).or(foreign))
     }
 
     /// Compares a rotated file with the finished files, because it may be a compressed copy of one of them.
@@ -270,9 +277,10 @@ impl Tracker {
         Ok(if all.has_more()? { Unread::All(all) } else { Unread::Nothing })
     }
 
-    /// Returns the rotated files of a followed file that were written after the finished one.
-    fn rotated_after(&self, done: &Position) -> Result<Vec<Other>, OperatorError> {
-        let (true, Some(after)) = (self.settings.follow, done.modified_us) else { return Ok(Vec::new()) };
+    /// Returns the rotated files of a followed file that were written after the finished one, and apart from them
+    /// the files that only look so: if `worker.log` becomes `worker.log.1`, then `worker-2.log` is another log.
+    fn rotated_after(&self, done: &Position) -> Result<(Vec<Other>, Vec<Other>), OperatorError> {
+        let (true, Some(after)) = (self.settings.follow, done.modified_us) else { return Ok((Vec::new(), Vec::new())) };
         let here = self.at_path()?.map(|here| Identity::of(&here));
         let mut others = self.others()?;
         let own = others.iter().find(|other| other.identity.is(done.identity)).cloned();
@@ -282,7 +290,28 @@ impl Tracker {
             let is_later = is_later || follows_original && !other.identity.is(done.identity);
             other.is_rotated && is_later && here.is_none_or(|here| !other.identity.is(here))
         });
-        Ok(others)
+        let extends_name = own.is_some_and(|own| own.extends_name);
+        Ok(others.into_iter().partition(|other| other.extends_name || !extends_name))
+    }
+
+    /// Creates the notice that a file is read from its start again, if a part of it was read.
+    fn changed(&self, position: &Position) -> Option<String> {
+        let path = self.settings.path.display();
+        (position.offset > 0).then(|| {
+            format!(
+                "{path} has changed before byte {}, up to which it was read: it is read from its start, so rows that it still has are written again",
+                position.offset
+            )
+        })
+    }
+
+    /// Creates the notice that a finished file has grown within its last line.
+    fn split(&self, position: &Position) -> String {
+        format!(
+            "line {} of {} has grown after it was read as the last line, so it is read as two rows: set `follow` for a file that is still being written",
+            position.line,
+            self.settings.path.display()
+        )
     }
 
     /// Creates the notice that the rest of a file was not found.

@@ -3,7 +3,9 @@
 use crate::post::{Origin, Post, Progress, Verdict, judge, posts, request_records_max, retry_after};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
-use millstream_connect::{About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext, whole_words};
+use millstream_connect::{
+    About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext, whole_words,
+};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_types::ErrorKind;

@@ -236,8 +236,7 @@ impl ObjectWriter {
         let open = match &mut self.open {
             Some(open) => open,
             None => {
-                let encoding =
-                    Encoding::begin(&self.settings, &self.context, &self.lookup)?;
+                let encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
                 self.open.insert(Open {
                     folder,
                     schema_id,

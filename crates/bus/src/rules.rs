@@ -11,7 +11,8 @@ use millstream_pattern::{Event, Matcher};
 use millstream_runtime::Runtime;
 use millstream_task::secret::{self, Environment, Secrets};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind, Operator, Plan, TopicView, Topics,
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind, Operator, Plan,
+    TopicView, Topics,
 };
 use serde_json::Value;
 use std::sync::Arc;

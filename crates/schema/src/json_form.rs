@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn branches_that_look_alike_are_named() {
-        let event = |name: &str| format!(r#"{{"type":"record","name":"x.{name}","fields":[{{"name":"id","type":"long"}}]}}"#);
+        let event =
+            |name: &str| format!(r#"{{"type":"record","name":"x.{name}","fields":[{{"name":"id","type":"long"}}]}}"#);
         let union = format!(r#"["null","string","bytes",{},{}]"#, event("Created"), event("Deleted"));
         let form = form(SchemaType::Avro, &union);
         for json in ["null", r#"{"Deleted":{"id":1}}"#, r#"{"Created":{"id":1}}"#, r#"{"bytes":"a"}"#] {
@@ -160,8 +161,9 @@ mod tests {
     fn long_defaults_and_symbols_do_not_multiply_without_limit() {
         let long = "x".repeat(500_000);
         let array = |items: String| form(SchemaType::Avro, &format!(r#"{{"type":"array","items":{items}}}"#));
-        let defaults =
-            array(format!(r#"{{"type":"record","name":"A","fields":[{{"name":"s","type":"string","default":"{long}"}}]}}"#));
+        let defaults = array(format!(
+            r#"{{"type":"record","name":"A","fields":[{{"name":"s","type":"string","default":"{long}"}}]}}"#
+        ));
         assert!(defaults.encode(format!("[{}{{}}]", "{},".repeat(20)).as_bytes()).is_err());
         let symbols = array(format!(r#"{{"type":"enum","name":"E","symbols":["{long}"]}}"#));
         // A block of 140 times the first symbol, and the end of the array.

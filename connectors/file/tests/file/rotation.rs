@@ -290,3 +290,28 @@ async fn a_log_that_is_older_than_the_compressed_copy_of_its_predecessor_is_read
     assert_eq!(node.values(), ["a", "b", "c", "d", "e"]);
     assert!(host.stop().await);
 }
+
+#[tokio::test]
+async fn another_log_with_a_similar_name_is_not_taken_for_a_rotated_file() {
+    let (node, _, host) = while_stopped(|path| {
+        std::fs::rename(path, beside(path, "app.log.1")).unwrap();
+        append(&beside(path, "app-2.log"), "foreign\n");
+        append(path, "c\n");
+    })
+    .await;
+    until("the new file", || node.values().last().is_some_and(|last| last == "c")).await;
+    assert_eq!(node.values(), ["a", "b", "c"]);
+    assert!(notices(&host)[0].starts_with("app-2.log was not read"), "{:?}", notices(&host));
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
+async fn a_finished_file_that_changes_gives_no_doubled_or_split_rows_in_silence() {
+    for (changed, expected) in [("A\nb", "it is read from its start"), ("a\nbc\n", "it is read as two rows")] {
+        let (node, _) = crate::harness::read("f", b"a\nb", json!({"format": "lines"})).await;
+        node.write("f", changed.as_bytes());
+        let host = node.start();
+        until(expected, || notices(&host).iter().any(|notice| notice.contains(expected))).await;
+        assert!(host.stop().await);
+    }
+}

@@ -173,7 +173,9 @@ impl Build {
             _ => 0,
         };
         if largest > DECIMAL_MAX {
-            return Err(format!("a decimal has a precision, scale or size of {largest}, expected at most {DECIMAL_MAX}"));
+            return Err(format!(
+                "a decimal has a precision, scale or size of {largest}, expected at most {DECIMAL_MAX}"
+            ));
         }
         self.nodes.list.push(node);
         Ok(self.nodes.list.len() - 1)

@@ -229,7 +229,8 @@ mod tests {
                 format!(r#"{{"type":"record","name":"T{level}","fields":[{}]}}"#, fields.join(","))
             };
             let types = std::iter::once(first).chain((1..16).map(next)).enumerate();
-            let fields: Vec<String> = types.map(|(at, one)| format!(r#"{{"name":"t{at}","type":["null",{one}]}}"#)).collect();
+            let fields: Vec<String> =
+                types.map(|(at, one)| format!(r#"{{"name":"t{at}","type":["null",{one}]}}"#)).collect();
             record(&fields.join(","))
         };
         assert!(Compatibility::check(Level::Backward, &nested("long"), &[nested("int")]).is_compatible());
