@@ -2,6 +2,7 @@
 
 pub(crate) mod date;
 pub(crate) mod decode;
+pub(crate) mod metered;
 mod recursion;
 pub(crate) mod scan;
 mod shapes;
@@ -50,9 +51,9 @@ impl Parsed {
     }
 
     /// Returns a validator for values. It never accesses the network: unknown references are an error.
-    pub(crate) fn validator(&self) -> Result<Validator, Error> {
+    pub(crate) fn validator(&self) -> Result<Validator<metered::Metered>, Error> {
         let references = self.references.iter().map(|(name, tree)| (name.clone(), tree.to_value())).collect();
-        jsonschema::options()
+        jsonschema::options_for::<metered::Metered>()
             .with_base_uri(BASE)
             .with_retriever(References(references))
             .build(&self.root.to_value())

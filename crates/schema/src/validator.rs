@@ -1,15 +1,21 @@
 //! Validates values against all rules of their schema, such as ranges and patterns. Topics and functions can enable
 //! this for incoming records.
 
+use crate::json::metered::{Counted, Metered, within};
 use crate::schema::{Body, Schema};
 use crate::{Error, json, wire};
 use serde_json::Value;
+
+/// Number of accesses to a JSON value that are allowed for its check, and in addition for each of its bytes.
+const CHECK_STEPS: (usize, usize) = (1_000_000, 200);
+/// The same for finding the reason why it is invalid. Each of these steps can allocate an error.
+const REASON_STEPS: (usize, usize) = (100_000, 2);
 
 /// Validator for values of a schema.
 pub struct Validator(Check);
 
 enum Check {
-    Json { validator: Box<jsonschema::Validator>, depth_max: usize },
+    Json { validator: Box<jsonschema::Validator<Metered>>, depth_max: usize },
     Avro(crate::avro::Parsed),
 }
 
@@ -35,6 +41,7 @@ impl Validator {
         let misfit = |reason: String| Error::Misfit { reason };
         match &self.0 {
             Check::Json { validator, depth_max } => {
+                let bytes = value.len();
                 let value = serde_json::from_slice(wire::split(value).payload)
                     .map_err(|error| misfit(format!("not JSON: {error}")))?;
                 if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
@@ -42,7 +49,7 @@ impl Validator {
                         "it nests more than {depth_max} deep, the limit for a schema with so many $refs"
                     )));
                 }
-                validator.validate(&value).map_err(|error| misfit(json::in_words(&error)))
+                check_json(validator, &value, bytes).map_err(misfit)
             }
             Check::Avro(parsed) => {
                 let framed = wire::split(value);
@@ -53,6 +60,18 @@ impl Validator {
             }
         }
     }
+}
+
+fn check_json(validator: &jsonschema::Validator<Metered>, value: &Value, bytes: usize) -> Result<(), String> {
+    let steps = |(free, per_byte): (usize, usize)| free + bytes * per_byte;
+    let is_valid = within(steps(CHECK_STEPS), || validator.is_valid(Counted(value)));
+    let too_costly = || format!("its check takes more than {} steps: simplify the schema", steps(CHECK_STEPS));
+    if is_valid.ok_or_else(too_costly)? {
+        return Ok(());
+    }
+    let reason = || validator.validate(Counted(value)).err().map(|error| json::in_words(&error));
+    let reason = within(steps(REASON_STEPS), reason).flatten();
+    Err(reason.unwrap_or_else(|| "it is not valid, and the search for the reason has reached its limit".to_owned()))
 }
 
 fn depth(value: &Value) -> usize {
@@ -101,6 +120,23 @@ mod tests {
         let long = validator(SchemaType::Json, &schema(500, "a"));
         assert!(long.check(b"[[]]").is_ok());
         assert!(long.check(nested.as_bytes()).expect_err("deep").to_string().contains("so many $refs"));
+    }
+
+    #[test]
+    fn work_that_doubles_with_each_level_is_bounded() {
+        let list = r##"{"type":"array","items":{"$ref":"#"}}"##;
+        let tree = validator(SchemaType::Json, &format!(r#"{{"anyOf":[{list},{list}]}}"#));
+        let nested = |leaf: &str| format!("{}{leaf}{}", "[".repeat(60), "]".repeat(60));
+        assert!(tree.check(nested("").as_bytes()).is_ok());
+        assert!(tree.check(nested("1").as_bytes()).expect_err("no array").to_string().contains("it is not valid"));
+        let link = |at: usize| {
+            let next = format!(r##"{{"$ref":"#/$defs/d{}"}}"##, at + 1);
+            format!(r#""d{at}":{{"allOf":[{next},{next}]}},"#)
+        };
+        let links: String = (0..40).map(link).collect();
+        let schema = format!(r##"{{"$ref":"#/$defs/d0","$defs":{{{links}"d40":{{"minimum":0}}}}}}"##);
+        let error = validator(SchemaType::Json, &schema).check(b"1").expect_err("too costly");
+        assert!(error.to_string().contains("simplify the schema"), "{error}");
     }
 
     #[test]
