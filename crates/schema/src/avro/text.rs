@@ -1,11 +1,11 @@
 //! Converts Avro values to JSON text, for columns of unions and recursive types.
 
 use super::datum::Datum;
-use super::nodes::{Logical, Node, Nodes};
+use super::nodes::Nodes;
 use super::plan::push_bytes;
+use super::write_json;
 use crate::column::Column;
 use crate::misfit::Fit;
-use serde_json::Value;
 
 /// Reads a value and adds it as JSON text. Null stays null.
 pub(super) fn push(nodes: &Nodes, node: usize, datum: &mut Datum<'_>, column: &mut Column, depth: usize) -> Fit {
@@ -14,63 +14,15 @@ pub(super) fn push(nodes: &Nodes, node: usize, datum: &mut Datum<'_>, column: &m
         column.pushed();
         return Ok(());
     }
-    match value(nodes, node, datum, depth)? {
-        Value::Null => column.push_null(),
-        value => {
-            push_bytes(value.to_string().as_bytes(), column);
-            column.pushed();
-        }
+    let mut json = String::new();
+    write_json::write(nodes, node, datum, depth, &mut json)?;
+    if json == "null" {
+        column.push_null();
+    } else {
+        push_bytes(json.as_bytes(), column);
+        column.pushed();
     }
     Ok(())
-}
-
-fn value(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: usize) -> Fit<Value> {
-    datum.visit(depth)?;
-    Ok(match nodes.get(index) {
-        Node::Null => Value::Null,
-        Node::Boolean => datum.boolean()?.into(),
-        Node::Int(_) => datum.int()?.into(),
-        Node::Long(_) => datum.long()?.into(),
-        Node::Float => datum.float()?.into(),
-        Node::Double => datum.double()?.into(),
-        Node::String => datum.string()?.into(),
-        Node::Fixed(size, Logical::Uuid) => uuid(datum.take(*size)?).into(),
-        Node::Bytes(_) => characters(datum.bytes()?).into(),
-        Node::Fixed(size, _) => characters(datum.take(*size)?).into(),
-        Node::Enum(one) => one.symbols[datum.index(one.symbols.len(), "symbol")?].as_str().into(),
-        Node::Array(item) => {
-            let mut items = Vec::new();
-            datum.blocks(|datum| {
-                items.push(value(nodes, *item, datum, depth + 1)?);
-                Ok(())
-            })?;
-            items.into()
-        }
-        Node::Map(inner) => {
-            let mut members = serde_json::Map::new();
-            datum.blocks(|datum| {
-                let key = datum.string()?.to_owned();
-                members.insert(key, value(nodes, *inner, datum, depth + 1)?);
-                Ok(())
-            })?;
-            members.into()
-        }
-        Node::Union(branches) => {
-            let branch = branches[datum.index(branches.len(), "branch")?];
-            let inner = value(nodes, branch, datum, depth + 1)?;
-            if inner.is_null() || !nodes.is_ambiguous(branches) {
-                return Ok(inner);
-            }
-            Value::Object(serde_json::Map::from_iter([(nodes.get(branch).branch_name().to_owned(), inner)]))
-        }
-        Node::Record(record) => {
-            let mut members = serde_json::Map::new();
-            for field in &record.fields {
-                members.insert(field.name.clone(), value(nodes, field.node, datum, depth + 1)?);
-            }
-            members.into()
-        }
-    })
 }
 
 /// Converts bytes to characters with those code points, as in Avro's JSON encoding.
@@ -90,4 +42,27 @@ pub(super) fn uuid(bytes: &[u8]) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Decoder, MemorySchemas, SchemaType, TableSchema};
+    use arrow::array::AsArray;
+    use millstream_record::Columns;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_json_column_keeps_infinity_decimals_and_branch_names() {
+        let schemas = Arc::new(MemorySchemas::new());
+        let union = r#"["double","string",{"type":"fixed","name":"F","size":20,"logicalType":"decimal","precision":9,"scale":2}]"#;
+        let schema = format!(r#"{{"type":"record","name":"R","fields":[{{"name":"u","type":{union}}}]}}"#);
+        let registered = schemas.register("t-value", SchemaType::Avro, &schema, &[]).unwrap();
+        let table = TableSchema::of(&registered, schemas.as_ref()).unwrap();
+        let mut records = Columns::default();
+        records.push(0, None, Some(&[&[0][..], &f64::INFINITY.to_le_bytes()].concat()), []);
+        records.push(0, None, Some(&[&[4][..], &[0xff; 20]].concat()), []);
+        let decoded = Decoder::new(Arc::new(table), &[0], schemas).decode(&records.values).unwrap();
+        let texts: Vec<&str> = decoded.batch.column(0).as_string::<i32>().iter().flatten().collect();
+        assert_eq!(texts, [r#"{"double":"Infinity"}"#, r#"{"fixed":"-0.01"}"#]);
+    }
 }
