@@ -32,12 +32,16 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &str) {
 
 fn push_number(out: &mut Vec<u8>, text: &str) -> Result<(), &'static str> {
     // "1e310" is a valid JSON number, but no reader can represent it.
-    let number = text.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or("a number of 64 bits")?;
+    text.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or("a number of 64 bits")?;
     if is_json_number(text) {
         out.extend_from_slice(text.as_bytes());
     } else {
         // "+1", "01", ".5" and "1." are numbers to people, but not valid in JSON.
-        out.extend_from_slice(number.to_string().as_bytes());
+        let (mantissa, exponent) = text.split_at(text.find(['e', 'E']).unwrap_or(text.len()));
+        let minus = if text.starts_with('-') { "-" } else { "" };
+        let digits = mantissa.trim_start_matches(['+', '-', '0']).trim_end_matches('.');
+        let zero = if digits.is_empty() || digits.starts_with('.') { "0" } else { "" };
+        out.extend_from_slice([minus, zero, digits, exponent].concat().as_bytes());
     }
     Ok(())
 }
@@ -100,6 +104,7 @@ mod tests {
         assert_eq!(json("007", Some(ColumnType::Integer)), Ok("7".into()));
         assert_eq!(json("1.5", Some(ColumnType::Integer)), Err("a whole number of 64 bits"));
         assert_eq!(json(".5", Some(ColumnType::Number)), Ok("0.5".into()));
+        assert_eq!(json("+0012345678901234567891.", Some(ColumnType::Number)), Ok("12345678901234567891".into()));
         assert_eq!(json("1e5", Some(ColumnType::Number)), Ok("1e5".into()));
         assert_eq!(json("1e308", Some(ColumnType::Number)), Ok("1e308".into()));
         for text in ["NaN", "inf", "1e310", "-1E310", ""] {

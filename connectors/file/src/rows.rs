@@ -67,8 +67,11 @@ impl Rows {
         let mut reader = self.reader(row);
         let mut names = csv::StringRecord::new();
         let path = self.settings.path.display();
-        if row.starts_with(b"{") {
+        if row.starts_with(b"{") || row.starts_with(b"[{") {
             return Err(invalid(format!("{path} contains JSON, expected CSV: set `format` to json-lines and resume")));
+        }
+        if Splitter::has_text_after_quote(self.settings.delimiter(), row) {
+            return Err(invalid(format!("in the header of {path}, {STRAY_QUOTE} Correct it and resume")));
         }
         let is_there = reader
             .read_record(&mut names)

@@ -59,6 +59,8 @@ async fn text_that_would_be_read_wrong_is_refused_in_words() {
         (utf16("\u{feff}id,name\n1,ada\n"), "is UTF-16 text, expected UTF-8: convert it"),
         (utf16("id,name\n1,ada\n"), "is UTF-16 text, expected UTF-8: convert it"),
         (b"\"id,name\n1,ada\n".to_vec(), "has an opening quote without a closing quote"),
+        (b"id,\"name\n1,ada\n2,\"bob\"\n".to_vec(), "text follows a closing quote"),
+        (b"[{\"id\":1},{\"id\":2}]".to_vec(), "contains JSON, expected CSV"),
         (b"id,n\xe4me\n1,ada\n".to_vec(), "is not UTF-8 text"),
         (
             b"{\"id\":1,\"name\":\"ada\"}\n{\"id\":2,\"name\":\"bob\"}\n".to_vec(),

@@ -128,7 +128,8 @@ fn bytes(out: &mut String, bytes: &[u8], logical: Logical) {
 fn decimal(bytes: &[u8], scale: usize) -> Option<String> {
     let first = *bytes.first()?;
     let sign = if first & 0x80 == 0 { 0 } else { -1 };
-    let unscaled = bytes.iter().try_fold(sign, |value: i128, byte| Some(value.checked_mul(256)? | i128::from(*byte)))?;
+    let unscaled =
+        bytes.iter().try_fold(sign, |value: i128, byte| Some(value.checked_mul(256)? | i128::from(*byte)))?;
     let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     let minus = if unscaled < 0 { "-" } else { "" };
