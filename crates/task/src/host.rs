@@ -12,10 +12,12 @@ use crate::{
     Topics, instruments,
 };
 use entry::Entry;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -138,33 +140,44 @@ impl Host {
         board.status()
     }
 
-    /// Follows the store until the host stops.
+    /// Follows the store until the host stops. Each deployment follows it on its own, so that one that is slow to stop
+    /// delays no other.
     async fn manage(&self) {
         let shutdown = self.inner.tasks.shutdown();
         let mut stored = self.inner.store.watch();
         let clock = self.inner.context.runtime.clock.clone();
+        let mut steps = FuturesUnordered::new();
+        // Deployments with a step in progress, and those that need a step after it.
+        let (mut busy, mut due) = (BTreeSet::new(), BTreeSet::new());
+        let mut has_changed = true;
         loop {
-            let wanted = stored.borrow_and_update().clone();
-            self.reconcile(&wanted).await;
-            let again = async {
-                loop {
-                    tokio::select! {
-                        biased;
-                        changed = stored.changed() => return changed.is_ok(),
-                        () = self.inner.kick.notified() => return true,
-                        () = clock.sleep(GAUGES_INTERVAL) => self.show(),
-                    }
+            if std::mem::take(&mut has_changed) {
+                let wanted: Vec<_> = stored.borrow_and_update().iter().map(|one| one.key.clone()).collect();
+                due.extend(wanted);
+                due.extend(self.inner.entries.lock().keys().cloned());
+            }
+            due.retain(|key: &DeploymentKey| {
+                let is_free = busy.insert(key.clone());
+                if is_free {
+                    steps.push(self.reconcile(key.clone()));
                 }
-            };
-            let go_on = tokio::select! {
+                !is_free
+            });
+            tokio::select! {
                 biased;
-                () = shutdown.requested() => false,
-                go_on = again => go_on,
-            };
-            if !go_on {
-                break;
+                () = shutdown.requested() => break,
+                Some(key) = steps.next() => {
+                    busy.remove(&key);
+                }
+                changed = stored.changed() => match changed {
+                    Ok(()) => has_changed = true,
+                    Err(_) => break,
+                },
+                () = self.inner.kick.notified() => has_changed = true,
+                () = clock.sleep(GAUGES_INTERVAL) => self.show(),
             }
         }
+        while steps.next().await.is_some() {}
         let entries: Vec<_> = self.inner.entries.lock().values().cloned().collect();
         futures::future::join_all(entries.iter().map(|entry| self.inner.halt(entry))).await;
     }
@@ -173,22 +186,14 @@ impl Host {
         self.status().iter().for_each(|status| instruments::show(&self.inner.context.metrics, status));
     }
 
-    /// Reconciles running deployments with the stored ones. Deployments are started and stopped concurrently, so a slow
-    /// one delays the others by at most its grace period.
-    async fn reconcile(&self, wanted: &[Deployment]) {
-        let gone: Vec<Arc<Entry>> = {
-            let mut entries = self.inner.entries.lock();
-            for deployment in wanted {
-                entries.entry(deployment.key.clone()).or_insert_with(|| Arc::new(Entry::new(deployment)));
-            }
-            entries.values().filter(|entry| wanted.iter().all(|each| each.key != entry.key)).cloned().collect()
-        };
-        let there = wanted.iter().filter_map(|deployment| self.inner.entries.lock().get(&deployment.key).cloned());
-        let there: Vec<Arc<Entry>> = there.collect();
-        futures::future::join(
-            futures::future::join_all(there.iter().map(|entry| self.inner.follow(entry))),
-            futures::future::join_all(gone.iter().map(|entry| self.inner.bury(entry))),
-        )
-        .await;
+    /// Starts, stops or removes a deployment to match the store, and returns its key.
+    async fn reconcile(&self, key: DeploymentKey) -> DeploymentKey {
+        let known = self.inner.entries.lock().get(&key).cloned();
+        match (self.inner.stored(&key), known) {
+            (Some(deployment), _) => self.inner.follow(&self.entry(&deployment)).await,
+            (None, Some(entry)) => self.inner.bury(&entry).await,
+            (None, None) => {}
+        }
+        key
     }
 }

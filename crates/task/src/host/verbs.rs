@@ -211,7 +211,7 @@ impl Host {
         self.inner.kinds.lock().get(&kind).cloned().ok_or_else(missing)
     }
 
-    fn entry(&self, deployment: &Deployment) -> Arc<Entry> {
+    pub(super) fn entry(&self, deployment: &Deployment) -> Arc<Entry> {
         let mut entries = self.inner.entries.lock();
         entries.entry(deployment.key.clone()).or_insert_with(|| Arc::new(Entry::new(deployment))).clone()
     }

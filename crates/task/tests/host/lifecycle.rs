@@ -227,3 +227,21 @@ async fn a_reader_can_wait_for_what_comes_of_a_record() {
     assert_eq!(node.values("out", 1), ["a"]);
     host.settle("other", Duration::from_secs(5)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_deployment_that_is_slow_to_stop_delays_no_other() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    node.produce("in", 0, &["slow"]).await;
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    state(&host, &key(), State::Retrying).await;
+    host.pause(&key()).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    let mut other = key();
+    other.name = "g".into();
+    host.deploy(other.clone(), spec(json!({"latest": true}))).await.unwrap();
+    state(&host, &other, State::Running).await;
+    assert_ne!(host.status_one(&key()).unwrap().state, State::Paused);
+    state(&host, &key(), State::Paused).await;
+}
