@@ -172,7 +172,7 @@ export async function process(record: any, out: any) {
 "#;
 
 /// Function body with the value that it writes, or with the start of its error message.
-const TRIED: [(&str, Result<&str, &str>); 26] = [
+const TRIED: [(&str, Result<&str, &str>); 29] = [
     ("return Promise.resolve(7).then((it) => out.json(it))", Ok("7")),
     ("Promise.resolve('later').then((it) => out.value(it))", Ok("later")),
     ("out.json(Math.abs(Date.now() - began) < 60000 && began > 1.7e12)", Ok("true")),
@@ -203,7 +203,10 @@ const TRIED: [(&str, Result<&str, &str>); 26] = [
     ("out.row({ timestamp: null })", Err("the timestamp is null; expected whole milliseconds")),
     ("out.row({ timestamp: Date.parse('never') })", Err("the timestamp is NaN")),
     ("out.json({}, 1)", Err("out.value and out.json take one argument")),
-    ("out.json(Promise.resolve(1))", Err("out.json got a Promise, which has no JSON form")),
+    ("out.json({ user: Promise.resolve(1) })", Err("a Promise has no JSON form: await it first")),
+    ("out.json([record])", Err("a record has no JSON form")),
+    ("out.json(record.value)", Err("out.json got a Uint8Array, which has no JSON form")),
+    ("out.json(structuredClone(JSON.parse('{\"__proto__\":1}')))", Ok("{\"__proto__\":1}")),
     ("out.json(new Map([[1, 2]]))", Err("out.json got a Map")),
     ("throw { code: 5 }", Err("{code: 5}")),
 ];

@@ -105,6 +105,10 @@ export class Record {
     return this.batch.values.get(this.index);
   }
 
+  toJSON() {
+    throw new TypeError("a record has no JSON form: use record.json() or record.text()");
+  }
+
   keyText() {
     return this.batch.keys.text(this.index);
   }

@@ -187,7 +187,10 @@ function cloned(value, done) {
     return copy;
   }
   const copy = keep(Array.isArray(value) ? new Array(value.length) : {});
-  Object.keys(value).forEach((key) => (copy[key] = cloned(value[key], done)));
+  // An assignment would lose a field with the name `__proto__`.
+  for (const key of Object.keys(value)) {
+    Object.defineProperty(copy, key, { value: cloned(value[key], done), writable: true, enumerable: true, configurable: true });
+  }
   return copy;
 }
 

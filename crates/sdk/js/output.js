@@ -4,10 +4,8 @@
  * This is the hot path, and every operation takes QuickJS about 100 ns. A row with only a new value is therefore stored as one
  * number and one text, and all other properties only for the rows that have them.
  */
-import { Record } from "./batch.js";
 import { shown } from "./inspect.js";
 import { stringify } from "./json.js";
-import "./promise.js";
 import { latin1, utf8 } from "./text.js";
 
 const SECTIONS = 21;
@@ -39,8 +37,8 @@ function checkedTopic(topic) {
   return topic;
 }
 
-/** Types whose content `JSON.stringify` leaves out. */
-const WITHOUT_JSON = [Promise, Map, Set, Record];
+/** Types whose content `JSON.stringify` leaves out or garbles. */
+const WITHOUT_JSON = [Map, Set, Uint8Array, ArrayBuffer];
 const ROW_FIELDS = ["topic", "key", "value", "headers", "timestamp"];
 
 /** Checks the argument of `row`. With a mistyped field, the record would get the input's content in its place. */
@@ -149,7 +147,7 @@ export class Output {
   /** Forwards the record with `value` as JSON to the first output topic. */
   json(value, surplus) {
     if (value?.constructor !== Object && WITHOUT_JSON.some((type) => value instanceof type)) {
-      throw new TypeError(`out.json got a ${value[Symbol.toStringTag] ?? "record"}, which has no JSON form; expected plain data`);
+      throw new TypeError(`out.json got a ${value[Symbol.toStringTag]}, which has no JSON form; expected plain data`);
     }
     this.value(stringify(value), surplus);
   }

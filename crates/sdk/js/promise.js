@@ -67,6 +67,10 @@ class SyncPromise {
     );
   }
 
+  toJSON() {
+    throw new TypeError("a Promise has no JSON form: await it first");
+  }
+
   get [Symbol.toStringTag]() {
     return "Promise";
   }
