@@ -4,7 +4,7 @@ use crate::post::{Origin, Post, Progress, Verdict, judge, posts, request_records
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext, whole_words,
+    About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, Sink, SinkContext, whole_words,
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
@@ -70,6 +70,7 @@ impl Sink for HttpSink {
             started,
             sent_before: Some(SentBefore::default()),
             not_before: Duration::ZERO,
+            report: None,
         }))
     }
 }
@@ -109,6 +110,7 @@ struct HttpSender {
     sent_before: Option<SentBefore>,
     /// No request is sent before this time (Retry-After).
     not_before: Duration,
+    report: Option<Report>,
 }
 
 /// Records that the previous worker may have sent without committing their offsets.
@@ -140,6 +142,10 @@ enum Answer {
 
 #[async_trait]
 impl Operator for HttpSender {
+    fn report_to(&mut self, report: Report) {
+        self.report = Some(report);
+    }
+
     fn begin_batch(&mut self, records: &Columns) -> usize {
         if let (Some(before), Some(last)) = (&mut self.sent_before, records.offsets.last()) {
             before.extend(*last);
@@ -221,8 +227,7 @@ impl HttpSender {
                 Err(OperatorError::new(ErrorKind::Unavailable, answered(&answer(response).await) + &told))
             }
             Verdict::Stop(kind) => {
-                // The query string may contain a secret.
-                let to = headers.get(LOCATION).and_then(|to| to.to_str().ok()?.split('?').next());
+                let to = headers.get(LOCATION).and_then(|to| origin_of(to.to_str().ok()?));
                 let to = to.map(|to| format!(" (redirect to {to})")).unwrap_or_default();
                 let message = answered(&answer(response).await);
                 Err(OperatorError::new(kind, format!("{message}{to}; correct the connector's settings and resume")))
@@ -248,7 +253,15 @@ impl HttpSender {
         if !self.attempt.may_be_taken && !is_sent_before {
             return Ok(Answer::AllRefused(message));
         }
-        tracing::warn!(connector = %self.origin.connector, key = %self.attempt.key, "{message}: an earlier attempt with the same key counts as delivered");
+        // The response is left out, because it may repeat a secret.
+        let notice = format!(
+            "the request with the key {} got status 409 and counts as delivered by an earlier attempt: check that the receiver has its records",
+            post.key
+        );
+        tracing::warn!(connector = %self.origin.connector, "{notice}");
+        if let Some(report) = &self.report {
+            report.notice(notice);
+        }
         Ok(Answer::Taken)
     }
 
@@ -287,6 +300,11 @@ impl SentBefore {
     }
 }
 
+/// Returns the scheme, host and port of a URL. All its other parts may be secret.
+fn origin_of(url: &str) -> Option<String> {
+    Some(reqwest::Url::parse(url).ok()?.origin().ascii_serialization())
+}
+
 /// Returns the start of a response body as one line.
 async fn answer(mut response: Response) -> String {
     let mut body = Vec::new();
@@ -322,5 +340,10 @@ mod tests {
     fn a_long_answer_is_not_cut_within_a_secret() {
         let start = format!("{} Bearer ", "x".repeat(ANSWER_BYTES_MAX - 20));
         assert_eq!(shown(format!("{start}0123456789abcdef0123456789").as_bytes()), format!("{start}..."));
+    }
+
+    #[test]
+    fn a_redirect_is_shown_without_secrets() {
+        assert_eq!(origin_of("https://me:word@example.com:8443/token?a=b").unwrap(), "https://example.com:8443");
     }
 }

@@ -30,6 +30,11 @@ impl Source for HttpSource {
         }
     }
 
+    fn claim(&self, settings: &SourceSettings) -> Option<String> {
+        let port = settings.listen.port();
+        (port != 0).then(|| format!("port {port}"))
+    }
+
     fn worker(&self, settings: &Arc<SourceSettings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
         Ok(Box::new(HttpWorker { settings: settings.clone(), context, endpoint: None, waiting: Vec::new() }))
     }

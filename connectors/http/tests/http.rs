@@ -398,6 +398,8 @@ async fn requests_that_the_receiver_has_from_an_earlier_run_are_no_failures() {
     produce(&node.topics, &["50"]).await;
     until("all is committed", || committed(&node) == Some(51)).await;
     assert_eq!(numbers(&receiver), (0..51).collect::<Vec<_>>());
+    let notices = node.host.status_one(&key()).unwrap().tasks.remove(0).notices;
+    assert!(notices[0].message.contains("got status 409 and counts as delivered"), "{notices:?}");
     assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
 }
 
@@ -540,4 +542,28 @@ async fn long_numbers_keep_their_digits_in_keys_and_envelopes() {
     let body = receiver.bodies().remove(0);
     assert!(body.contains(event), "{body}");
     assert_eq!(serde_json::from_str::<Value>(&body).unwrap()[0]["topic"], "t");
+}
+
+#[tokio::test]
+async fn a_source_can_not_have_the_port_of_another_one() {
+    let node = Node::new();
+    let address = node.listen(json!({})).await;
+    let spec = json!({"type": "http-source", "topics": ["theirs"], "settings": {"listen": address}});
+    let other = DeploymentKey { name: "other".into(), ..key() };
+    let error = node.host.deploy(other.clone(), spec.clone()).await.unwrap_err();
+    assert!(error.message.contains(&format!("already has port {}", address.port())), "{error}");
+    node.host.deploy(key(), spec.clone()).await.unwrap();
+    node.host.delete(&key()).await.unwrap();
+    node.host.deploy(other, spec).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_topic_that_is_named_twice_is_sent_once() {
+    let (node, receiver) = (Node::new(), Receiver::default());
+    let url = receiver.start(&node.runtime).await;
+    produce(&node.topics, &["1"]).await;
+    let spec = json!({"type": "http-sink", "topics": ["t", "t"], "settings": {"url": url}});
+    node.host.deploy(key(), spec).await.unwrap();
+    until("all is committed", || committed(&node) == Some(1)).await;
+    assert_eq!((node.host.status_one(&key()).unwrap().tasks.len(), receiver.bodies().len()), (1, 1));
 }

@@ -74,6 +74,7 @@ async fn create(
     Body(topic): Body<NewTopic>,
 ) -> Answer<(StatusCode, Json<TopicDetail>)> {
     caller.require(Right::Create(&topic.name))?;
+    check_not_internal(&topic.name)?;
     check_cold_storage(&caller, topic.configs.contains_key(COLD_STORAGE))?;
     let created = node.cluster.create_topic(topic).await?;
     caller.changed("create", &format!("topic:{}", created.row.name));

@@ -108,6 +108,12 @@ pub trait Source: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Names a resource of the node that no other connector can have, such as "port 8090".
+    fn claim(&self, settings: &Self::Settings) -> Option<String> {
+        let _ = settings;
+        None
+    }
+
     /// Returns the names of the tasks. Each task has its own position.
     fn tasks(&self, settings: &Self::Settings) -> Vec<String> {
         let _ = settings;

@@ -22,6 +22,6 @@ pub use spec::Spec;
 
 pub use millstream_task::secret::{Environment, SECRET_PREFIX, whole_words};
 pub use millstream_task::{
-    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, Refused, SourceBatch, SourceFailure, SourceOutput,
-    SourceWorker,
+    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, Refused, Report, SourceBatch, SourceFailure,
+    SourceOutput, SourceWorker,
 };

@@ -130,6 +130,11 @@ impl Kind for Connectors {
         Ok(())
     }
 
+    fn claim(&self, deployment: &Deployment) -> Option<String> {
+        let spec: Spec = serde_json::from_value(deployment.spec.clone()).ok()?;
+        self.kind_of(&spec).ok()?.claim(&Value::Object(spec.settings))
+    }
+
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {
         match self.work(deployment).await? {
             Work::Operator(plan) => Ok(plan),

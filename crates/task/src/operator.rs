@@ -168,6 +168,12 @@ pub trait Kind: Send + Sync + 'static {
     /// Validates a spec before it is stored, as far as possible without running it.
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error>;
 
+    /// Names a resource that only one deployment of this kind can have, such as "port 8090".
+    fn claim(&self, deployment: &Deployment) -> Option<String> {
+        let _ = deployment;
+        None
+    }
+
     /// Prepares a stored deployment, for example by compiling it and looking up topics. It is never called while a
     /// client request waits.
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, Error>;

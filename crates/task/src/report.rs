@@ -22,6 +22,11 @@ impl Report {
         self.retries.inc();
     }
 
+    /// Adds a notice to the status, unless it is there already.
+    pub fn notice(&self, message: String) {
+        self.progress.notice_once(message, self.clock.now());
+    }
+
     /// Reports that no retry is pending any more, because it succeeded or the operator gave up.
     pub fn recovered(&self) {
         self.progress.recovered();

@@ -81,7 +81,12 @@ impl Runner {
 
     async fn work(&self) -> Result<(), Halt> {
         match self.retry(|| self.kind.work(&self.deployment)).await? {
-            Work::Operator(plan) => self.run_operator(plan).await,
+            Work::Operator(mut plan) => {
+                // An input that is named twice would get two tasks for each partition.
+                let mut named = std::collections::BTreeSet::new();
+                plan.inputs.retain(|input| named.insert(input.clone()));
+                self.run_operator(plan).await
+            }
             Work::Stateful(plan) => self.run_stateful(plan).await,
             Work::Source(plan) => {
                 let crew = RunningTasks::new();

@@ -161,6 +161,13 @@ mod tests {
     }
 
     #[test]
+    fn secrets_of_a_url_are_masked_as_the_receiver_gets_them() {
+        let urls = json!(["http://me:p%40ss@example.com/?key=a%2Fb%2Fc", "http://token@example.com/"]);
+        let (_, secrets) = resolve(&urls, &environment()).unwrap();
+        assert_eq!(secrets.hide_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c"), "Basic *** Basic *** *** ***");
+    }
+
+    #[test]
     fn messages_have_no_secret() {
         let target = json!({"url": "https://me:word@example.com/${env:MILLSTREAM_SECRET_A}?token=abcd1234&v=1",
             "headers": {"Authorization": "Bearer hush", "accept": "text/plain"}});

@@ -19,8 +19,9 @@ const COORDINATOR_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_stat
 /// `Invalid` if the topic is internal.
 pub fn check_not_internal(name: &str) -> Result<(), Error> {
     if COORDINATOR_TOPICS.contains(&name) || name.starts_with("__millstream_") {
-        let message =
-            format!("topic {name:?} stores the node's internal state: only the node can write, extend or delete it");
+        let message = format!(
+            "topic {name:?} stores the node's internal state: only the node can write, create, extend or delete it"
+        );
         return Err(Error::new(ErrorKind::Invalid, message));
     }
     Ok(())

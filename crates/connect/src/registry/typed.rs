@@ -24,6 +24,9 @@ pub(super) trait Erased: Send + Sync {
     fn problems(&self, settings: &Value) -> Vec<Problem>;
     fn check(&self, settings: &Value) -> Result<(), Error>;
     fn open(&self, settings: &Value) -> Result<Worker, Error>;
+    fn claim(&self, _settings: &Value) -> Option<String> {
+        None
+    }
 }
 
 pub(super) struct SourceType<S> {
@@ -63,6 +66,10 @@ impl<S: Source> Erased for SourceType<S> {
 
     fn check(&self, settings: &Value) -> Result<(), Error> {
         self.source.check(&parse(settings)?)
+    }
+
+    fn claim(&self, settings: &Value) -> Option<String> {
+        self.source.claim(&parse(settings).ok()?)
     }
 
     fn open(&self, settings: &Value) -> Result<Worker, Error> {

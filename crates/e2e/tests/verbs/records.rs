@@ -52,6 +52,7 @@ pub fn topics(shell: &Shell<'_>) {
     assert!(!names(shell.rows(&["topic", "list"])).contains(&"passing".to_owned()));
     for refused in [
         &["topic", "delete", "__consumer_offsets"][..],
+        &["topic", "create", "__millstream_rule_retries"],
         &["topic", "alter", "__consumer_offsets", "--partitions", "99"],
     ] {
         assert!(shell.fails(refused).contains("only the node can"), "{refused:?}");

@@ -21,7 +21,7 @@ impl Host {
         let current = self.deployment(key);
         let spec = secret::restore(spec, current.as_ref().map(|current| &current.spec))?;
         let next = verbs::deploy(current.as_ref(), key.clone(), spec);
-        self.kind(key.kind)?.validate(&next).await
+        self.check(&next).await
     }
 
     /// Stores a spec as the next generation of `key`, which continues from the last committed offset. A `***`, as shown
@@ -34,7 +34,7 @@ impl Host {
         let current = self.deployment(&key);
         let spec = secret::restore(spec, current.as_ref().map(|current| &current.spec))?;
         let next = verbs::deploy(current.as_ref(), key, spec);
-        self.kind(next.key.kind)?.validate(&next).await?;
+        self.check(&next).await?;
         self.put(next).await
     }
 
@@ -44,7 +44,7 @@ impl Host {
     /// `NotFound` if that generation is not stored; `Invalid` if its spec is no longer valid.
     pub async fn rollback(&self, key: &DeploymentKey, to: Option<u32>) -> Result<Deployment, Error> {
         let next = verbs::rollback(&self.existing(key)?, to)?;
-        self.kind(key.kind)?.validate(&next).await?;
+        self.check(&next).await?;
         self.put(next).await
     }
 
@@ -175,6 +175,19 @@ impl Host {
         drop(slot);
         self.inner.kick.notify_one();
         deleted
+    }
+
+    /// Validates a generation, and refuses it if it needs a resource of another deployment. Otherwise either of them
+    /// could get that resource at the next start of the node.
+    async fn check(&self, next: &Deployment) -> Result<(), Error> {
+        let kind = self.kind(next.key.kind)?;
+        kind.validate(next).await?;
+        let Some(claim) = kind.claim(next) else { return Ok(()) };
+        let mut others =
+            self.deployments().into_iter().filter(|one| one.key.kind == next.key.kind && one.key != next.key);
+        let Some(owner) = others.find(|one| kind.claim(one).as_ref() == Some(&claim)) else { return Ok(()) };
+        let message = format!("{} {:?} already has {claim}: choose another one", owner.key.kind.word(), owner.key.name);
+        Err(Error::new(ErrorKind::Conflict, message))
     }
 
     async fn set_state(&self, key: &DeploymentKey, state: DeploymentState) -> Result<Deployment, Error> {

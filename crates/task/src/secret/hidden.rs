@@ -6,6 +6,7 @@ use crate::Error;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use millstream_types::ErrorKind;
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
 /// Fields of a spec that may contain secrets. Patterns, queries and topic names are never masked.
@@ -120,8 +121,15 @@ fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secret
             secrets.add(text, &hide_text(name, text, within));
             if let Some(url) = Url::cut(text) {
                 // The `Authorization` header contains the user info in this form.
-                url.user.into_iter().for_each(|user| secrets.add(&BASE64_STANDARD.encode(user), MASK));
-                url.secrets().into_iter().for_each(|(secret, shown)| secrets.add(secret, shown));
+                if let Some(user) = url.user {
+                    let colon = if user.contains(':') { "" } else { ":" };
+                    let credentials: Vec<u8> = percent_decode_str(user).chain(colon.bytes()).collect();
+                    secrets.add(&BASE64_STANDARD.encode(credentials), MASK);
+                }
+                for (secret, shown) in url.secrets() {
+                    secrets.add(secret, shown);
+                    secrets.add(&percent_decode_str(secret).decode_utf8_lossy(), shown);
+                }
             }
         }
         Value::Array(values) => values.iter().for_each(|value| collect_value(name, value, within, secrets)),

@@ -53,6 +53,10 @@ impl Kind for Confined {
         self.check(deployment).await
     }
 
+    fn claim(&self, deployment: &Deployment) -> Option<String> {
+        self.connectors.claim(deployment)
+    }
+
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, Error> {
         self.check(deployment).await?;
         self.connectors.plan(deployment).await
