@@ -2,7 +2,7 @@
 
 use crate::layout::{Change, Committed};
 use crate::request::{ByTopic, FetchedOffset};
-use millstream_types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use millstream_types::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -137,6 +137,21 @@ impl Offsets {
             })
             .filter(|topic| !topic.partitions.is_empty())
             .collect()
+    }
+
+    /// Hides the offsets that belong to an earlier topic with the same name. They remain if the node dies between the
+    /// deletion of a topic and its tombstones, and the group would skip records of the new topic. Partitions that the
+    /// request names stay in the response, without an offset.
+    pub(crate) fn hide_inherited(&self, found: &mut ByTopic<FetchedOffset>, current: TopicId, are_named: bool) {
+        let Some(slots) = self.0.get(&found.topic) else { return };
+        found.partitions.retain_mut(|one| {
+            let committed = slots.get(&one.partition).and_then(|slot| slot.committed.as_ref());
+            if one.is_unstable || committed.is_none_or(|some| [TopicId::ZERO, current].contains(&some.topic_id)) {
+                return true;
+            }
+            *one = fetched(one.partition, None, false);
+            are_named
+        });
     }
 
     /// Tombstones for every offset of `group`, including those that are being written.

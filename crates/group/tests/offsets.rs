@@ -326,6 +326,22 @@ fn deleted_topics_are_forgotten_by_every_group() {
 }
 
 #[test]
+fn a_topic_does_not_inherit_offsets_whose_tombstones_were_never_written() {
+    let mut harness = harness();
+    let mut commit = commit_of("t", 5);
+    commit.topics[0].partitions[0].topic_id = harness.test_cluster.make("t", 1);
+    harness.commit(commit.clone());
+    assert_eq!(harness.fetched("t"), 5);
+    commit.topics[0].partitions[0].topic_id = harness.test_cluster.make("t", 1);
+    harness.reload();
+    assert_eq!(harness.fetched("t"), -1);
+    let all = FetchRequest { group: GROUP.into(), member: None, topics: None, require_stable: false };
+    assert_eq!(harness.shard.fetch(&all), Ok(Vec::new()));
+    harness.commit(commit);
+    assert_eq!(harness.fetched("t"), 5);
+}
+
+#[test]
 fn groups_are_listed_by_state_and_type() {
     let mut harness = harness();
     harness.stable(1);

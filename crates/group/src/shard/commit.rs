@@ -62,7 +62,7 @@ impl Shard {
         let nothing = offsets::Offsets::default();
         let stored = group.map_or(&nothing, |group| &group.offsets);
         let stable = request.require_stable;
-        Ok(match &request.topics {
+        let mut found: Vec<ByTopic<FetchedOffset>> = match &request.topics {
             None => stored.fetch_all(stable),
             Some(topics) => topics
                 .iter()
@@ -75,7 +75,17 @@ impl Shard {
                         .collect(),
                 })
                 .collect(),
-        })
+        };
+        let cluster = self.cluster.latest();
+        for topic in &mut found {
+            if let Some(current) = cluster.topic(&topic.topic) {
+                stored.hide_inherited(topic, current.id, request.topics.is_some());
+            }
+        }
+        if request.topics.is_none() {
+            found.retain(|topic| !topic.partitions.is_empty());
+        }
+        Ok(found)
     }
 
     /// OffsetDelete.
