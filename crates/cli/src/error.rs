@@ -8,7 +8,7 @@ pub enum Error {
     /// The command line, or a file that it names, is malformed.
     #[error("{0}")]
     Usage(String),
-    /// The node refused the request with this message.
+    /// The node or a broker refused the request with this message.
     #[error("{0}")]
     Node(String),
     #[error(
@@ -36,6 +36,12 @@ impl Error {
     /// An error of the operation `what` (such as "read") on the file `path`.
     pub fn file(what: &str, path: &std::path::Path, error: &io::Error) -> Self {
         Self::Local(format!("can't {what} {}: {error}", path.display()))
+    }
+}
+
+impl From<millstream_client::Error> for Error {
+    fn from(error: millstream_client::Error) -> Self {
+        Self::Node(error.message)
     }
 }
 

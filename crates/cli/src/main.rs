@@ -3,12 +3,14 @@
 //! Exit codes: 0 for success, 1 for a failure, 2 for wrong usage.
 
 mod args;
+mod backend;
 mod commands;
 mod error;
 mod http;
 mod output;
 mod profiles;
 mod prompt;
+mod target;
 
 use args::{Args, Command};
 use clap::Parser;

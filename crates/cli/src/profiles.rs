@@ -91,7 +91,8 @@ pub fn url(address: &str) -> String {
     format!("{scheme}{}", address.trim_end_matches('/'))
 }
 
-fn variable(name: &str) -> Option<String> {
+/// Returns an environment variable unless it is empty.
+pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 

@@ -5,7 +5,7 @@ use crate::eventually;
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ struct Shared {
     /// Address of the node, once it is known.
     node: Mutex<Option<String>>,
     open: AtomicUsize,
+    /// Set until the response to a produce request is dropped.
+    loses_next: AtomicBool,
     /// Requests for which the node closed the connection before it responded.
     lost: Mutex<Vec<Vec<u8>>>,
 }
@@ -53,6 +55,11 @@ impl Tap {
     /// Sets the address of the node.
     pub fn lead_to(&self, node: &str) {
         *self.shared.node.lock().expect("the lock is not poisoned") = Some(node.to_owned());
+    }
+
+    /// Closes the connection instead of forwarding the next response to a produce request.
+    pub fn lose_next_acknowledgment(&self) {
+        self.shared.loses_next.store(true, Ordering::SeqCst);
     }
 
     /// Returns the produce requests that were completely sent to the node and never answered. Call it after the node
@@ -87,7 +94,7 @@ impl Shared {
             let _ = to_node.shutdown(Shutdown::Both);
         });
         std::thread::spawn(move || {
-            answers(node, &to_client, &waiting);
+            answers(node, &to_client, &waiting, &self.loses_next);
             let _ = to_client.shutdown(Shutdown::Both);
             let left = std::mem::take(&mut *waiting.lock().expect("the lock is not poisoned"));
             self.lost.lock().expect("the lock is not poisoned").extend(left.into_values());
@@ -125,9 +132,14 @@ fn requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Waiting) {
     }
 }
 
-fn answers(mut node: TcpStream, mut client: &TcpStream, waiting: &Waiting) {
+fn answers(mut node: TcpStream, mut client: &TcpStream, waiting: &Waiting, loses_next: &AtomicBool) {
     while let Some(frame) = frame(&mut node) {
-        waiting.lock().expect("the lock is not poisoned").remove(&correlation(&frame[4..]));
+        let id = correlation(&frame[4..]);
+        let is_produce = waiting.lock().expect("the lock is not poisoned").contains_key(&id);
+        if is_produce && loses_next.swap(false, Ordering::SeqCst) {
+            return;
+        }
+        waiting.lock().expect("the lock is not poisoned").remove(&id);
         if client.write_all(&frame).is_err() {
             return;
         }

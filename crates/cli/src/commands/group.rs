@@ -1,11 +1,11 @@
 //! `millstream group`: consumer groups, their offsets and lag.
 
 use crate::args::Node;
+use crate::backend::Backend;
 use crate::error::Error;
-use crate::http::{Client, rows, segment};
 use crate::output::{Format, print, say};
+use crate::target::Target;
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
@@ -13,7 +13,7 @@ use std::io::IsTerminal;
 #[derive(Args)]
 pub struct Group {
     #[command(flatten)]
-    node: Node,
+    target: Target,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -43,7 +43,7 @@ struct Reset {
     #[command(flatten)]
     topics: Topics,
     #[command(flatten)]
-    target: Target,
+    position: Position,
     /// Print the plan and change nothing.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
@@ -68,7 +68,7 @@ struct Topics {
 
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-struct Target {
+struct Position {
     /// `earliest`, `latest`, `current`, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "PLACE")]
     to: Option<String>,
@@ -79,16 +79,16 @@ struct Target {
 
 /// Runs the command.
 pub async fn run(command: Group) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let (node, backend) = (&command.target.node, command.target.connect().await?);
     match command.verb {
         Verb::List => {
-            let groups = rows(client.get("/v1/groups").await?);
+            let groups = backend.groups().await?;
             print(node.output, &["group", "state", "protocol_type", "group_type", "members", "lag"], &groups)?;
-            tell_damaged(&client).await;
+            tell_damaged(&backend).await;
             Ok(())
         }
         Verb::Describe { name } => {
-            let group = client.get(&format!("/v1/groups/{}", segment(&name))).await?;
+            let group = backend.group(&name).await?;
             if node.output == Format::Json {
                 return print(node.output, &[], &[group]);
             }
@@ -97,24 +97,24 @@ pub async fn run(command: Group) -> Result<(), Error> {
                     "{name}  {}  {}  {} members",
                     text(&group["state"]),
                     text(&group["group_type"]),
-                    group["members"]
+                    group["members"].as_u64().map_or_else(|| "unknown".to_owned(), |count| count.to_string())
                 );
             }
             let offsets = group["offsets"].as_array().map_or(&[][..], Vec::as_slice);
             print(node.output, &["topic", "partition", "offset", "high_watermark", "lag"], offsets)
         }
-        Verb::Reset(reset) => move_offsets(node, &client, &reset).await,
+        Verb::Reset(reset) => move_offsets(node, &backend, &reset).await,
         Verb::Delete { name } => {
-            let answer = client.delete(&format!("/v1/groups/{}", segment(&name))).await?;
-            say(node.output, &format!("{name}: deleted"), &answer)
+            backend.delete_group(&name).await?;
+            say(node.output, &format!("{name}: deleted"), &Value::Null)
         }
     }
 }
 
 /// Names the damaged partitions of the offsets topic, whose groups are not listed.
-async fn tell_damaged(client: &Client) {
+async fn tell_damaged(backend: &Backend) {
     // Without the offsets topic there are no groups.
-    let Ok(topic) = client.get("/v1/topics/__consumer_offsets").await else { return };
+    let Ok(topic) = backend.topic("__consumer_offsets").await else { return };
     for partition in topic["partition_details"].as_array().into_iter().flatten() {
         if let Some(problem) = partition["problem"].as_str() {
             eprintln!(
@@ -126,18 +126,16 @@ async fn tell_damaged(client: &Client) {
 }
 
 /// Prints the new offsets, and commits them after confirmation.
-async fn move_offsets(node: &Node, client: &Client, reset: &Reset) -> Result<(), Error> {
-    let to = match (&reset.target.to, reset.target.shift_by) {
+async fn move_offsets(node: &Node, backend: &Backend, reset: &Reset) -> Result<(), Error> {
+    let to = match (&reset.position.to, reset.position.shift_by) {
         (Some(to), _) => to.clone(),
         (None, by) => format!("{:+}", by.unwrap_or(0)),
     };
-    let path = format!("/v1/groups/{}/reset", segment(&reset.name));
     let ask = |dry_run: bool| {
         let body = json!({
             "topics": reset.topics.topics, "all_topics": reset.topics.all_topics, "to": to, "dry_run": dry_run, "create": reset.create,
         });
-        let path = path.as_str();
-        async move { client.call(Method::POST, path, &body).await }
+        async move { backend.reset_group(&reset.name, &body).await }
     };
     let answer = ask(!reset.yes).await?;
     let moves = answer["partitions"].as_array().map_or(&[][..], Vec::as_slice);

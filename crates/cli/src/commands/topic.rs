@@ -8,17 +8,16 @@ mod template;
 
 use crate::args::Node;
 use crate::error::Error;
-use crate::http::{Client, rows, segment};
 use crate::output::{Format, print, say};
+use crate::target::Target;
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde_json::{Map, Value, json};
 
 /// Topics: create, list, describe, alter, delete, produce, consume.
 #[derive(Args)]
 pub struct Topic {
     #[command(flatten)]
-    node: Node,
+    target: Target,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -78,33 +77,38 @@ struct Alter {
 
 /// Runs the command.
 pub async fn run(command: Topic) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let (node, backend) = (&command.target.node, command.target.connect().await?);
     match command.verb {
         Verb::Create(create) => {
             let configs = pairs(&create.configs)?;
             let body = json!({"name": create.name, "partitions": create.partitions, "configs": configs});
-            let answer = client.call(Method::POST, "/v1/topics", &body).await?;
+            let answer = backend.create_topic(&body).await?;
             say(node.output, &format!("{}: created with {} partitions", create.name, answer["partitions"]), &answer)
         }
         Verb::List { internal } => {
-            let mut topics = rows(client.get("/v1/topics").await?);
+            let mut topics = backend.topics().await?;
             topics.retain(|topic| internal || topic["internal"] != json!(true));
+            for topic in &topics {
+                if let (Some(name), Some(problem)) = (topic["name"].as_str(), topic["problem"].as_str()) {
+                    eprintln!("note: the records of {name} are not counted: {problem}");
+                }
+            }
             print(node.output, &["name", "partitions", "records", "bytes", "cleanup_policy", "cold", "id"], &topics)
         }
-        Verb::Describe { name } => describe(node, &client.get(&format!("/v1/topics/{}", segment(&name))).await?),
+        Verb::Describe { name } => describe(node, &backend.topic(&name).await?),
         Verb::Alter(alter) => {
             let mut configs = pairs(&alter.configs)?;
             configs.extend(alter.unset.iter().map(|name| (name.clone(), Value::Null)));
             let body = json!({"configs": configs, "partitions": alter.partitions});
-            let answer = client.call(Method::PATCH, &format!("/v1/topics/{}", segment(&alter.name)), &body).await?;
+            let answer = backend.alter_topic(&alter.name, &body).await?;
             say(node.output, &format!("{}: altered", alter.name), &answer)
         }
         Verb::Delete { name } => {
-            let answer = client.delete(&format!("/v1/topics/{}", segment(&name))).await?;
-            say(node.output, &format!("{name}: deleted"), &answer)
+            backend.delete_topic(&name).await?;
+            say(node.output, &format!("{name}: deleted"), &Value::Null)
         }
-        Verb::Produce(produce) => produce::run(node, &client, &produce).await,
-        Verb::Consume(consume) => consume::run(node, &client, &consume).await,
+        Verb::Produce(produce) => produce::run(node, &backend, &produce).await,
+        Verb::Consume(consume) => consume::run(node, &backend, &consume).await,
     }
 }
 

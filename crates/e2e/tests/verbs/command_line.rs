@@ -12,6 +12,8 @@ type Verb = Vec<String>;
 
 /// Options that all commands share. They only need to be used with one command.
 const EVERYWHERE: [&str; 2] = ["--http", "--output"];
+/// Heading of the options that all `topic` and `group` commands share. They too need to be used with only one.
+const BROKERS: &str = "Any Kafka cluster:";
 /// Options that only print text.
 const TELL_ONLY: [&str; 2] = ["--help", "--version"];
 
@@ -36,7 +38,11 @@ impl CommandLine {
             let (by_word, below): (Vec<Verb>, Vec<Verb>) = below.partition(|verb| verb.ends_with(&["help".to_owned()]));
             verbs.extend(by_word.into_iter().map(|verb| (verb, BTreeMap::new())));
             if below.is_empty() {
-                verbs.insert(verb.clone(), options(&help));
+                let mut known = options(&help, "Options:");
+                known.extend(
+                    options(&help, BROKERS).into_iter().map(|(name, long)| (name, format!("{BROKERS} {long}"))),
+                );
+                verbs.insert(verb.clone(), known);
             }
             helps.insert(verb, help);
             ahead.extend(below);
@@ -107,6 +113,7 @@ impl CommandLine {
                 !used.contains(*option)
                     && !EVERYWHERE.contains(&option.as_str())
                     && !TELL_ONLY.contains(&option.as_str())
+                    && !option.starts_with(BROKERS)
             });
             missing.extend(
                 wanted.collect::<BTreeSet<_>>().into_iter().map(|option| format!("{} {option}", verb.join(" "))),
@@ -119,6 +126,8 @@ impl CommandLine {
                 .filter(|option| !anywhere.contains(&(**option).to_owned()))
                 .map(|option| (*option).to_owned()),
         );
+        let shared = self.verbs.values().flat_map(BTreeMap::values).filter(|option| option.starts_with(BROKERS));
+        missing.extend(shared.filter(|option| !anywhere.contains(option)).cloned().collect::<BTreeSet<_>>());
         missing
     }
 }
@@ -142,10 +151,10 @@ fn commands(help: &str) -> Vec<String> {
     words.filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect()
 }
 
-/// Returns the options in a help text.
-fn options(help: &str) -> BTreeMap<String, String> {
+/// Returns the options below a heading of a help text.
+fn options(help: &str, heading: &str) -> BTreeMap<String, String> {
     let mut options = BTreeMap::new();
-    for line in section(help, "Options:") {
+    for line in section(help, heading) {
         let indent = line.len() - line.trim_start().len();
         let names: Vec<&str> = line.split_whitespace().map(|word| word.trim_end_matches(',')).collect();
         let names: Vec<&str> = names.into_iter().take_while(|word| word.starts_with('-')).collect();

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "a test")]
 
 mod access;
+mod brokers;
 mod command_line;
 mod deployments;
 mod machine;
@@ -53,14 +54,16 @@ fn every_verb_and_every_option_of_it_is_run() {
             machine::logs(&line, &second);
         });
         access::users(&line, &of("access"));
+        brokers::logins(&line, &of("brokers"));
         records::cold(&line, &third);
         machine::serve_takes_its_options(&line, &third, |shell| {
             records::topics(shell);
             produce_consume::reading(shell);
+            produce_consume::conditions(shell);
             produce_consume::writing(shell);
             produce_consume::schemas(shell);
             produce_consume::copies_are_exact(shell);
-            records::groups(shell);
+            records::groups(shell, shell.rows(&["cluster", "status"])[0]["address"].as_str().unwrap());
             records::schemas(shell);
             records::sql(shell);
         });
@@ -78,6 +81,7 @@ fn what_nothing_ran_or_what_failed_is_named() {
     assert!(!line.run(&["topic", "list", "--http", "127.0.0.1:1"], "", &[]).status.success());
     let missing = line.missing();
     let has = |name: &str| missing.iter().any(|one| one == name);
+    assert!(has("Any Kafka cluster: --brokers"), "{missing:?}");
     assert!(!has("version") && !has("config") && !has("--output"), "{missing:?}");
     assert!(
         has("config --name") && has("topic list") && has("function rollback") && has("sql") && has("--http"),

@@ -11,6 +11,10 @@ fn lines(shell: &Shell<'_>, args: &[&str]) -> Vec<String> {
     shell.ok(&[&["topic", "consume"], args].concat()).lines().map(str::to_owned).collect()
 }
 
+fn amounts(range: std::ops::Range<i64>) -> Vec<String> {
+    range.map(|n| format!("{{\"amount\":{}}}", n * 10)).collect()
+}
+
 pub fn reading(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "sales", "--partitions", "3", "--config", "retention.ms=-1"]);
     // Ten records, a minute apart, spread round-robin over three partitions.
@@ -22,7 +26,6 @@ pub fn reading(shell: &Shell<'_>) {
         })
         .collect();
     shell.typed(&["topic", "produce", "sales", "--json"], &records.join("\n"));
-    let amounts = |range: std::ops::Range<i64>| range.map(|n| format!("{{\"amount\":{}}}", n * 10)).collect::<Vec<_>>();
     for (args, expected) in [
         (&[][..], 0..10),
         (&["-n", "3"], 7..10),
@@ -32,8 +35,6 @@ pub fn reading(shell: &Shell<'_>) {
         (&["--since", "1h"], 0..0),
         (&["--from", "-1"], 7..10),
         (&["--partition", "1", "--from", "1", "-n", "1"], 4..5),
-        (&["--where", "(_value->>'amount')::int >= 80"], 8..10),
-        (&["--where", "(_value->>'amount')::int < 80", "-n", "2"], 6..8),
     ] {
         assert_eq!(lines(shell, &[&["sales"], args].concat()), amounts(expected), "{args:?}");
     }
@@ -44,8 +45,7 @@ pub fn reading(shell: &Shell<'_>) {
     );
     assert_eq!(shell.rows(&["topic", "consume", "sales", "-n", "1", "--decode"])[0]["value"]["amount"], 90);
     for (args, words) in [
-        (&["--where", "amount > 1"][..], "(_value->>'amount')"),
-        (&["--since", "yesterday"], "expected an age"),
+        (&["--since", "yesterday"][..], "expected an age"),
         (&["--partition", "9"], "no partition 9"),
         (&["--format", "%z"], "%z is not a token"),
     ] {
@@ -55,7 +55,7 @@ pub fn reading(shell: &Shell<'_>) {
     // `consume --follow` exits when its output pipe is closed, even if no further record arrives.
     let mut follower = Command::new(binary())
         .args(["topic", "consume", "sales", "--follow", "--from", "-1"])
-        .env("MILLSTREAM_HTTP", shell.http())
+        .envs(shell.environment())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -66,12 +66,20 @@ pub fn reading(shell: &Shell<'_>) {
     assert!(ended.success(), "{ended}");
 }
 
+/// Selects records of the topic that [`reading`] has filled.
+pub fn conditions(shell: &Shell<'_>) {
+    assert_eq!(lines(shell, &["sales", "--where", "(_value->>'amount')::int >= 80"]), amounts(8..10));
+    assert_eq!(lines(shell, &["sales", "--where", "(_value->>'amount')::int < 80", "-n", "2"]), amounts(6..8));
+    let error = shell.fails(&["topic", "consume", "sales", "--where", "amount > 1"]);
+    assert!(error.contains("(_value->>'amount')"), "{error}");
+}
+
 pub fn writing(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "typed", "--partitions", "1"]);
     // `produce` writes each line to the topic without waiting for the next line of input.
     let mut producer = Command::new(binary())
         .args(["topic", "produce", "typed"])
-        .env("MILLSTREAM_HTTP", shell.http())
+        .envs(shell.environment())
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
@@ -101,10 +109,9 @@ pub fn writing(shell: &Shell<'_>) {
     let output = shell.try_typed(&["topic", "produce", "keyed", "--key-separator", ":"], "a:1\nno key\nb:2\n");
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(
-        error.contains("line 2: ") && error.contains("no key") && error.contains("1 record not appended"),
-        "{error}"
-    );
+    // The second wording is Apache Kafka's.
+    let names_key = error.contains("no key") || error.contains("without key");
+    assert!(error.contains("line 2: ") && names_key && error.contains("1 record not appended"), "{error}");
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "keyed: 2 records appended\n");
     assert_eq!(lines(shell, &["keyed", "-n", "2"]), ["1", "2"]);
 

@@ -59,9 +59,8 @@ pub fn topics(shell: &Shell<'_>) {
     }
 }
 
-pub fn groups(shell: &Shell<'_>) {
-    let kafka = shell.rows(&["cluster", "status"])[0]["address"].as_str().unwrap().to_owned();
-    let member = Family::FranzGo.group(&kafka, "orders", "workers");
+pub fn groups(shell: &Shell<'_>, kafka: &str) {
+    let member = Family::FranzGo.group(kafka, "orders", "workers");
     eventually("the member has read four records", PATIENCE, || (member.records().len() >= 4).then_some(()));
     let listed = shell.rows(&["group", "list"]);
     assert!(listed.iter().any(|one| one["group"] == "workers" && one["members"] == 1), "{listed:?}");

@@ -69,17 +69,28 @@ impl Drop for Running<'_> {
 pub struct Shell<'a> {
     line: &'a CommandLine,
     folder: PathBuf,
-    http: String,
+    /// Environment variable that takes the address.
+    variable: &'static str,
+    address: String,
 }
 
 impl<'a> Shell<'a> {
     pub fn new(line: &'a CommandLine, folder: &Path, http: &str) -> Self {
-        Self { line, folder: folder.to_owned(), http: http.to_owned() }
+        Self { line, folder: folder.to_owned(), variable: "MILLSTREAM_HTTP", address: http.to_owned() }
+    }
+
+    /// Creates a shell whose commands use Kafka's protocol.
+    pub fn of_brokers(line: &'a CommandLine, folder: &Path, brokers: &str) -> Self {
+        Self { variable: "MILLSTREAM_BROKERS", ..Self::new(line, folder, brokers) }
+    }
+
+    pub fn environment(&self) -> [(&str, &str); 1] {
+        [(self.variable, self.address.as_str())]
     }
 
     /// Returns the HTTP address of the node.
     pub fn http(&self) -> &str {
-        &self.http
+        &self.address
     }
 
     /// Returns the absolute path of a file in the folder.
@@ -95,7 +106,7 @@ impl<'a> Shell<'a> {
 
     /// Runs a command that must succeed, with standard input, and returns its standard output.
     pub fn typed(&self, args: &[&str], input: &str) -> String {
-        let output = self.line.run(args, input, &[("MILLSTREAM_HTTP", &self.http)]);
+        let output = self.line.run(args, input, &self.environment());
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "millstream {} failed: {error}", args.join(" "));
         String::from_utf8(output.stdout).unwrap()
@@ -103,7 +114,7 @@ impl<'a> Shell<'a> {
 
     /// Runs a command with standard input and returns its output, whether it succeeds or fails.
     pub fn try_typed(&self, args: &[&str], input: &str) -> Output {
-        self.line.run(args, input, &[("MILLSTREAM_HTTP", &self.http)])
+        self.line.run(args, input, &self.environment())
     }
 
     /// Runs a command that must succeed, without input, and returns its standard output.
@@ -113,7 +124,7 @@ impl<'a> Shell<'a> {
 
     /// Starts a command that runs until it is stopped, and waits for a line that starts with `ready`.
     pub fn start(&self, args: &[&str], ready: &str) -> Running<'a> {
-        Running::start(self.line, args, &[("MILLSTREAM_HTTP", &self.http)], &self.folder.join("command.log"), ready)
+        Running::start(self.line, args, &self.environment(), &self.folder.join("command.log"), ready)
     }
 
     /// Runs a command and returns the rows that it prints.
@@ -124,7 +135,7 @@ impl<'a> Shell<'a> {
 
     /// Runs a command that must fail, and returns its standard error.
     pub fn fails(&self, args: &[&str]) -> String {
-        let output = self.line.run(args, "", &[("MILLSTREAM_HTTP", &self.http)]);
+        let output = self.line.run(args, "", &self.environment());
         assert!(!output.status.success(), "millstream {} should have failed", args.join(" "));
         String::from_utf8(output.stderr).unwrap()
     }

@@ -3,14 +3,14 @@
 use super::record::{Content, Record};
 use super::template::{TOKENS, Template};
 use crate::args::Node;
+use crate::backend::Backend;
 use crate::error::Error;
-use crate::http::{Client, segment};
 use crate::output::Format;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use futures::StreamExt;
-use reqwest::Method;
+use millstream_admin::Decode;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Deserialize;
 use std::io::{IsTerminal, Write};
@@ -89,11 +89,9 @@ enum Message {
 }
 
 /// Prints the records.
-pub async fn run(node: &Node, client: &Client, consume: &Consume) -> Result<(), Error> {
+pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<(), Error> {
     let mut writer = Writer::new(node.output, consume)?;
-    let path = format!("/v1/topics/{}/records", segment(&consume.name));
-    let request = client.request(Method::GET, &path).query(&consume.query(node.output));
-    let mut body = client.send(request).await?.bytes_stream();
+    let mut body = backend.read(&consume.name, &consume.query(node.output)).await?;
     let mut partial: Vec<u8> = Vec::new();
     loop {
         let piece = tokio::select! {
@@ -101,8 +99,7 @@ pub async fn run(node: &Node, client: &Client, consume: &Consume) -> Result<(), 
             () = reader_gone(), if consume.follow => return Err(Error::PipeClosed),
         };
         let Some(piece) = piece else { break };
-        let piece = piece.map_err(|error| Error::Node(format!("the records were cut off: {error}")))?;
-        partial.extend_from_slice(&piece);
+        partial.extend_from_slice(&piece?);
         let Some(end) = partial.iter().rposition(|byte| *byte == b'\n') else { continue };
         let lines: Vec<u8> = partial.drain(..=end).collect();
         writer.write(&lines)?;
@@ -111,25 +108,26 @@ pub async fn run(node: &Node, client: &Client, consume: &Consume) -> Result<(), 
 }
 
 impl Consume {
-    fn query(&self, output: Format) -> Vec<(&'static str, String)> {
+    fn query(&self, output: Format) -> millstream_admin::Consume {
         let is_last = self.from.is_none() && self.since.is_none() && !self.follow;
         let decode = match output {
-            _ if self.raw => None,
-            Format::Json => self.decode.then_some("json"),
-            Format::Table | Format::Csv => Some("text"),
+            _ if self.raw => Decode::None,
+            Format::Json if self.decode => Decode::Json,
+            Format::Json => Decode::None,
+            Format::Table | Format::Csv => Decode::Text,
         };
-        let limit = self.limit.map(|limit| (if is_last { "last" } else { "limit" }, limit.to_string()));
-        let texts = [
-            ("from", &self.from),
-            ("since", &self.since),
-            ("until", &self.until),
-            ("partition", &self.partition),
-            ("key", &self.key),
-            ("where", &self.condition),
-        ];
-        let texts = texts.into_iter().filter_map(|(name, text)| Some((name, text.clone()?)));
-        let follow = self.follow.then(|| ("follow", "true".to_owned()));
-        texts.chain(limit).chain(follow).chain(decode.map(|decode| ("decode", decode.to_owned()))).collect()
+        millstream_admin::Consume {
+            from: self.from.clone(),
+            since: self.since.clone(),
+            until: self.until.clone(),
+            partition: self.partition.clone(),
+            key: self.key.clone(),
+            condition: self.condition.clone(),
+            limit: self.limit.filter(|_| !is_last),
+            last: self.limit.filter(|_| is_last),
+            follow: self.follow,
+            decode,
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 use super::record::NewRecord;
 use super::sender::{Sender, counted};
 use crate::args::Node;
+use crate::backend::Backend;
 use crate::error::Error;
-use crate::http::{Client, segment};
 use crate::output::say;
 use clap::Args;
 use millstream_admin::{exact, parse_time};
@@ -78,13 +78,11 @@ pub struct Produce {
 }
 
 /// Appends the records.
-pub async fn run(node: &Node, client: &Client, produce: &Produce) -> Result<(), Error> {
-    let path = format!("/v1/topics/{}", segment(&produce.name));
-    // Reports a missing topic before the user types the first line.
-    client.get(&path).await?;
+pub async fn run(node: &Node, backend: &Backend, produce: &Produce) -> Result<(), Error> {
+    let appender = backend.appender(&produce.name).await?;
     let schema = if produce.json { "json" } else { "text" };
     let schema = (!produce.raw).then_some(schema);
-    let mut sender = Sender::new(client, path + "/records", schema, &produce.files);
+    let mut sender = Sender::new(appender, schema, &produce.files);
     let defaults = Defaults::of(produce)?;
     if produce.files.is_empty() {
         lines(produce, &defaults, &mut sender).await?;

@@ -1,9 +1,8 @@
-//! Sends records to the node in batches and reports those that fail.
+//! Sends records in batches and reports those that fail.
 
 use super::record::NewRecord;
+use crate::backend::Appender;
 use crate::error::Error;
-use crate::http::Client;
-use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -13,8 +12,7 @@ const REQUEST_RECORDS: usize = 1_000;
 const REQUEST_BYTES: usize = 1 << 20;
 
 pub struct Sender<'a> {
-    client: &'a Client,
-    path: String,
+    appender: Appender<'a>,
     schema: Option<&'static str>,
     /// The files that records come from; empty if they are lines of standard input.
     files: &'a [PathBuf],
@@ -54,11 +52,10 @@ struct Failed {
 }
 
 impl<'a> Sender<'a> {
-    pub fn new(client: &'a Client, path: String, schema: Option<&'static str>, files: &'a [PathBuf]) -> Self {
+    pub fn new(appender: Appender<'a>, schema: Option<&'static str>, files: &'a [PathBuf]) -> Self {
         let (pending, places) = (Vec::new(), Vec::new());
         Self {
-            client,
-            path,
+            appender,
             schema,
             files,
             pending,
@@ -93,13 +90,12 @@ impl<'a> Sender<'a> {
         self.bytes = 0;
         let (Some(first), Some(last)) = (places.first(), places.last()) else { return Ok(()) };
         let body = Request { records: &records, schema: self.schema, partial: true };
-        let answer = match self.client.send(self.client.request(Method::POST, &self.path).json(&body)).await {
-            Ok(response) => response.json::<Answer>().await.map_err(|error| Error::Node(error.to_string())),
+        let answer: Result<Answer, Error> = match self.appender.append(&body).await {
             Err(Error::Node(message)) => {
                 places.iter().for_each(|place| self.fail(*place, &message));
                 return Ok(());
             }
-            Err(error) => Err(error),
+            outcome => outcome,
         };
         let answer = answer.map_err(|error| {
             let from = self.place(*first);
