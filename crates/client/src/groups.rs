@@ -43,8 +43,8 @@ impl Client {
     /// # Errors
     /// A broker does not answer.
     pub async fn groups(&self) -> Result<Vec<Value>, Error> {
-        let names = self.retry(|| self.group_names()).await?;
-        let calls: Vec<_> = names.iter().map(|name| self.group_without_lag(name)).collect();
+        let listed = self.retry(|| self.listed_groups()).await?;
+        let calls: Vec<_> = listed.iter().map(|(name, one)| self.group_without_lag(name, Some(one))).collect();
         let outcomes: Vec<_> = futures::stream::iter(calls).buffered(CONCURRENCY).collect().await;
         let mut groups = Vec::new();
         for outcome in outcomes {
@@ -64,7 +64,7 @@ impl Client {
     /// # Errors
     /// The group does not exist, the user may not see it, or its coordinator does not answer.
     pub async fn group(&self, name: &str) -> Result<Value, Error> {
-        let mut groups = [self.group_without_lag(name).await?];
+        let mut groups = [self.group_without_lag(name, None).await?];
         self.add_lag(&mut groups).await;
         Ok(without_unknown(&groups[0], json!(groups[0])))
     }
@@ -74,7 +74,7 @@ impl Client {
     /// # Errors
     /// The request is invalid, the group has members, or the cluster refuses or does not answer.
     pub async fn reset_group(&self, name: &str, reset: &Reset) -> Result<Value, Error> {
-        let described = self.group_without_lag(name).await;
+        let described = self.group_without_lag(name, None).await;
         let read = described.iter().flat_map(|group| &group.offsets).map(|one| one.topic.clone()).collect();
         let read = Log::open(self, read).await?;
         let selected = reset.selected(described, |topic| read.topic(topic).is_some())?;
@@ -98,7 +98,7 @@ impl Client {
         match self.retry(delete).await {
             Err(error) if error.kind == ErrorKind::NotFound => Err(codes::no_group(name)),
             Err(error) if error.kind == ErrorKind::Conflict => {
-                refuse_members(&self.group_without_lag(name).await?, "it can't be deleted").and(Err(error))
+                refuse_members(&self.group_without_lag(name, None).await?, "it can't be deleted").and(Err(error))
             }
             outcome => outcome,
         }
@@ -141,13 +141,13 @@ impl Client {
         Ok(())
     }
 
-    async fn group_names(&self) -> Result<BTreeSet<String>, Error> {
-        let mut names = BTreeSet::new();
+    async fn listed_groups(&self) -> Result<BTreeMap<String, ListedGroup>, Error> {
+        let mut groups = BTreeMap::new();
         for broker in self.metadata(Some(&[])).await?.brokers {
             let listed = self.groups_of(broker.node_id.0).await?;
-            names.extend(listed.iter().map(|one| one.group_id.as_str().to_owned()));
+            groups.extend(listed.into_iter().map(|one| (one.group_id.as_str().to_owned(), one)));
         }
-        Ok(names)
+        Ok(groups)
     }
 
     async fn groups_of(&self, broker: i32) -> Result<Vec<ListedGroup>, Error> {
@@ -156,9 +156,9 @@ impl Client {
         Ok(response.groups)
     }
 
-    async fn group_without_lag(&self, name: &str) -> Result<GroupDetail, Error> {
+    async fn group_without_lag(&self, name: &str, listed: Option<&ListedGroup>) -> Result<GroupDetail, Error> {
         let Described { state, protocol_type, group_type, members, mut owners } =
-            self.retry(|| self.describe(name)).await?;
+            self.retry(|| self.describe(name, listed)).await?;
         let committed = self.retry(|| self.committed(name)).await?;
         let offsets = committed.into_iter().map(|(place, offset)| {
             let member = owners.remove(&place);
@@ -184,12 +184,15 @@ impl Client {
     }
 
     /// Describes a group of any type. Each type has its own request, and only the list of groups names the type.
-    async fn describe(&self, name: &str) -> Result<Described, Error> {
+    async fn describe(&self, name: &str, listed: Option<&ListedGroup>) -> Result<Described, Error> {
         let (broker, action) = (self.coordinator(name).await?, format!("describe group {name:?}"));
         if let Some(group) = self.describe_classic(broker, name, &action).await? {
             return Ok(group);
         }
-        let listed = self.groups_of(broker).await?.into_iter().find(|one| one.group_id.as_str() == name);
+        let listed = match listed {
+            Some(listed) => Some(listed.clone()),
+            None => self.groups_of(broker).await?.into_iter().find(|one| one.group_id.as_str() == name),
+        };
         let listed = listed.ok_or_else(|| codes::no_group(name))?;
         let mut group = Described {
             state: listed.group_state.as_str().to_owned(),

@@ -20,6 +20,8 @@ use uuid::Uuid;
 
 /// Interval at which waiting readers ask for the ends of the partitions.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The only options in the views of topics.
+const RETENTION_OPTIONS: &[&str] = &["retention.ms", "cleanup.policy", "message.timestamp.type"];
 
 pub struct Log {
     client: Client,
@@ -40,7 +42,8 @@ impl Log {
     /// # Errors
     /// The cluster does not answer, or the user may not see a topic.
     pub async fn open(client: &Client, names: BTreeSet<String>) -> Result<Self, Error> {
-        let mut topics = BTreeMap::new();
+        let (mut topics, names) = (BTreeMap::new(), Vec::from_iter(names));
+        let mut options = client.retry(|| client.options(&names, Some(RETENTION_OPTIONS))).await?;
         for (number, name) in (1..).zip(names) {
             let partitions = match client.retry(|| client.topic_metadata(&name)).await {
                 Ok(topic) => i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
@@ -48,7 +51,8 @@ impl Log {
                 Err(error) => return Err(error),
             };
             let id = TopicId(Uuid::from_u128(number));
-            topics.insert(id, TopicView { id, name, partitions, configs: BTreeMap::new() });
+            let configs = options.remove(&name).unwrap_or_default().effective;
+            topics.insert(id, TopicView { id, name, partitions, configs });
         }
         Ok(Self {
             client: client.clone(),
@@ -175,6 +179,12 @@ impl Topics for Log {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let named = self.named(partition)?;
         self.producer.lock().await.append(&self.client, &named, records).await
+    }
+
+    fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
+        let option = |name: &str| topic.configs.get(name);
+        let expires = option("cleanup.policy")?.contains("delete") && option("message.timestamp.type")? == "CreateTime";
+        option("retention.ms")?.parse::<i64>().ok().filter(|age| expires && *age >= 0)
     }
 
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {

@@ -87,6 +87,8 @@ fn topics_and_groups_of_apache_kafka_are_served() {
     produce_consume::copies_are_exact(&shell);
     records::groups(&shell, &kafka.bootstrap);
     every_codec_is_read(&shell);
+    let old = shell.try_typed(&["topic", "produce", "gzip", "--timestamp", "8d"], "old\n");
+    assert!(String::from_utf8_lossy(&old.stderr).contains("retention can delete them"), "{old:?}");
     shell.ok(&["topic", "create", "txn"]);
     for (verb, value) in [("abort", "after the abort\n"), ("leave", "after the open one\n")] {
         let _ = run_script("transactional.py", &[verb, &kafka.bootstrap, "txn", verb], &[]);
