@@ -219,6 +219,21 @@ fn check_turning_off(before: &BTreeMap<String, String>, after: &TopicConfig) -> 
     Ok(())
 }
 
+/// Rejects a change by which retention or compaction would delete the state in an internal topic. Groups would lose
+/// their offsets, and deployments would write their outputs again.
+fn check_keeps_state(topic: &str, before: &TopicConfig, after: &TopicConfig) -> Result<(), Error> {
+    let has_state = matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+        || (topic.starts_with("__millstream_") && topic != crate::access::AUDIT_TOPIC);
+    let expires = |config: &TopicConfig| config.delete && (config.retention_ms >= 0 || config.retention_bytes >= 0);
+    if has_state && ((expires(after) && !expires(before)) || (after.compact && !before.compact)) {
+        let reason = format!(
+            "topic {topic:?} stores the node's internal state, which this change would delete: keep its cleanup.policy and retention"
+        );
+        return Err(Error::ConfigRefused { reason });
+    }
+    Ok(())
+}
+
 fn number(text: &str) -> i64 {
     text.trim().parse().unwrap_or(0)
 }
@@ -429,7 +444,12 @@ fn settle(
     validate_only: bool,
 ) -> Result<Decision<()>, Error> {
     match resource {
-        Resource::Topic(_) => check_turning_off(before, &check_topic(image, after)?)?,
+        Resource::Topic(topic) => {
+            let config = check_topic(image, after)?;
+            check_turning_off(before, &config)?;
+            let topic = find(image, topic)?;
+            check_keeps_state(&topic.name, &topic.config, &config)?;
+        }
         Resource::Group(_) => check_group(image, after)?,
         Resource::Broker(_) => check_broker(image, after)?,
     }

@@ -34,7 +34,8 @@ const COPIES_MAX: usize = 1_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repaired {
     pub damage: Damage,
-    /// Set if the records are valid and were kept. Only their base offset or leader epoch was wrong.
+    /// Set if the records are valid and were kept. Only their base offset or leader epoch was wrong, or one byte of a
+    /// transaction marker.
     pub keeps_records: bool,
     /// Path of the copy of the damaged bytes. `None` for records whose file was deleted.
     pub copy: Option<PathBuf>,
@@ -227,7 +228,7 @@ impl<'a> ClosedPartition<'a> {
             let bytes = read((&old, path), damage.bytes.clone()).await?;
             let copy = self.keep(damage.offsets.start, bytes.clone()).await?;
             let epoch = self.epochs.at(damage.offsets.start).unwrap_or(LeaderEpoch::FIRST);
-            let sound = misplaced(bytes, &damage.offsets);
+            let sound = misplaced(bytes.clone(), &damage.offsets).or_else(|| restored_marker(&bytes, damage));
             let keeps_records = sound.is_some();
             let batch = sound.unwrap_or_else(|| Batch::vacant(&damage.offsets, epoch));
             new.append(&batch.placed(damage.offsets.start, epoch, None)).await.map_err(Error::io("write", target))?;
@@ -285,6 +286,17 @@ fn misplaced(bytes: Bytes, offsets: &Range<Offset>) -> Option<Batch> {
     let (mut batches, problem) = check_stored(bytes);
     let batch = batches.pop().filter(|_| problem.is_none() && batches.is_empty())?;
     (i64::from(batch.last_offset_delta()) + 1 == offsets.end - offsets.start).then_some(batch)
+}
+
+/// Returns the transaction marker that differs from the damaged bytes in one byte. Without its marker, a transaction
+/// would share the outcome of its producer's next one.
+fn restored_marker(bytes: &Bytes, damage: &Damage) -> Option<Batch> {
+    let positions = 0..if damage.may_be_marker() { bytes.len() } else { 0 };
+    positions.flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))).find_map(|(at, byte)| {
+        let mut changed = bytes.to_vec();
+        changed[at] = byte;
+        misplaced(changed.into(), &damage.offsets).filter(Batch::is_control)
+    })
 }
 
 type File<'a> = (&'a Arc<dyn DiskFile>, &'a Path);

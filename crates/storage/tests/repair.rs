@@ -154,3 +154,23 @@ async fn an_append_that_a_kill_interrupted_is_no_damage() {
     world.flip(BATCHES, 80, 1);
     assert!(world.damages(0).await.is_empty(), "the next start cuts it off");
 }
+
+#[tokio::test]
+async fn a_transaction_marker_with_one_wrong_byte_is_restored() {
+    let world = Harness::new().await;
+    let producer = (millstream_types::ProducerId(7), millstream_types::ProducerEpoch(1));
+    let mut marker = BatchBuilder::new(Codec::None).producer(producer.0, producer.1, -1).transactional().control();
+    marker.push(TimestampMs(1), Some(&[0; 4]), Some(&[0; 6]), []);
+    let log = world.open(2, Recovery::CLEAN).await.unwrap();
+    log.append(&[marker.build(Offset(0), LeaderEpoch(0)).unwrap(), batch()], LeaderEpoch(0)).await.unwrap();
+    log.close(None).await.unwrap();
+    let file = Path::new("data/t-2/00000000000000000000.log");
+    let before = world.disk.read(file).await.unwrap();
+    for byte in [18, 50, 69] {
+        assert!(world.disk.flip(file, byte, 0x55));
+        let partition = ClosedPartition::open(&world.runtime, Path::new("data/t-2")).await.unwrap();
+        let repaired = partition.repair(&partition.damages().await.unwrap()).await.unwrap();
+        assert!(repaired[0].keeps_records, "{byte}");
+        assert_eq!(world.disk.read(file).await.unwrap(), before, "{byte}");
+    }
+}

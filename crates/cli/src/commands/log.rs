@@ -144,6 +144,11 @@ async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(
                 }
                 None => format!("{place}: offsets {first} to {last} are missing; consumers skip them from now on"),
             };
+            if one.damage.may_be_marker() && !one.keeps_records {
+                eprintln!(
+                    "{place}: offset {first} may have ended a transaction, which can now share the outcome of its producer's next one"
+                );
+            }
             let mut answer = row(&path, &one.damage);
             answer["keeps_records"] = json!(one.keeps_records);
             answer["copy"] = json!(one.copy);

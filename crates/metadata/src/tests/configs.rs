@@ -131,6 +131,23 @@ fn disabling_remote_storage_requires_delete_on_disable() {
 }
 
 #[test]
+fn retention_cannot_be_turned_on_for_internal_state() {
+    for name in ["__consumer_offsets", "__millstream_state_stream_v"] {
+        let mut image = one_broker();
+        let mut request = create(name, 1);
+        request.configs = [("cleanup.policy".to_owned(), Some("compact".to_owned()))].into_iter().collect();
+        let made = topics::create(&image, &request);
+        commit(&mut image, made);
+        let topic = Resource::Topic(TopicRef::Name(name.into()));
+        for operation in [Set("delete".into()), Append("delete".into()), Delete] {
+            let refused = incremental_alter(&image, &topic, &[change("cleanup.policy", operation)], false);
+            assert!(matches!(refused, Err(Error::ConfigRefused { .. })), "{name}");
+        }
+        alter(&mut image, &topic, &[change("segment.bytes", Set("2000000".into()))]);
+    }
+}
+
+#[test]
 fn replacing_unsets_what_is_not_named() {
     let mut image = with_topic();
     alter(

@@ -12,6 +12,9 @@ use millstream_types::{LeaderEpoch, Offset};
 use std::ops::Range;
 use std::path::PathBuf;
 
+/// Size of a batch with a transaction marker.
+const MARKER_BYTES: u64 = 78;
+
 /// Damaged batches of a segment. They are not served; other batches of the segment are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
@@ -25,6 +28,12 @@ pub struct Damage {
 }
 
 impl Damage {
+    /// Returns whether the damaged bytes have the size of a transaction marker.
+    #[must_use]
+    pub fn may_be_marker(&self) -> bool {
+        self.bytes.end - self.bytes.start == MARKER_BYTES && self.offsets.end - self.offsets.start == 1
+    }
+
     /// Returns the error for a read of these batches.
     #[must_use]
     pub fn error(&self) -> Error {
