@@ -2,18 +2,18 @@
 //!
 //! Parsers and planners are recursive, and a stack overflow would end the process. [`token_count`] and
 //! [`crate::plan_size`] keep the recursion of every statement within the stack of a compute thread. The limits on
-//! nesting, operators and tables in this file are lower, because planning time grows faster than these numbers.
+//! nesting, operators and tables are lower, because planning time grows faster than these numbers.
 
+mod table_count;
 mod token_count;
 
+pub(crate) use table_count::check_tables;
+
 use crate::Error;
-use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TABLES_MAX, TYPE_DEPTH_MAX};
-use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{TableFactor, Visit, Visitor};
+use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TYPE_DEPTH_MAX};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
-use std::ops::ControlFlow;
 
 /// Keywords whose repetition deepens the syntax tree without brackets.
 const OPERATORS: &[Keyword] = &[
@@ -123,29 +123,6 @@ pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
         }
     }
     token_count::check(tokens)
-}
-
-/// Checks the number of tables. The lists after `FROM` and `WITH` are flat in the syntax tree, but deep in the plan.
-pub(crate) fn check_tables(statement: &Statement) -> Result<(), Error> {
-    let mut tables = TableCount(0);
-    match statement {
-        Statement::Explain(explain) => check_tables(&explain.statement),
-        Statement::Statement(sql) if sql.visit(&mut tables).is_break() => {
-            Err(Error::TooComplex { what: "a table count of at least", value: tables.0, limit: TABLES_MAX })
-        }
-        _ => Ok(()),
-    }
-}
-
-struct TableCount(usize);
-
-impl Visitor for TableCount {
-    type Break = ();
-
-    fn pre_visit_table_factor(&mut self, _table: &TableFactor) -> ControlFlow<()> {
-        self.0 += 1;
-        if self.0 > TABLES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    }
 }
 
 /// A level of nesting.

@@ -148,8 +148,8 @@ pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
         .and_then(|mut parser| parser.parse_statements());
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
-    check_tables(&statement)?;
     crate::windows::syntax::rewrite(&mut statement);
+    check_tables(&statement)?;
     crate::topic::latest::syntax::rewrite(&mut statement)?;
     Ok(statement)
 }
