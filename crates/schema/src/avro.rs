@@ -14,6 +14,7 @@ mod write_json;
 pub(crate) use nodes::{Logical, Node, Nodes, Record};
 pub(crate) use plan::Plan;
 
+use crate::schema::with_large_stack;
 use crate::shape::FieldShape;
 use crate::text::Json;
 use crate::{Error, SchemaType};
@@ -43,8 +44,8 @@ impl Parsed {
             )));
         }
         let text = for_library(&Json::parse(text).map_err(invalid)?);
-        let (schema, used) = apache_avro::Schema::parse_str_with_list(&text, used.iter().map(for_library))
-            .map_err(|error| invalid(error.to_string()))?;
+        let parsed = with_large_stack(|| apache_avro::Schema::parse_str_with_list(&text, used.iter().map(for_library)));
+        let (schema, used) = parsed.map_err(|error| invalid(error.to_string()))?;
         let nodes = Nodes::new(&schema, &used).map_err(invalid)?;
         default_check::check(&nodes).map_err(invalid)?;
         Ok(Self { nodes })

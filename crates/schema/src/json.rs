@@ -40,12 +40,8 @@ impl Parsed {
                 Ok((name.clone(), Json::parse(text).map_err(|reason| invalid(format!("in {name}: {reason}")))?))
             })
             .collect::<Result<BTreeMap<_, _>, Error>>()?;
-        let chain = recursion::chain_bound(&references.values().chain([&root]).collect::<Vec<_>>());
-        if chain > recursion::CHAIN_MAX {
-            let limit = recursion::CHAIN_MAX;
-            return Err(invalid(format!("its $refs can form a chain of {chain} subschemas, and the limit is {limit}")));
-        }
-        let parsed = Self { root, references, value_depth_max: recursion::NESTED_MAX / chain.max(1) - 1 };
+        let value_depth_max = recursion::value_depth_max(&references.values().chain([&root]).collect::<Vec<_>>());
+        let parsed = Self { root, references, value_depth_max: value_depth_max.map_err(invalid)? };
         parsed.validator()?;
         Ok(parsed)
     }

@@ -10,6 +10,8 @@ use std::fmt::Write as _;
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// Maximum nesting depth of references.
 pub const REFERENCES_DEEP_MAX: usize = 16;
+/// Stack for the libraries that compile schemas. The limits on references keep their recursion far below it.
+const STACK_BYTES: usize = 128 << 20;
 
 /// Validated schema with resolved references.
 #[derive(Debug, Clone)]
@@ -97,6 +99,11 @@ impl Schema {
             text
         })
     }
+}
+
+/// Runs a recursive library on a stack that is large enough, whatever the thread. Only touched pages use memory.
+pub(crate) fn with_large_stack<T>(compile: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(STACK_BYTES, STACK_BYTES, compile)
 }
 
 /// Collects the texts of all direct and indirect references by name.

@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use std::collections::HashSet;
 
 /// Maximum number of nested subschemas for one level of a value.
-pub(super) const CHAIN_MAX: usize = 2_000;
+pub(super) const CHAIN_MAX: usize = 1_000;
 /// Maximum number of nested subschemas for a whole value.
 pub(super) const NESTED_MAX: usize = 10_000;
 
