@@ -30,6 +30,16 @@ impl Content {
         }
     }
 
+    /// Removes the lines before the first occurrence of `part`. Rows need no such step, because they have offsets.
+    pub fn skip_to(&mut self, part: &Self) {
+        let (Self::Lines(all), Self::Lines(part)) = (self, part) else { return };
+        while !all.starts_with(part)
+            && let Some(end) = all.iter().position(|byte| *byte == b'\n')
+        {
+            *all = all.slice(end + 1..);
+        }
+    }
+
     /// Removes the records of `part` from the start. Returns false if the records differ.
     pub fn take(&mut self, part: &Self) -> bool {
         match (self, part) {

@@ -110,30 +110,33 @@ impl Destination {
         read.await.map_err(|error| explain(&format!("could not read {path} from {}", self.place), &error))
     }
 
-    /// Finds the longest object that starts at an offset.
-    pub async fn beginning_at(
+    /// Lists the objects of a partition that start at an offset or later.
+    pub async fn ranges_from(
         &self,
         folder: &str,
         partition: i32,
         first: i64,
         suffix: &str,
-    ) -> Result<Option<Range>, OperatorError> {
-        let begin = prefix(partition, first);
+    ) -> Result<Vec<Range>, OperatorError> {
+        let (begin, of_partition) = (prefix(partition, first), format!("{partition}-"));
         let folder_path = self.path(folder, "");
         let listed: Vec<_> = self
             .store
             .list_with_offset(Some(&folder_path), &self.path(folder, &begin))
             .try_take_while(|object| {
                 // S3 lists keys in order, so the search can stop early. A folder's listing is unordered and is always read completely.
-                let ours = object.location.filename().is_some_and(|name| name.starts_with(&begin));
+                let ours = object.location.filename().is_some_and(|name| name.starts_with(&of_partition));
                 let go_on = ours || matches!(self.place, Location::Folder(_));
                 async move { Ok(go_on) }
             })
             .try_collect()
             .await
             .map_err(|error| explain(&format!("could not list {folder_path} in {}", self.place), &error))?;
-        let ranges = listed.iter().filter_map(|object| Range::parse(object.location.filename()?, suffix));
-        Ok(ranges.filter(|range| (range.partition, range.first) == (partition, first)).max())
+        let names = listed.iter().filter_map(|object| {
+            object.location.filename().filter(|name| object.location == self.path(folder, name))
+        });
+        let ranges = names.filter_map(|name| Range::parse(name, suffix));
+        Ok(ranges.filter(|range| range.partition == partition).collect())
     }
 
     fn path(&self, folder: &str, name: &str) -> Path {

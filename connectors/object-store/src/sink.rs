@@ -16,6 +16,9 @@ use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Maximum number of folders whose listing is kept.
+const FOLDERS_MAX: usize = 1024;
+
 /// Sink connector that writes topics to S3 or a folder.
 pub struct ObjectStoreSink {
     lookup: Arc<dyn SchemaLookup>,
@@ -56,8 +59,8 @@ impl Sink for ObjectStoreSink {
             destination: None,
             open: None,
             next: 0,
-            recovering: true,
-            written: Written { to: 0, content: Content::Lines(Bytes::new()) },
+            existing: BTreeMap::new(),
+            written: Written { to: 0, is_from_start: true, content: Content::Lines(Bytes::new()) },
             bad: BTreeMap::new(),
         }))
     }
@@ -67,6 +70,8 @@ impl Sink for ObjectStoreSink {
 struct Written {
     /// Records before this offset are in this object or an earlier one.
     to: i64,
+    /// Not set if a reset or retention made this worker start within the object.
+    is_from_start: bool,
     /// The part that has not been compared with the topic's records yet.
     content: Content,
 }
@@ -80,8 +85,8 @@ struct ObjectWriter {
     open: Option<Open>,
     /// Records before this offset are in objects or in the open one.
     next: i64,
-    /// Set while objects of a previous worker may still be found.
-    recovering: bool,
+    /// Objects of previous workers that this one has not reached yet, by folder.
+    existing: BTreeMap<String, Vec<Range>>,
     /// The last object found from a previous worker.
     written: Written,
     /// Encoding errors by record offset. They are kept until their batch is complete.
@@ -128,10 +133,8 @@ impl ObjectWriter {
         if self.open.as_ref().is_some_and(ends) {
             self.roll().await?;
         }
-        if self.open.is_none() {
-            self.recover(&folder, input.offsets[at]).await?;
-        }
-        let end = self.run_end(input, at);
+        let limit = self.recover(&folder, input.offsets[at]).await?;
+        let end = self.run_end(input, at).min(input.offsets.partition_point(|offset| *offset < limit));
         let mut run = Columns::default();
         (at..end).for_each(|place| run.push_from(input, place));
         if input.offsets[at] < self.written.to {
@@ -173,24 +176,41 @@ impl ObjectWriter {
         end
     }
 
-    /// Looks for an uncommitted object of a previous worker that starts at this offset.
-    async fn recover(&mut self, folder: &str, first: i64) -> Result<(), OperatorError> {
-        if !self.recovering || first < self.written.to {
-            return Ok(());
+    /// Looks for an object of a previous worker that contains this offset. Returns the later offset at which the next
+    /// such object starts, which a new object must not reach.
+    async fn recover(&mut self, folder: &str, offset: i64) -> Result<i64, OperatorError> {
+        if offset < self.written.to {
+            return Ok(i64::MAX);
         }
-        let suffix = self.settings.format.suffix();
-        match self.destination().await?.beginning_at(folder, self.context.partition, first, suffix).await? {
-            Some(range) => {
-                tracing::info!(connector = %self.context.connector, first, last = range.last, "an object of an earlier run already has these records");
-                let name = range.name(suffix);
-                let object = self.destination().await?.read(folder, &name).await?;
-                let content =
-                    Content::read(self.settings.format, object).map_err(|error| self.foreign(folder, &name, &error))?;
-                self.written = Written { to: range.last + 1, content };
+        let ranges = self.existing(folder, offset).await?;
+        let Some(range) = ranges.iter().filter(|range| range.first <= offset).max_by_key(|range| range.last).copied() else {
+            return Ok(ranges.iter().map(|range| range.first).min().unwrap_or(i64::MAX));
+        };
+        tracing::info!(connector = %self.context.connector, first = offset, last = range.last, "an object of an earlier run already has these records");
+        self.roll().await?;
+        let name = range.name(self.settings.format.suffix());
+        let object = self.destination().await?.read(folder, &name).await?;
+        let content = Content::read(self.settings.format, object).map_err(|error| self.foreign(folder, &name, &error))?;
+        self.written = Written { to: range.last + 1, is_from_start: range.first == offset, content };
+        Ok(i64::MAX)
+    }
+
+    /// Returns the existing objects of a folder that end at an offset or later. Each folder is listed once.
+    async fn existing(&mut self, folder: &str, offset: i64) -> Result<&[Range], OperatorError> {
+        if !self.existing.contains_key(folder) {
+            // The listing leaves out old objects. One that contains the offset starts at most one object earlier; the
+            // factor allows for transaction markers.
+            let span = i64::try_from(self.settings.roll_records).unwrap_or(i64::MAX).saturating_mul(2);
+            let (from, suffix) = (offset.saturating_sub(span).max(0), self.settings.format.suffix());
+            let ranges = self.destination().await?.ranges_from(folder, self.context.partition, from, suffix).await?;
+            if self.existing.len() >= FOLDERS_MAX {
+                self.existing.clear();
             }
-            None => self.recovering = false,
+            self.existing.insert(folder.to_owned(), ranges);
         }
-        Ok(())
+        let ranges = self.existing.entry(folder.to_owned()).or_default();
+        ranges.retain(|range| range.last >= offset);
+        Ok(ranges.as_slice())
     }
 
     /// Skips records that are in an existing object, and reports those that could not be encoded. The previous worker
@@ -202,6 +222,9 @@ impl ObjectWriter {
             let part = Content::read(self.settings.format, object).map_err(|error| {
                 OperatorError::new(ErrorKind::Internal, format!("an object can't be read back: {error}"))
             })?;
+            if !self.written.is_from_start {
+                self.written.content.skip_to(&part);
+            }
             if !self.written.content.take(&part) {
                 return Err(self.foreign(
                     folder,

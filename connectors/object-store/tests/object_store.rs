@@ -352,3 +352,24 @@ async fn a_new_schema_ends_the_object_so_that_its_fields_are_kept() {
     assert_eq!(node.read(&name(1, 2))["s"].as_string::<i32>().value(0), "a");
     assert!(host.stop().await);
 }
+
+#[tokio::test]
+async fn a_reset_into_an_object_or_before_a_gap_writes_no_record_twice() {
+    for format in ["parquet", "json-lines"] {
+        let node = Node::new().await;
+        node.numbers(0, 30).await;
+        let host = node.start();
+        host.deploy(key(), node.spec(json!({"format": format, "roll_records": 10}), "fail")).await.unwrap();
+        until("all is committed", || node.committed() == 30).await;
+        let objects = node.objects();
+        std::fs::remove_file(node.folder.path().join(&objects[1])).unwrap();
+        host.pause(&key()).await.unwrap();
+        host.deploy(key(), node.spec(json!({"format": format, "roll_records": 100}), "fail")).await.unwrap();
+        host.reset(&key(), millstream_task::ResetTo::Offset(millstream_types::Offset(5))).await.unwrap();
+        assert_eq!(node.committed(), 5);
+        host.resume(&key()).await.unwrap();
+        until("all is committed again", || node.committed() == 30).await;
+        assert_eq!(node.objects(), objects);
+        assert!(host.stop().await);
+    }
+}
