@@ -132,9 +132,9 @@ impl Destination {
             .try_collect()
             .await
             .map_err(|error| explain(&format!("could not list {folder_path} in {}", self.place), &error))?;
-        let names = listed.iter().filter_map(|object| {
-            object.location.filename().filter(|name| object.location == self.path(folder, name))
-        });
+        let names = listed
+            .iter()
+            .filter_map(|object| object.location.filename().filter(|name| object.location == self.path(folder, name)));
         let ranges = names.filter_map(|name| Range::parse(name, suffix));
         Ok(ranges.filter(|range| range.partition == partition).collect())
     }

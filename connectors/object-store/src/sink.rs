@@ -183,14 +183,16 @@ impl ObjectWriter {
             return Ok(i64::MAX);
         }
         let ranges = self.existing(folder, offset).await?;
-        let Some(range) = ranges.iter().filter(|range| range.first <= offset).max_by_key(|range| range.last).copied() else {
+        let Some(range) = ranges.iter().filter(|range| range.first <= offset).max_by_key(|range| range.last).copied()
+        else {
             return Ok(ranges.iter().map(|range| range.first).min().unwrap_or(i64::MAX));
         };
         tracing::info!(connector = %self.context.connector, first = offset, last = range.last, "an object of an earlier run already has these records");
         self.roll().await?;
         let name = range.name(self.settings.format.suffix());
         let object = self.destination().await?.read(folder, &name).await?;
-        let content = Content::read(self.settings.format, object).map_err(|error| self.foreign(folder, &name, &error))?;
+        let content =
+            Content::read(self.settings.format, object).map_err(|error| self.foreign(folder, &name, &error))?;
         self.written = Written { to: range.last + 1, is_from_start: range.first == offset, content };
         Ok(i64::MAX)
     }

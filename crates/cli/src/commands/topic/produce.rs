@@ -169,6 +169,7 @@ struct Defaults {
     partition: Option<i32>,
     timestamp: Option<i64>,
     tombstone: bool,
+    raw: bool,
 }
 
 impl Defaults {
@@ -185,6 +186,7 @@ impl Defaults {
             partition: produce.partition,
             timestamp: time.map_err(|error| Error::Usage(error.message))?.map(|time| time.0),
             tombstone: produce.tombstone,
+            raw: produce.raw,
         })
     }
 
@@ -212,6 +214,9 @@ impl Defaults {
     /// Parses a line of JSON as a record and completes it from the options.
     fn complete(&self, line: &[u8]) -> Result<NewRecord, String> {
         let mut record = NewRecord::parse(line)?;
+        if !self.raw {
+            record.check_whole()?;
+        }
         record.key = record.key.or_else(|| self.key.as_ref().map(|key| exact(key.as_bytes())));
         record.headers.0.extend(self.headers.iter().cloned());
         record.partition = self.partition.or(record.partition);

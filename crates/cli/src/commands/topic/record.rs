@@ -79,6 +79,14 @@ impl NewRecord {
         let partition = line.partition.filter(|_| line.offset.is_none());
         Ok(Self { key: line.key, value, headers: line.headers, partition, timestamp: line.timestamp })
     }
+
+    /// Refuses a dead letter that was too large to have its value, because it would replace the record by an empty one.
+    pub fn check_whole(&self) -> Result<(), String> {
+        if self.headers.0.iter().all(|(name, _)| name != "millstream.omitted") {
+            return Ok(());
+        }
+        Err("this dead letter was stored without its value: its headers millstream.source.* say where the record is; --raw appends it as it is".to_owned())
+    }
 }
 
 #[cfg(test)]
@@ -101,5 +109,13 @@ mod tests {
             let error = NewRecord::parse(line.as_bytes()).unwrap_err();
             assert!(error.contains(words) && error.contains("consume -o json"), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn a_dead_letter_without_its_value_is_not_whole() {
+        let letter =
+            |header: &str| NewRecord::parse(format!(r#"{{"value":"","headers":{{"{header}":"x"}}}}"#).as_bytes());
+        assert!(letter("millstream.error").unwrap().check_whole().is_ok());
+        assert!(letter("millstream.omitted").unwrap().check_whole().is_err());
     }
 }
