@@ -9,6 +9,7 @@ mod shapes;
 
 pub(crate) use shapes::type_of;
 
+use crate::schema::with_large_stack;
 use crate::shape::FieldShape;
 use crate::text::Json;
 use crate::{Error, SchemaType};
@@ -49,11 +50,10 @@ impl Parsed {
     /// Returns a validator for values. It never accesses the network: unknown references are an error.
     pub(crate) fn validator(&self) -> Result<Validator<metered::Metered>, Error> {
         let references = self.references.iter().map(|(name, tree)| (name.clone(), tree.to_value())).collect();
-        jsonschema::options_for::<metered::Metered>()
-            .with_base_uri(BASE)
-            .with_retriever(References(references))
-            .build(&self.root.to_value())
-            .map_err(|error| Error::InvalidSchema { schema_type: SchemaType::Json, reason: in_words(&error) })
+        let options =
+            jsonschema::options_for::<metered::Metered>().with_base_uri(BASE).with_retriever(References(references));
+        with_large_stack(|| options.build(&self.root.to_value()).map_err(|error| in_words(&error)))
+            .map_err(|reason| Error::InvalidSchema { schema_type: SchemaType::Json, reason })
     }
 
     /// Returns the columns, and whether values are objects. For all other schemas there is a single column without a

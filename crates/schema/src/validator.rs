@@ -115,6 +115,11 @@ mod tests {
             let refused = Schema::parse(SchemaType::Json, &schema(20_000, name), &[], &MemorySchemas::new());
             assert!(refused.expect_err("long").to_string().contains("can form a chain of"));
         }
+        let link = |index| format!(r##""a{index}":{{"unevaluatedItems":{{"$ref":"#/$defs/a{}"}}}},"##, index + 1);
+        let chain: String = (0..2_000_usize).map(link).collect();
+        let text = format!(r##"{{"$ref":"#/$defs/a0","$defs":{{{chain}"a2000":true}}}}"##);
+        let refused = Schema::parse(SchemaType::Json, &text, &[], &MemorySchemas::new());
+        assert!(refused.expect_err("long").to_string().contains("can form a chain of"));
         let nested = format!("{}{}", "[".repeat(120), "]".repeat(120));
         assert!(validator(SchemaType::Json, &schema(2, "a")).check(nested.as_bytes()).is_ok());
         let long = validator(SchemaType::Json, &schema(500, "a"));
