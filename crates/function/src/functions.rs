@@ -107,7 +107,9 @@ impl Functions {
         }
         let compiled = self.compiled(&spec, function).await?;
         // The function validates its own settings before the deployment is stored.
-        let log = self.0.logs.sink(function, "(deploy)", PartitionIndex(0));
+        // If a first deploy is refused, its lines must not remain for the next user of the name.
+        let logs = if deployment.generation == 1 { self.0.logs.separate() } else { self.0.logs.clone() };
+        let log = logs.sink(function, "(deploy)", PartitionIndex(0));
         compiled.instance(config(&spec, function, log))?.prepare().await?;
         Ok(())
     }

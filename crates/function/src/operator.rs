@@ -102,6 +102,10 @@ impl Operator for FunctionOperator {
         Ok(outcome)
     }
 
+    fn written(&mut self) {
+        self.instance.release_turn();
+    }
+
     async fn tick(&mut self) -> Result<(), OperatorError> {
         self.instance.release_if_evicted();
         self.gauges.show(&self.instance);

@@ -232,6 +232,29 @@ async fn secrets_of_the_settings_reach_neither_the_log_nor_dead_letters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_first_deploy_leaves_no_log_lines() {
+    let node = Node::start();
+    let component = node.upload("hostile/hostile.wasm").await;
+    node.refusal(json!({"component": component, "inputs": ["events"], "settings": {"deed": "configure-trap"}})).await;
+    assert_eq!(node.logs.lines("f"), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_with_large_outputs_take_turns() {
+    let node = Node::with(EngineLimits { instances_max: 16, calls_max: 1, ..EngineLimits::default() });
+    node.topic("events", 2).await;
+    let spec = json!({
+        "component": node.upload("hostile/hostile.wasm").await, "inputs": ["events"], "outputs": ["out"],
+        "settings": {"deed": "amplify"},
+    });
+    node.host.deploy(key("f"), spec).await.unwrap();
+    for (partition, count) in (0..2).zip(1..) {
+        node.produce("events", partition, &["one"]).await;
+        until("the output is written", || node.host.status_one(&key("f")).unwrap().counts.records_in == count).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_function_logs_can_be_read() {
     let node = Node::start();
     node.topic("events", 1).await;

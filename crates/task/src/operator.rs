@@ -89,6 +89,9 @@ pub trait Operator: Send {
     /// Under [`Guarantee::ExactlyOnce`] this happens only if their earlier results were aborted.
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError>;
 
+    /// Called when the results of [`Self::process`] are written and have left the memory.
+    fn written(&mut self) {}
+
     /// Returns the offset up to which progress may be committed, if all records before `processed` were passed to this
     /// operator. A sink that buffers records returns the first buffered offset, so that it gets these records again
     /// after a restart. This method is not called under [`Guarantee::ExactlyOnce`], where all results of a batch are

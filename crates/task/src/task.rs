@@ -196,6 +196,7 @@ impl Task {
         let len = batch.records.len();
         let dropped = if self.outlet.job.outputs.is_empty() { 0 } else { policy::dropped(len, &outcome) };
         self.settle(batch, outcome).await?;
+        self.operator.written();
         self.outlet.job.instruments.records_in.add(len as u64);
         self.outlet.progress.note(|task| {
             task.counts.records_in += len as u64;

@@ -3,7 +3,7 @@
 use crate::cpu::{Meter, Metered};
 use crate::host::{Ended, Host};
 use crate::imports::TRANSFORM;
-use crate::limits::{HOSTCALL_BYTES, Limits};
+use crate::limits::{HOSTCALL_BYTES, LARGE_OUTPUT_BYTES, LARGE_OUTPUT_RECORDS, Limits};
 use crate::lines::{Lines, LogLevel, LogSink};
 use crate::packed::{Assembler, OUTPUTS_MAX, pack};
 use crate::pool::Shortage;
@@ -11,6 +11,7 @@ use crate::{Compiled, Error};
 use millstream_record::{Columns, Outcome};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::component::TypedFunc;
 use wasmtime::{PoolConcurrencyLimitError, Store, Trap, UpdateDeadline};
 
@@ -35,6 +36,7 @@ pub struct Instance {
     config: Arc<InstanceConfig>,
     lines: Arc<Lines>,
     live: Option<Live>,
+    turn: Option<OwnedSemaphorePermit>,
     started: u64,
     cpu: Duration,
 }
@@ -65,6 +67,7 @@ impl Compiled {
             config: Arc::new(config),
             lines,
             live: None,
+            turn: None,
             started: 0,
             cpu: Duration::ZERO,
         })
@@ -101,8 +104,9 @@ impl Instance {
     /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the instance was discarded
     /// unless `process` returned the error normally.
     pub async fn process(&mut self, records: &Columns) -> Result<Outcome, Error> {
+        self.release_turn();
         // The semaphore is never closed.
-        let _turn = self.compiled.calls.clone().acquire_owned().await;
+        let turn = self.compiled.calls.clone().acquire_owned().await.ok();
         let function = || self.config.function.clone();
         let mut packed = Vec::new();
         if !pack(records, &mut packed) {
@@ -132,10 +136,18 @@ impl Instance {
             bytes_max: output_bytes,
             records_max: output_records,
         };
-        assembler.assemble(&emitted).map_err(|reason| {
+        let outcome = assembler.assemble(&emitted).map_err(|reason| {
             self.live = None;
             Error::Answer { function: self.config.function.clone(), reason }
-        })
+        })?;
+        self.turn = turn.filter(|_| is_large(&outcome));
+        Ok(outcome)
+    }
+
+    /// Lets another instance of the function run, after the last output is written. An instance keeps its turn while
+    /// it has a large output, so that the outputs in memory do not grow with the number of partitions.
+    pub fn release_turn(&mut self) {
+        self.turn = None;
     }
 
     /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a new instance.
@@ -278,6 +290,12 @@ impl Call {
         }
         Done { live: (keep && !outgrown).then_some(Live { store, process }), cpu: meter.used(), emitted }
     }
+}
+
+fn is_large(outcome: &Outcome) -> bool {
+    let outputs = outcome.outputs.iter().map(|output| &output.records);
+    outputs.clone().map(Columns::payload_bytes).sum::<usize>() > LARGE_OUTPUT_BYTES
+        || outputs.map(Columns::len).sum::<usize>() > LARGE_OUTPUT_RECORDS
 }
 
 /// Tells the author of a function that counts or removes duplicates in its variables that they are gone.

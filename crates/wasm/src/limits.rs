@@ -77,6 +77,9 @@ pub(crate) const GUEST_STACK_BYTES: usize = 1 << 20;
 pub(crate) const CALL_STACK_BYTES: usize = 2 << 20;
 /// Maximum size of strings and lists that one host call can transfer.
 pub(crate) const HOSTCALL_BYTES: usize = 256 << 20;
+/// Size and number of records above which the output of a batch delays the function's next call until it is written.
+pub(crate) const LARGE_OUTPUT_BYTES: usize = 4 << 20;
+pub(crate) const LARGE_OUTPUT_RECORDS: usize = 50_000;
 /// Maximum number of entries in a guest's tables.
 pub(crate) const TABLE_ELEMENTS: usize = 100_000;
 /// Log lines per second and instance.

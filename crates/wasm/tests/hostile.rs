@@ -78,6 +78,13 @@ async fn a_function_processes_a_limited_number_of_batches_at_a_time() {
     instance(&other, "\"keep\"").process(&input).await.unwrap();
     drop(running);
     second.process(&input).await.unwrap();
+    // A large output keeps the turn until it is written.
+    second.process(&records(&[&"x".repeat(5 << 20)])).await.unwrap();
+    let mut third = instance(&busy, "\"keep\"");
+    assert!(std::pin::pin!(third.process(&input)).poll(&mut context).is_pending());
+    assert_eq!(third.started(), 0);
+    second.release_turn();
+    third.process(&input).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
