@@ -39,7 +39,7 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
         match &node.sql {
-            Some(sql) if kind == DeploymentKind::Stream => sql.delete_stream(&key.name).await?,
+            Some(sql) if kind == DeploymentKind::Stream => sql.delete_stream(&caller, &key.name).await?,
             _ => node.host.delete(&key).await?,
         }
         audit(&caller, "delete", &key);

@@ -415,7 +415,7 @@ pub trait Sql: Send + Sync + 'static {
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
     async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
     /// Deletes a stream, or a materialized view that no deployment reads. The route has checked the rights.
-    async fn delete_stream(&self, name: &str) -> Result<(), Error>;
+    async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), Error>;
     /// Returns the rows of a query and then their changes, as JSON lines.
     async fn follow(&self, caller: &Caller, query: &str) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error>;
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.

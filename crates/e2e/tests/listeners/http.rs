@@ -183,6 +183,9 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     root.expect(201, r#"POST /v1/topics {"name": "empty"}"#);
     let view = r#"POST /v1/sql {"query": "CREATE MATERIALIZED VIEW empty AS SELECT count(*) AS n FROM open"}"#;
     assert!(one.expect(403, view).to_lowercase().contains("permission delete"));
+    node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "secret2"]);
+    let conflict = one.expect(409, &view.replace("empty", "secret2"));
+    assert!(conflict.contains("the stream of another user"), "{conflict}");
 }
 
 fn changes_and_refusals_are_audited(root: &Curl) {

@@ -110,8 +110,8 @@ impl Sql for Statements {
         Ok((created.name, created.generation))
     }
 
-    async fn delete_stream(&self, name: &str) -> Result<(), TaskError> {
-        self.streams.delete(name).await
+    async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), TaskError> {
+        self.streams.delete(caller, name).await
     }
 
     async fn follow(&self, caller: &Caller, query: &str) -> Result<Rows, TaskError> {

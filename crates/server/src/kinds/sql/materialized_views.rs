@@ -1,7 +1,7 @@
 //! Creation and deletion of materialized views with their topics and schemas.
 
-use super::streams::{Created, Streams, key_of, schemas_failed};
-use millstream_admin::Schemas;
+use super::streams::{Created, Streams, key_of, named_for, schemas_failed};
+use millstream_admin::{Caller, Schemas};
 use millstream_schema::{SchemaLookup, key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{StreamSpec, ViewCreation, check_unread, decide_view};
@@ -9,8 +9,8 @@ use millstream_task::{Deployment, Error, Host};
 
 impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
-    pub(super) async fn create_view(&self, mut spec: StreamSpec) -> Result<Created, Error> {
-        let found = self.found(&key_of(&spec.name), &spec.output).await?;
+    pub(super) async fn create_view(&self, caller: &Caller, mut spec: StreamSpec) -> Result<Created, Error> {
+        let found = self.found(caller, &key_of(&spec.name), &spec.output).await?;
         spec.partitions = spec.partitions.or(found.stream.as_ref().and_then(|old| old.partitions));
         let creation = decide_view(&spec, &found, &self.specs(), self.schemas.as_ref())?;
         if creation == ViewCreation::Exists {
@@ -19,7 +19,7 @@ impl Streams {
         self.check(&spec, found.stream.as_ref()).await?;
         match &found.stream {
             None => self.adopt_topic(&mut spec).await?,
-            Some(old) if creation == ViewCreation::Recreate => self.drop_view(old).await?,
+            Some(old) if creation == ViewCreation::Recreate => self.drop_view(caller, old).await?,
             Some(_) => {}
         }
         let unused = found.stream.and_then(|old| old.late_topic).filter(|_| spec.late_topic.is_none());
@@ -32,31 +32,31 @@ impl Streams {
     }
 
     /// Deletes a stream or a view, but not its topics.
-    pub(super) async fn delete(&self, name: &str) -> Result<(), Error> {
+    pub(super) async fn delete(&self, caller: &Caller, name: &str) -> Result<(), Error> {
         let _alone = self.changing.lock().await;
         let spec = self.host.deployment(&key_of(name)).as_ref().and_then(StreamSpec::of);
         if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
-            self.check_no_readers(&view)?;
+            self.check_no_readers(caller, &view)?;
         }
         self.host.delete(&key_of(name)).await
     }
 
-    fn check_no_readers(&self, view: &StreamSpec) -> Result<(), Error> {
+    fn check_no_readers(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
         let topics: Vec<&String> = std::iter::once(&view.output).chain(&view.late_topic).collect();
         let reader = |deployment: &Deployment| {
             let (noun, inputs) = match StreamSpec::of(deployment) {
                 Some(spec) => (spec.noun(), spec.inputs().to_vec()),
                 None => (deployment.key.kind.word(), self.host.status_one(&deployment.key)?.inputs),
             };
-            inputs.iter().any(|input| topics.contains(&input)).then(|| format!("{noun} {:?}", deployment.key.name))
+            inputs.iter().any(|input| topics.contains(&input)).then(|| named_for(caller, noun, deployment))
         };
         check_unread(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
         Ok(())
     }
 
     /// Deletes a view with its state, results and late rows. Its dead letters remain.
-    pub(super) async fn drop_view(&self, view: &StreamSpec) -> Result<(), Error> {
-        self.check_no_readers(view)?;
+    pub(super) async fn drop_view(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
+        self.check_no_readers(caller, view)?;
         self.host.delete(&key_of(&view.name)).await?;
         for topic in std::iter::once(&view.output).chain(&view.late_topic) {
             self.delete_topic(topic).await?;

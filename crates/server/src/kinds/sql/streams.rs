@@ -2,7 +2,7 @@
 
 use super::access::Client;
 use crate::adapters::schemas::QuorumSchemas;
-use millstream_admin::{Right, Schemas, SchemasError};
+use millstream_admin::{Caller, Right, Schemas, SchemasError};
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_runtime::Clock;
@@ -10,7 +10,9 @@ use millstream_schema::SchemaLookup;
 use millstream_sql::{
     Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream, drop_stream_name, drops_view,
 };
-use millstream_task::{DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics, check_not_internal};
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics, check_not_internal,
+};
 use millstream_types::ErrorKind;
 use serde_json::json;
 use std::sync::Arc;
@@ -53,6 +55,15 @@ pub(super) fn key_of(name: &str) -> DeploymentKey {
     DeploymentKey { kind: DeploymentKind::Stream, name: name.to_owned() }
 }
 
+/// Names a deployment in a message, unless the caller may not see it.
+pub(super) fn named_for(caller: &Caller, noun: &str, deployment: &Deployment) -> String {
+    if caller.sees(deployment) {
+        format!("{noun} {:?}", deployment.key.name)
+    } else {
+        format!("{noun} of another user")
+    }
+}
+
 pub(super) fn schemas_failed(error: SchemasError) -> TaskError {
     match error {
         SchemasError::Metadata(error) => TaskError::new(error.kind(), error.to_string()),
@@ -70,10 +81,10 @@ impl Streams {
             if self.topics.topic(&spec.output).is_some() {
                 client.caller.require(Right::Delete(&spec.output))?;
             }
-            return self.create_view(spec).await;
+            return self.create_view(&client.caller, spec).await;
         }
         let checked = self.schemas.latest(&spec.subject()).map(|latest| latest.version);
-        let found = self.found(&key_of(&spec.name), &spec.output).await?;
+        let found = self.found(&client.caller, &key_of(&spec.name), &spec.output).await?;
         let Creation::Deploy { spec, .. } = decide_stream(sql, spec.clone(), &found, self.schemas.as_ref())? else {
             return Ok(self.existing(&spec));
         };
@@ -98,7 +109,7 @@ impl Streams {
                 let message = format!("{name:?} is a {}: write DROP {}", spec.noun(), spec.noun().to_uppercase());
                 return Err(TaskError::new(ErrorKind::Invalid, message));
             }
-            Some(spec) if spec.view.is_some() => self.drop_view(&spec).await?,
+            Some(spec) if spec.view.is_some() => self.drop_view(&client.caller, &spec).await?,
             Some(_) => self.host.delete(&key_of(&name)).await?,
         }
         Ok(format!("{noun} {name} dropped"))
@@ -175,7 +186,12 @@ impl Streams {
     }
 
     /// Looks up the existing stream `key` and the topic `output`.
-    pub(super) async fn found(&self, key: &DeploymentKey, output: &str) -> Result<ExistingNames, TaskError> {
+    pub(super) async fn found(
+        &self,
+        caller: &Caller,
+        key: &DeploymentKey,
+        output: &str,
+    ) -> Result<ExistingNames, TaskError> {
         let stream = self.host.deployment(key).map(|stored| StreamSpec::from_value(&stored.spec)).transpose()?;
         let Some(view) = self.topics.topic(output) else { return Ok(ExistingNames { stream, topic: None }) };
         let mut has_records = false;
@@ -184,7 +200,8 @@ impl Streams {
         }
         let others = self.host.status().into_iter().filter(|other| other.key != *key);
         let writers = others.filter(|other| other.outputs.iter().any(|topic| topic == output));
-        let writers = writers.map(|other| format!("{} {:?}", other.key.kind.word(), other.key.name)).collect();
+        let writers = writers.filter_map(|other| self.host.deployment(&other.key));
+        let writers = writers.map(|other| named_for(caller, other.key.kind.word(), &other)).collect();
         Ok(ExistingNames { stream, topic: Some(ExistingTopic { has_records, writers }) })
     }
 }
