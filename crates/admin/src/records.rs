@@ -187,6 +187,7 @@ impl Records {
             decoder: Decoder::new(name, query.decode, self.lookup.clone()),
             left: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
+            discovery: query.partition.is_none().then(|| self.runtime.clock.clone()),
             unfit: unfit.unwrap_or_default(),
             counts_unfit: unfit.is_none(),
         })

@@ -4,13 +4,18 @@ use super::content::Shown;
 use super::select::{Piece, Source};
 use super::translate::Decoder;
 use bytes::Bytes;
+use millstream_runtime::Clock;
 use millstream_task::Error;
 use millstream_types::{Offset, TopicPartition};
 use serde::Serialize;
 use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// Size of one piece of the response.
 const LINES_BYTES: usize = 256 << 10;
+/// Interval at which a waiting reader looks for new partitions.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Position of the reader in one partition.
 pub struct Cursor {
@@ -25,7 +30,7 @@ pub struct Cursor {
 
 impl Cursor {
     pub fn new(partition: TopicPartition, next: Offset, end: Offset) -> Self {
-        let piece = Piece { records: std::sync::Arc::default(), wanted: Vec::new(), next, unfit: 0 };
+        let piece = Piece { records: Arc::default(), wanted: Vec::new(), next, unfit: 0 };
         Self { partition, next, end, piece, given: 0 }
     }
 
@@ -45,6 +50,8 @@ pub struct Reader {
     pub left: u64,
     /// Set if the reader waits for new records at the end.
     pub follow: bool,
+    /// Clock for the discovery of new partitions; `None` if only some partitions are read.
+    pub discovery: Option<Arc<dyn Clock>>,
     /// Number of records that do not match the schema and were not reported yet.
     pub unfit: usize,
     /// Set if the reader counts records that do not match the schema. For a tail read, `tail::starts` has already counted them.
@@ -127,12 +134,26 @@ impl Reader {
         format!("{}\n", json!({"notice": {"message": message}})).into()
     }
 
-    /// Waits until a partition has new records.
+    /// Waits until a partition has new records, or the topic has new partitions.
     async fn wait(&mut self) -> Result<(), Error> {
         let topics = self.source.topics.clone();
         let waits = self.cursors.iter().map(|cursor| topics.readable(cursor.partition, cursor.next));
-        let (outcome, _, _) = futures::future::select_all(waits).await;
-        outcome?;
+        let mut readable = futures::future::select_all(waits);
+        let known = self.cursors.len();
+        let added = loop {
+            let Some(clock) = &self.discovery else { break readable.await.0.map(|()| Vec::new())? };
+            let is_readable = tokio::select! {
+                (outcome, _, _) = &mut readable => outcome.map(|()| true)?,
+                () = clock.sleep(DISCOVERY_INTERVAL) => false,
+            };
+            let topic = topics.topic(&self.source.name);
+            let added: Vec<TopicPartition> =
+                topic.iter().flat_map(|topic| topic.topic_partitions()).skip(known).collect();
+            if is_readable || !added.is_empty() {
+                break added;
+            }
+        };
+        self.cursors.extend(added.into_iter().map(|partition| Cursor::new(partition, Offset(0), Offset(0))));
         for cursor in &mut self.cursors {
             cursor.end = topics.bounds(cursor.partition).await?.high_watermark;
         }

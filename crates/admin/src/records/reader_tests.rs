@@ -23,7 +23,7 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
         cursors.push(Cursor::new(partition, bounds.log_start, bounds.high_watermark));
     }
     let decoder = Decoder::new("t", Decode::None, Arc::new(MemorySchemas::new()));
-    Reader { source, cursors, decoder, left: u64::MAX, follow: false, unfit: 0, counts_unfit: true }
+    Reader { source, cursors, decoder, left: u64::MAX, follow: false, discovery: None, unfit: 0, counts_unfit: true }
 }
 
 async fn lines(mut reader: Reader) -> Vec<Value> {
@@ -102,4 +102,17 @@ async fn a_read_that_brings_only_the_end_of_a_transaction_is_followed_by_what_co
     let found = lines(reader(&topics, Selection::default()).await).await;
     let offsets: Vec<i64> = found.iter().map(|line| line["offset"].as_i64().unwrap()).collect();
     assert_eq!(offsets, [0, 2, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_following_reader_gets_the_records_of_new_partitions() {
+    let topics = topic(&[&[]]).await;
+    let discovery = Some(millstream_runtime::Runtime::real().clock);
+    let reader = Reader { follow: true, discovery, left: 1, ..reader(&topics, Selection::default()).await };
+    topics.grow("t", 2);
+    let mut records = Columns::default();
+    records.push(7, None, None, []);
+    topics.append(topics.topic("t").unwrap().topic_partitions().last().unwrap(), &records).await.unwrap();
+    let read = tokio::time::timeout(Duration::from_secs(60), lines(reader)).await;
+    assert_eq!(times(&read.unwrap()), [7]);
 }

@@ -112,7 +112,7 @@ struct Flags {
     prefix: String,
 }
 
-/// A schema in the format of serializers. Unsupported fields of data contracts are ignored.
+/// A schema in the format of serializers. The metadata of data contracts is ignored.
 #[derive(Deserialize)]
 struct Posted {
     schema: String,
@@ -120,6 +120,29 @@ struct Posted {
     schema_type: Option<String>,
     #[serde(default)]
     references: Option<Vec<PostedReference>>,
+    /// Id that an import asks for. Clients send -1 or 0 for none.
+    #[serde(default)]
+    id: Option<i64>,
+    #[serde(default, rename = "ruleSet")]
+    rule_set: Value,
+}
+
+impl Posted {
+    /// Refuses what can't be stored and must not be dropped: records with an imported id would be decoded with another
+    /// schema, and fields that a rule encrypts would be written as plain text.
+    fn check_storable(&self) -> Result<(), Refusal> {
+        if let Some(id) = self.id.filter(|id| *id > 0) {
+            let message =
+                format!("the schema can't get the id {id}, because the registry assigns ids: register it without one");
+            return Err(Refusal::new(42205, message));
+        }
+        let mut lists = self.rule_set.as_object().into_iter().flat_map(|set| set.values());
+        if lists.any(|rules| rules.as_array().is_some_and(|rules| !rules.is_empty())) {
+            let message = "the registry does not store rules (ruleSet), so clients would not apply them: register the schema without rules";
+            return Err(Refusal::new(42201, message));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Deserialize)]
@@ -286,6 +309,7 @@ async fn register(
 ) -> Answer<Value> {
     let schema = posted(&node, &caller, &body)?;
     let references: Posted = serde_json::from_slice(&body).map_err(|error| Refusal::new(42201, error.to_string()))?;
+    references.check_storable()?;
     for _ in 0..TRIES {
         let image = node.schemas.image();
         if let Some((_, id)) = known(&node, &image, &name, &schema) {
@@ -376,4 +400,20 @@ fn verdict(compatibility: &Compatibility, verbose: bool) -> Registry<Value> {
         verdict["messages"] = json!(compatibility.conflicts);
     }
     Registry(verdict)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_or_rules_are_not_dropped() {
+        let is_storable = |mut posted: Value| {
+            posted["schema"] = json!("{}");
+            serde_json::from_value::<Posted>(posted).unwrap().check_storable().is_ok()
+        };
+        assert!(is_storable(json!({"id": -1, "ruleSet": {"domainRules": [], "migrationRules": null}})));
+        assert!(!is_storable(json!({"id": 100})));
+        assert!(!is_storable(json!({"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}})));
+    }
 }
