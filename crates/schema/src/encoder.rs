@@ -2,7 +2,7 @@
 
 use crate::{Error, JSON_TEXT};
 use arrow::array::{Array, AsArray, RecordBatch, StringArray, UnionArray};
-use arrow::datatypes::{DataType, FieldRef};
+use arrow::datatypes::{DataType, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
 use arrow::json::writer::{Encoder as Encode, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder};
 use millstream_record::BinaryColumn;
@@ -21,7 +21,18 @@ impl Default for Encoder {
 impl Encoder {
     #[must_use]
     pub fn new() -> Self {
-        Self(EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(Special)))
+        Self::with(Special { names_floats: false })
+    }
+
+    /// Creates an encoder for rows without a schema to match. It writes NaN and infinities as strings, like PostgreSQL,
+    /// instead of null.
+    #[must_use]
+    pub fn for_results() -> Self {
+        Self::with(Special { names_floats: true })
+    }
+
+    fn with(special: Special) -> Self {
+        Self(EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(special)))
     }
 
     /// Appends one JSON object per row.
@@ -100,7 +111,9 @@ fn nullable(encoder: &mut NullableEncoder<'_>, row: usize, out: &mut Vec<u8>) {
 
 /// Encoders for columns where Arrow's own encoders use another format.
 #[derive(Debug)]
-struct Special;
+struct Special {
+    names_floats: bool,
+}
 
 impl EncoderFactory for Special {
     fn make_default_encoder<'a>(
@@ -112,6 +125,10 @@ impl EncoderFactory for Special {
         match array.data_type() {
             DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => {
                 Ok(Some(NullableEncoder::new(Box::new(Text(array)), array.nulls().cloned())))
+            }
+            DataType::Float32 | DataType::Float64 if self.names_floats => {
+                let has_names = (0..array.len()).any(|row| !Floats(array).get(row).is_finite());
+                Ok(has_names.then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }
             DataType::Union(fields, _) => {
                 let array = array.as_union();
@@ -139,6 +156,29 @@ struct Text<'a>(&'a dyn Array);
 impl Encode for Text<'_> {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         out.extend_from_slice(self.0.as_string::<i32>().value(row).as_bytes());
+    }
+}
+
+struct Floats<'a>(&'a dyn Array);
+
+impl Floats<'_> {
+    fn get(&self, row: usize) -> f64 {
+        match self.0.as_primitive_opt::<Float32Type>() {
+            Some(narrow) => f64::from(narrow.value(row)),
+            None => self.0.as_primitive::<Float64Type>().value(row),
+        }
+    }
+}
+
+impl Encode for Floats<'_> {
+    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
+        let text = match (self.get(row), self.0.as_primitive_opt::<Float32Type>()) {
+            (value, _) if value.is_nan() => "\"NaN\"".to_owned(),
+            (value, _) if value.is_infinite() => format!("\"{}Infinity\"", if value < 0.0 { "-" } else { "" }),
+            (_, Some(narrow)) => format!("{:?}", narrow.value(row)),
+            (value, None) => format!("{value:?}"),
+        };
+        out.extend_from_slice(text.as_bytes());
     }
 }
 

@@ -222,6 +222,8 @@ fn base(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
     let options = session.options_mut();
     options.sql_parser.dialect = Dialect::PostgreSQL;
     options.sql_parser.collect_spans = false;
+    // As in PostgreSQL, a query that only filters or limits a sorted subquery keeps its order.
+    options.sql_parser.enable_subquery_sort_elimination = false;
     options.execution.time_zone = Some(UTC.to_owned());
     options.execution.enforce_batch_size_in_joins = true;
     let bounds = Arc::new(Bounds { bytes_max: memory_bytes_max });

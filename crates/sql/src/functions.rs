@@ -6,6 +6,7 @@ mod comparison;
 mod decimal_text;
 mod difference;
 mod finite;
+mod integer_operands;
 mod interval_product;
 mod json_members;
 mod json_order;
@@ -13,8 +14,9 @@ mod json_path;
 mod json_values;
 mod label;
 mod modulo;
-mod percentile_disc;
+mod percentile;
 mod postgres_semantics;
+mod regular_expressions;
 mod sum;
 mod template;
 mod time_zone;
@@ -51,12 +53,16 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(modulo::Mod::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(label::Label::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(time_zone::AtTimeZone::new())))?;
+    state.register_udf(Arc::new(ScalarUDF::new_from_impl(regular_expressions::RegexpMatch::new())))?;
+    state.register_expr_planner(Arc::new(integer_operands::IntegerOperands))?;
     state.register_expr_planner(Arc::new(interval_product::IntervalProduct::new()))?;
     for function in json_values::JsonValues::all() {
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }
     state.register_udaf(Arc::new(AggregateUDF::new_from_impl(sum::Sum::new())))?;
-    state.register_udaf(Arc::new(AggregateUDF::new_from_impl(percentile_disc::PercentileDisc::new())))?;
+    for function in percentile::Percentile::all() {
+        state.register_udaf(Arc::new(AggregateUDF::new_from_impl(function)))?;
+    }
     // These parse a type from a string without a limit of depth, so that one call could overflow the stack.
     for name in ["arrow_cast", "arrow_try_cast"] {
         state.deregister_udf(name)?;

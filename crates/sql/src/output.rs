@@ -128,7 +128,7 @@ impl Writer {
     fn new(format: Format, schema: SchemaRef) -> Self {
         match format {
             Format::Table => Self::Table { schema, held: Vec::new(), rows: 0, drawn: false },
-            Format::Json => Self::Json(Encoder::new()),
+            Format::Json => Self::Json(Encoder::for_results()),
             Format::Csv => Self::Csv { header: Some(schema) },
             Format::Arrow => Self::Arrow(None, schema),
         }
@@ -240,7 +240,7 @@ fn flatten(batch: &RecordBatch) -> Result<RecordBatch, Error> {
             columns.push(column.clone());
             continue;
         }
-        let texts = Encoder::new().texts(field, column.as_ref()).map_err(|error| unwritable(&error))?;
+        let texts = Encoder::for_results().texts(field, column.as_ref()).map_err(|error| unwritable(&error))?;
         fields.push(Arc::new(Field::new(field.name(), DataType::Utf8, true)));
         columns.push(Arc::new(texts));
     }

@@ -1,6 +1,9 @@
 //! Rewrites subqueries that DataFusion runs wrongly or not at all. Its `IN (SELECT ...)` is false where it must be null,
 //! which gives extra rows below a NOT, and it has no `EXISTS` in a SELECT list.
 
+mod correlated;
+mod derived;
+
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue};
 use datafusion::functions_aggregate::expr_fn::count;
@@ -11,7 +14,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuil
 use std::sync::Arc;
 
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up_with_subqueries(|node| match node {
+    derived::check(&plan)?;
+    let rewritten = correlated::rewrite(plan)?.transform_up_with_subqueries(|node| match node {
         LogicalPlan::Filter(_) | LogicalPlan::Join(_) => {
             let schema = merge_schema(&node.inputs());
             node.map_expressions(|expr| condition(expr, true, &schema))

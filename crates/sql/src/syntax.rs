@@ -1,5 +1,9 @@
 //! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands differently.
 
+mod calls;
+mod named_windows;
+mod row_values;
+mod sort_keys;
 mod using;
 
 use crate::Error;
@@ -7,8 +11,9 @@ use crate::rows_of_arrays::call_with;
 use crate::statement::{identifier, refused};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause, Query,
-    TableAliasColumnDef, TableFactor, Value, VisitMut, VisitorMut, visit_expressions,
+    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
+    OrderByKind, Query, Select, SetExpr, TableAliasColumnDef, TableFactor, Value, Visit, VisitMut, VisitorMut,
+    visit_expressions,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -20,8 +25,14 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         Statement::Statement(sql) => sql,
         _ => return Ok(()),
     };
+    let columns = column_names(&*sql);
+    VisitMut::visit(sql, &mut Rewriter { columns }).break_value().map_or(Ok(()), Err)
+}
+
+/// Returns the names that a part of a statement uses as columns.
+fn column_names(part: &impl Visit) -> HashSet<String> {
     let mut columns = HashSet::new();
-    let ControlFlow::Continue(()) = visit_expressions(&*sql, |expr| {
+    let ControlFlow::Continue(()) = visit_expressions(part, |expr| {
         columns.extend(match expr {
             Expr::Identifier(column) => Some(normalized(column)),
             Expr::CompoundIdentifier(path) => path.last().map(normalized),
@@ -29,7 +40,7 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         });
         ControlFlow::<Infallible>::Continue(())
     });
-    sql.visit(&mut Rewriter { columns }).break_value().map_or(Ok(()), Err)
+    columns
 }
 
 pub(crate) fn normalized(name: &Ident) -> String {
@@ -58,7 +69,19 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        if let SetExpr::Select(select) = query.body.as_ref()
+            && let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|order| &mut order.kind)
+        {
+            named_windows::resolve(keys, &select.named_window)?;
+            let hidden = sort_keys::hidden_columns(select);
+            keys.iter_mut().try_for_each(|key| sort_keys::rewrite(&mut key.expr, select, &hidden))?;
+        }
         using::rewrite(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        select.projection.iter_mut().for_each(calls::unnest_rows);
+        named_windows::rewrite(select)
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
@@ -82,12 +105,28 @@ impl VisitorMut for Rewriter {
                 *expr = call_with("timezone", [*time_zone.clone(), *timestamp.clone()]);
             }
             Expr::Cast { expr, data_type: DataType::Numeric(_) | DataType::Decimal(_), .. } => keep_digits(expr),
+            Expr::Cast { expr, data_type, .. } => convert_literal(expr, data_type),
+            Expr::Interval(interval) if interval.leading_field.is_none() => {
+                convert_literal(&mut interval.value, &DataType::Interval { fields: None, precision: None });
+            }
+            Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right }
+                if is_json_cast(left) || is_json_cast(right) =>
+            {
+                return ControlFlow::Break(refused("|| on JSON", "select the members with -> and ->>"));
+            }
+            Expr::Function(call) if has_row_argument(call) => {
+                return ControlFlow::Break(refused("table.* as an argument", "name a column, as in count(table.id)"));
+            }
             Expr::Function(call) => {
-                if let Some(replacement) = replacement(call) {
+                if let Some(replacement) = calls::replacement(call) {
                     *expr = replacement;
                 }
             }
-            _ => {}
+            _ => match row_values::rewrite(expr) {
+                Ok(Some(replacement)) => *expr = Expr::Nested(Box::new(replacement)),
+                Ok(None) => {}
+                Err(error) => return ControlFlow::Break(error),
+            },
         }
         ControlFlow::Continue(())
     }
@@ -103,32 +142,52 @@ fn keep_digits(expr: &mut Expr) {
     }
 }
 
-fn replacement(call: &Function) -> Option<Expr> {
+/// Reads a literal as PostgreSQL does: an interval without a unit has seconds, not months, and `\x` starts hexadecimal bytes.
+fn convert_literal(literal: &mut Expr, to: &DataType) {
+    let Some(text) = string_of(literal) else { return };
+    match (to, text.strip_prefix("\\x")) {
+        (DataType::Interval { fields: None, .. }, _) if text.trim().parse::<f64>().is_ok() => {
+            *literal = string(&format!("{text} seconds"));
+        }
+        (DataType::Bytea, Some(digits)) => *literal = Expr::value(Value::HexStringLiteral(digits.to_owned())),
+        _ => {}
+    }
+}
+
+fn is_json_cast(expr: &Expr) -> bool {
+    matches!(expr, Expr::Cast { data_type: DataType::JSON | DataType::JSONB, .. })
+}
+
+fn has_row_argument(call: &Function) -> bool {
+    let FunctionArguments::List(list) = &call.args else { return false };
+    list.args.iter().any(|arg| {
+        matches!(
+            arg,
+            FunctionArg::Unnamed(
+                FunctionArgExpr::QualifiedWildcard(_) | FunctionArgExpr::Expr(Expr::QualifiedWildcard(..))
+            )
+        )
+    })
+}
+
+/// Returns the arguments of a call, unless one has a name or is a wildcard.
+fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
     let FunctionArguments::List(list) = &call.args else { return None };
     let args = list.args.iter().map(|arg| match arg {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) => Some(arg),
         _ => None,
     });
-    let boxed = |expr: &Expr| Box::new(expr.clone());
-    match (call.name.to_string().to_ascii_lowercase().as_str(), args.collect::<Option<Vec<_>>>()?.as_slice()) {
-        ("date", &[time]) => Some(Expr::Cast {
-            kind: CastKind::Cast,
-            expr: boxed(time),
-            data_type: DataType::Date,
-            array: false,
-            format: None,
-        }),
-        // DataFusion's AT TIME ZONE keeps the instant and attaches the zone, in which `date_trunc` then counts.
-        ("date_trunc", &[unit, time, zone]) => {
-            let time = Expr::AtTimeZone {
-                timestamp: boxed(time),
-                time_zone: Box::new(Expr::value(Value::SingleQuotedString(millstream_schema::UTC.to_owned()))),
-            };
-            Some(call_with(
-                "date_trunc",
-                [unit.clone(), Expr::AtTimeZone { timestamp: Box::new(time), time_zone: boxed(zone) }],
-            ))
-        }
+    args.collect()
+}
+
+fn string(text: &str) -> Expr {
+    Expr::value(Value::SingleQuotedString(text.to_owned()))
+}
+
+fn string_of(expr: &Expr) -> Option<&str> {
+    let Expr::Value(literal) = expr else { return None };
+    match &literal.value {
+        Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Some(text),
         _ => None,
     }
 }

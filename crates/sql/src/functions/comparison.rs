@@ -3,7 +3,7 @@
 use super::difference::length;
 use super::json_order::{exact_number, float, is_json, needs_exact_number};
 use super::postgres_semantics::text;
-use arrow::datatypes::{DataType, TimeUnit};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, cast, lit, when};
@@ -51,6 +51,8 @@ fn aligned<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> 
         |side, _| is_json_text(side).then(|| cast(side.clone(), DataType::Float64))
     } else if has(DataType::is_floating) && has(DataType::is_decimal) {
         decimal_to_float
+    } else if has(DataType::is_decimal) {
+        |side, _| exact_decimal(text(side)?)
     } else if has(|side| matches!(side, DataType::Timestamp(..))) {
         |side, _| text(side).and_then(with_seconds).map(lit)
     } else if has(|side| matches!(side, DataType::Duration(_) | DataType::Interval(_))) {
@@ -79,6 +81,13 @@ fn is_json_text(side: &Expr) -> bool {
 /// DataFusion casts the other side to a decimal with 15 places, in which 385379.58 is 385379.580000000016298.
 fn decimal_to_float(side: &Expr, of_side: &DataType) -> Option<Expr> {
     of_side.is_decimal().then(|| cast(side.clone(), DataType::Float64))
+}
+
+/// DataFusion rounds a text to the scale of the other side, so that 10.05 is not greater than '10.049'.
+fn exact_decimal(text: &str) -> Option<Expr> {
+    let (whole, fraction) = text.split_once('.').filter(|_| !text.contains(['e', 'E']))?;
+    let precision = u8::try_from(whole.len() + fraction.len()).ok().filter(|all| *all <= DECIMAL128_MAX_PRECISION)?;
+    Some(cast(lit(text), DataType::Decimal128(precision, i8::try_from(fraction.len()).ok()?)))
 }
 
 /// DataFusion compares the months, then the days, then the time, so that 240 hours are less than one day.

@@ -5,6 +5,7 @@ use crate::Error;
 use arrow::array::{AsArray, DurationMicrosecondArray};
 use arrow::datatypes::{DataType, IntervalMonthDayNanoType, IntervalUnit, TimeUnit};
 use datafusion::common::{DFSchema, Result};
+use datafusion::functions::datetime::date_part;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, cast, lit,
@@ -37,6 +38,20 @@ pub(super) fn part_of_difference(call: &ScalarFunction, schema: &DFSchema) -> Op
         "microsecond" | "microseconds" => micros % lit(MINUTE_MICROS),
         _ => return None,
     })
+}
+
+/// Rewrites `extract(epoch FROM interval)`, in which a year has 365.25 days. In DataFusion it has twelve months of 30 days.
+pub(super) fn epoch_of_interval(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
+    let [part, interval] = call.args.as_slice() else { return None };
+    if call.func.name() != "date_part"
+        || !text(part)?.eq_ignore_ascii_case("epoch")
+        || !matches!(interval.get_type(schema).ok()?, DataType::Interval(_))
+    {
+        return None;
+    }
+    let seconds = cast(cast(length(interval.clone()), DataType::Int64), DataType::Float64) / lit(1e6);
+    let years = cast(date_part().call(vec![lit("year"), interval.clone()]), DataType::Float64);
+    Some(seconds + years * lit(5.25 * 86_400.0))
 }
 
 /// Returns the length of an interval as a duration.

@@ -2,8 +2,9 @@
 
 use super::comparison::{comparison, with_seconds};
 use super::decimal_text::decimal_text;
-use super::difference::part_of_difference;
+use super::difference::{epoch_of_interval, part_of_difference};
 use super::json_order::{exact_number, float, integer, is_json};
+use super::regular_expressions::with_pattern;
 use super::template::Template;
 use super::{json_values, modulo};
 use crate::Error;
@@ -15,7 +16,7 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::functions::datetime::{current_date, date_part};
 use datafusion::functions::math::round;
-use datafusion::logical_expr::expr::{Cast, Like, ScalarFunction, TryCast};
+use datafusion::logical_expr::expr::{Cast, Like, ScalarFunction, TryCast, WindowFunction};
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
@@ -36,6 +37,9 @@ impl FunctionRewrite for PostgresSemantics {
         let rewritten = match &expr {
             Expr::ScalarFunction(call) => read_template(call)?
                 .or_else(|| part_of_difference(call, schema))
+                .or_else(|| epoch_of_interval(call, schema))
+                .or_else(|| time_of_float(&expr, call, schema))
+                .or_else(|| with_pattern(&expr))
                 .or_else(|| fraction(call))
                 .or_else(|| modulo::operator(call))
                 .or_else(|| json_values::with_json(call, schema))
@@ -44,7 +48,16 @@ impl FunctionRewrite for PostgresSemantics {
             Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => date_and_interval(binary, schema)
                 .or_else(|| quotient(binary, schema))
                 .or_else(|| real_and_exact(binary, schema)),
-            Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => comparison(&expr, schema),
+            Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => {
+                with_pattern(&expr).or_else(|| comparison(&expr, schema))
+            }
+            Expr::WindowFunction(call) if has_inexact_default(call, schema) => {
+                let reason = format!(
+                    "the default of {} has a fraction, and its column has none; cast the column",
+                    call.fun.name()
+                );
+                return Err(Error::Invalid { reason }.into());
+            }
             Expr::Cast(Cast { expr, field }) if matches!(field.data_type(), DataType::Timestamp(..)) => text(expr)
                 .and_then(with_seconds)
                 .map(|text| Expr::Cast(Cast { expr: Box::new(lit(text)), field: field.clone() })),
@@ -83,6 +96,13 @@ fn read_template(call: &ScalarFunction) -> Result<Option<Expr>> {
         let format = Template::parse(template).chrono().map_err(|field| Error::Invalid {
             reason: format!("{name} can't read the field {field} of the template {template:?}; to_char can write it"),
         })?;
+        // DataFusion reads an incomplete time as midnight.
+        let has = |field: &str| format.contains(field);
+        if name != "to_date" && (((has("%H") || has("%I")) && !has("%M")) || (has("%I") && !has("%p"))) {
+            let reason =
+                format!("the template {template:?} has an incomplete time; {name} needs HH24:MI, or HH12:MI AM");
+            return Err(Error::Invalid { reason }.into());
+        }
         *arg = lit(format);
     }
     Ok(Some(Expr::ScalarFunction(ScalarFunction { func: call.func.clone(), args })))
@@ -101,6 +121,26 @@ fn fraction(call: &ScalarFunction) -> Option<Expr> {
     };
     let micros = date_part().call(vec![lit("microsecond"), time.clone()]);
     Some(cast(micros, DataType::Float64) / lit(divisor))
+}
+
+/// `to_timestamp(seconds)` rounds to microseconds, and fails beyond its range. DataFusion's truncates, and returns the year
+/// 2262 for every later time.
+fn time_of_float(expr: &Expr, call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
+    let [seconds] = call.args.as_slice() else { return None };
+    if call.func.name() != "to_timestamp" || seconds.get_type(schema).ok()? != DataType::Float64 {
+        return None;
+    }
+    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else { return None };
+    let micros = cast(round().call(vec![seconds.clone() * lit(1e6)]), DataType::Int64);
+    Some(cast(cast(micros, DataType::Timestamp(TimeUnit::Microsecond, zone.clone())), DataType::Timestamp(unit, zone)))
+}
+
+/// Returns whether DataFusion would cut the fraction off the default of `lag` or `lead`.
+fn has_inexact_default(call: &WindowFunction, schema: &DFSchema) -> bool {
+    let [value, _, Expr::Literal(ScalarValue::Float64(Some(default)), _)] = call.params.args.as_slice() else {
+        return false;
+    };
+    default.fract() != 0.0 && value.get_type(schema).is_ok_and(|of_value| of_value.is_integer())
 }
 
 /// `age(x)` is the age at the start of the current day.
@@ -128,8 +168,13 @@ const DIVIDEND_SCALE: i8 = 12;
 /// A quotient of decimals has sixteen decimal places. DataFusion returns four for `sum(x) / count(*)`.
 fn quotient(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
     let BinaryExpr { left, op: Operator::Divide, right } = binary else { return None };
-    let DataType::Decimal128(_, scale) = left.get_type(schema).ok()? else { return None };
-    let wanted = match right.get_type(schema).ok()? {
+    let of_right = right.get_type(schema).ok()?;
+    let scale = match left.get_type(schema).ok()? {
+        DataType::Decimal128(_, scale) => scale,
+        dividend if dividend.is_integer() && of_right.is_decimal() => 0,
+        _ => return None,
+    };
+    let wanted = match of_right {
         DataType::Decimal128(_, divisor) => DIVIDEND_SCALE.min(DIVIDEND_SCALE + 2 - divisor),
         divisor if divisor.is_integer() => DIVIDEND_SCALE,
         _ => return None,

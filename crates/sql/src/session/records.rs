@@ -155,6 +155,13 @@ impl RecordWriter {
         if column.data_type().is_binary() && self.avro_id.is_none() {
             return json(source, column);
         }
+        let (from, to) = (column.data_type(), target.data_type());
+        // A cast would take the number for a count of the type's internal unit.
+        if (from.is_numeric() && to.is_temporal()) || (from.is_temporal() && to.is_numeric()) {
+            return Err(
+                "a number is not a time; convert it with to_timestamp(seconds) or extract(epoch FROM time)".to_owned()
+            );
+        }
         let column = cast(column, target.data_type())?;
         match column.data_type() {
             // Avro's JSON form has one character per byte.

@@ -128,3 +128,88 @@ async fn using_merges_the_columns_of_both_sides() {
     let error = raw().await.fails("SELECT * FROM raw a NATURAL FULL JOIN raw b").await;
     assert!(error.to_string().contains("with ON"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn windows_and_orders_take_effect() {
+    check(&[
+        ("sum(id) OVER (w ORDER BY id) v FROM t WINDOW w AS (PARTITION BY n IS NULL) ORDER BY id", "1 2 11"),
+        ("sum(id) OVER x v FROM t WINDOW w AS (PARTITION BY n IS NULL), x AS (w ORDER BY id) ORDER BY id", "1 2 11"),
+        ("v FROM (SELECT id v FROM t ORDER BY id DESC) s WHERE v > 0 LIMIT 2", "10 2"),
+        ("-id AS id, id v FROM t ORDER BY id + 0", "1 2 10"),
+        ("id v FROM t ORDER BY (1) DESC", "10 2 1"),
+        ("(r - 1) / 2 v FROM (SELECT row_number() OVER (ORDER BY id) r FROM t) s ORDER BY r", "0 0 1"),
+        ("generate_series(1, 3) v", "1 2 3"),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_compare_field_by_field() {
+    check(&[
+        ("(id, n) <> (2, 1) v FROM t ORDER BY id", "true null true"),
+        ("(n, id) <= (3, 9) v FROM t ORDER BY id", "true null false"),
+        ("(id, n) NOT IN ((1, 1), (2, 2)) v FROM t ORDER BY id", "false null true"),
+        ("(id, n) IS NOT NULL v FROM t ORDER BY id", "true false true"),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn correlated_aggregates_have_one_row() {
+    check(&[
+        ("id v FROM t WHERE 0 IN (SELECT count(*) FROM t u WHERE u.n = t.id) ORDER BY id", "2 10"),
+        (
+            "(SELECT count(*) FROM (VALUES (timestamp '2026-01-02 10:00'), (timestamp '2026-01-02 11:00')) u(at) \
+             WHERE u.at::date = date '2026-01-01' + t.id) v FROM t ORDER BY id",
+            "2 0 0",
+        ),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scalar_functions_answer_as_in_postgresql() {
+    check(&[
+        ("extract(minute FROM timestamp '2026-01-01 10:30') / 60 v", "0.5"),
+        ("round(count(*) / sum(id), 8)::text v FROM t", "0.23076923"),
+        ("10.05::numeric(4, 2) > '10.049' v", "true"),
+        ("floor(log(1000))::int v", "3"),
+        ("round(percentile_cont(0.95) WITHIN GROUP (ORDER BY id * 100000), 6) v FROM t", "920000.0"),
+        ("extract(epoch FROM interval '1 year 1 month') v", "34149600.0"),
+        ("extract(epoch FROM '90'::interval) v", "90.0"),
+        ("to_timestamp(1700000000.123) v", "2023-11-14T22:13:20.123Z"),
+        ("date_trunc('day', timestamptz '2026-01-02 10:00Z', 'Europe/Oslo') v", "2026-01-01T23:00:00Z"),
+        (r"regexp_replace('ab', '(a)', '$1 \1x \&') v", "$1 ax ab"),
+        ("regexp_match('b', '(a)|(b)') v", "[null,b]"),
+        (r"k ~ 'a\\b' v FROM (SELECT 'ab' || _offset k FROM raw) s", "false false"),
+        (r"E'a\nb' ~ 'a.b' v", "true"),
+        ("encode('a', 'base64') v", "YQ=="),
+        (r"encode('\x00ff'::bytea, 'hex') v", "00ff"),
+        ("array_replace(array_remove(array_remove(ARRAY[1, 2, 2, NULL, 1], 2), NULL), 1, 7) v", "[7,7]"),
+        ("array_length(array_remove(ARRAY[1], 1), 1) v", "null"),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_that_would_answer_wrongly_are_refused() {
+    let harness = raw().await;
+    for (sql, words) in [
+        ("id FROM t WHERE EXISTS (SELECT count(*) FROM t u WHERE u.n = t.id)", "always returns a row"),
+        ("(SELECT 1 FROM t u WHERE u.n = t.id HAVING count(*) > 5) FROM t", "HAVING without GROUP BY"),
+        ("id FROM t WHERE EXISTS (SELECT 1 FROM t u WHERE u.n = t.id OFFSET 1)", "OFFSET in a subquery"),
+        ("id FROM t WHERE n IN (SELECT rank() OVER (ORDER BY id) FROM t u WHERE u.id = t.id)", "a window function"),
+        ("id FROM t WHERE EXISTS (SELECT 1 FROM t u LEFT JOIN t w ON w.n = t.id)", "this outer join"),
+        ("s.* FROM t, LATERAL (SELECT DISTINCT n FROM t u WHERE u.id > t.id) s", "DISTINCT with an inequality"),
+        ("array_agg(id) FROM (SELECT id FROM t ORDER BY id) s", "move ORDER BY into the call"),
+        ("* FROM (WITH r AS (SELECT random() x) SELECT a.x = b.x FROM r a, r b) s", "random results"),
+        ("count(u.*) FROM t LEFT JOIN t u ON u.n = t.id", "name a column"),
+        ("-a.id AS id FROM t a, raw ORDER BY abs(id)", "both the input and the result"),
+        ("lag(n, 1, 0.5) OVER (ORDER BY id) FROM t", "has a fraction"),
+        ("to_timestamp('2026-01-01 10', 'YYYY-MM-DD HH24')", "incomplete time"),
+        ("'{}'::jsonb || '{}'::jsonb", "|| on JSON"),
+    ] {
+        let error = harness.fails(&format!("{T} SELECT {sql}")).await;
+        assert!(error.to_string().contains(words), "{sql}: {error}");
+    }
+}

@@ -93,3 +93,9 @@ async fn a_query_that_fails_midway_ends_in_its_error() {
     let pieces: Vec<_> = encode(query, Format::Json).collect().await;
     assert!(pieces.last().expect("a piece").is_err());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_names_floats_that_are_not_finite() {
+    let sql = "SELECT ARRAY['NaN', '-inf', '0.5', NULL]::float8[] AS v";
+    assert_eq!(written(&Harness::new(), sql, Format::Json).await, b"{\"v\":[\"NaN\",\"-Infinity\",0.5,null]}\n");
+}

@@ -1,5 +1,6 @@
 //! `percentile_disc(fraction) WITHIN GROUP (ORDER BY x)`: the first value whose position in the order reaches the fraction,
-//! as in PostgreSQL. It works for every type that can be sorted.
+//! as in PostgreSQL. It works for every type that can be sorted. `percentile_cont` interpolates between two numbers;
+//! DataFusion's does that with only six digits.
 
 use crate::Error;
 use crate::bounded::volume;
@@ -14,13 +15,15 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, Signature, Volatil
 use std::sync::Arc;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct PercentileDisc {
+pub(super) struct Percentile {
     signature: Signature,
+    interpolates: bool,
 }
 
-impl PercentileDisc {
-    pub(super) fn new() -> Self {
-        Self { signature: Signature::user_defined(Volatility::Immutable) }
+impl Percentile {
+    pub(super) fn all() -> [Self; 2] {
+        [false, true]
+            .map(|interpolates| Self { signature: Signature::user_defined(Volatility::Immutable), interpolates })
     }
 }
 
@@ -29,9 +32,9 @@ fn invalid(reason: &str) -> datafusion::error::DataFusionError {
     Error::Invalid { reason: format!("{reason}, {example}") }.into()
 }
 
-impl AggregateUDFImpl for PercentileDisc {
+impl AggregateUDFImpl for Percentile {
     fn name(&self) -> &'static str {
-        "percentile_disc"
+        if self.interpolates { "percentile_cont" } else { "percentile_disc" }
     }
 
     fn signature(&self) -> &Signature {
@@ -41,13 +44,15 @@ impl AggregateUDFImpl for PercentileDisc {
     /// The planner passes the sorted expression first.
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
+            [value, _] if self.interpolates && !value.is_numeric() => Err(invalid("percentile_cont sorts numbers")),
+            [_, fraction] if self.interpolates && fraction.is_numeric() => Ok(vec![DataType::Float64; 2]),
             [value, fraction] if fraction.is_numeric() => Ok(vec![value.clone(), DataType::Float64]),
-            _ => Err(invalid("percentile_disc takes a fraction and an order")),
+            _ => Err(invalid("a percentile takes a fraction and an order")),
         }
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        types.first().cloned().ok_or_else(|| invalid("percentile_disc takes a fraction and an order"))
+        types.first().cloned().ok_or_else(|| invalid("a percentile takes a fraction and an order"))
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
@@ -58,12 +63,18 @@ impl AggregateUDFImpl for PercentileDisc {
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         if args.is_distinct {
-            return Err(invalid("percentile_disc does not take DISTINCT"));
+            return Err(invalid("a percentile does not take DISTINCT"));
         }
         let options = args.order_bys.first().map(|order| order.options).unwrap_or_default();
         let data_type = args.expr_fields.first().map_or(DataType::Null, |field| field.data_type().clone());
         let order = SortOptions { nulls_first: false, ..options };
-        Ok(Box::new(Values { fraction: fraction(&args)?, order, data_type, arrays: Vec::new() }))
+        Ok(Box::new(Values {
+            fraction: fraction(&args)?,
+            interpolates: self.interpolates,
+            order,
+            data_type,
+            arrays: Vec::new(),
+        }))
     }
 
     fn supports_within_group_clause(&self) -> bool {
@@ -73,7 +84,7 @@ impl AggregateUDFImpl for PercentileDisc {
 
 /// Evaluates the fraction, which must be a constant.
 fn fraction(args: &AccumulatorArgs<'_>) -> Result<f64> {
-    let wrong = || invalid("the fraction of percentile_disc is a constant from 0 to 1");
+    let wrong = || invalid("the fraction of a percentile is a constant from 0 to 1");
     let expr = args.exprs.get(1).ok_or_else(wrong)?;
     let one_row = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one_row)?;
@@ -86,6 +97,7 @@ fn fraction(args: &AccumulatorArgs<'_>) -> Result<f64> {
 #[derive(Debug)]
 struct Values {
     fraction: f64,
+    interpolates: bool,
     order: SortOptions,
     data_type: DataType,
     arrays: Vec<ArrayRef>,
@@ -127,6 +139,12 @@ impl Accumulator for Values {
         let values = sort(&self.whole()?, Some(self.order))?;
         if values.is_empty() {
             return ScalarValue::try_from(&self.data_type);
+        }
+        if let Some(numbers) = values.as_primitive_opt::<Float64Type>().filter(|_| self.interpolates) {
+            let position = self.fraction * (numbers.len() - 1) as f64;
+            let (low, high) = (numbers.value(position.floor() as usize), numbers.value(position.ceil() as usize));
+            let value = if low.total_cmp(&high).is_eq() { low } else { position.fract().mul_add(high - low, low) };
+            return Ok(ScalarValue::Float64(Some(value)));
         }
         let position = (self.fraction * values.len() as f64).ceil() as usize;
         ScalarValue::try_from_array(&values, position.saturating_sub(1).min(values.len() - 1))

@@ -1,0 +1,159 @@
+//! Subqueries that use columns of the outer query. DataFusion moves the conditions with such columns up into a join, also
+//! past operators whose result depends on them. This module refuses those subqueries, or rewrites them.
+
+use crate::statement::refused;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, JoinType, Result};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, SkipType, Subquery,
+};
+
+pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let rewritten = plan.transform_up_with_subqueries(|node| {
+        match &node {
+            LogicalPlan::Subquery(subquery) if !subquery.outer_ref_columns.is_empty() => check(&subquery.subquery)?,
+            LogicalPlan::Join(join) => check_lateral(join)?,
+            _ => {}
+        }
+        let names = NamePreserver::new(&node);
+        let node = node.map_expressions(|expr| {
+            if !expr.exists(|inner| Ok(tested(inner).is_some()))? {
+                return Ok(Transformed::no(expr));
+            }
+            let name = names.save(&expr);
+            Ok(expr.transform_up(test_of_aggregate)?.update_data(|expr| name.restore(expr)))
+        })?;
+        node.transform_data(|node| match &node {
+            LogicalPlan::Filter(filter) => {
+                Ok(with_casts_below(filter)?.map_or_else(|| Transformed::no(node), Transformed::yes))
+            }
+            _ => Ok(Transformed::no(node)),
+        })
+    });
+    Ok(rewritten?.data)
+}
+
+fn is_correlated(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|node| Ok(node.contains_outer_reference()))
+}
+
+fn unsupported<T>(what: &str, instead: &str) -> Result<T> {
+    Err(refused(&format!("{what} in a subquery that uses columns of the outer query"), instead).into())
+}
+
+fn check(plan: &LogicalPlan) -> Result<()> {
+    const JOIN: &str = "write the subquery as a join";
+    let checked = plan.apply(|node| match node {
+        LogicalPlan::Window(_) if is_correlated(node)? => {
+            unsupported("a window function", "use PARTITION BY instead of the condition, and join with the result")
+        }
+        LogicalPlan::Limit(limit)
+            if !matches!(limit.get_skip_type()?, SkipType::Literal(0)) && is_correlated(node)? =>
+        {
+            unsupported("OFFSET", JOIN)
+        }
+        LogicalPlan::Filter(filter) if is_total(&filter.input)? => {
+            unsupported("HAVING without GROUP BY", "compare its result instead, as in (SELECT count(*) ...) > 1")
+        }
+        LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => unsupported("this outer join", JOIN),
+        _ => Ok(TreeNodeRecursion::Continue),
+    });
+    checked.map(drop)
+}
+
+/// Returns whether a plan is a correlated aggregate without groups, which has a row even if no input row matches.
+fn is_total(plan: &LogicalPlan) -> Result<bool> {
+    Ok(matches!(plan, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty()) && is_correlated(plan)?)
+}
+
+/// Returns whether the outer query decides which rows of an outer join are padded with nulls.
+fn pads_correlated_rows(node: &LogicalPlan, join: &Join) -> Result<bool> {
+    Ok(match join.join_type {
+        JoinType::Left | JoinType::LeftAnti => node.contains_outer_reference() || is_correlated(&join.right)?,
+        JoinType::Right => node.contains_outer_reference() || is_correlated(&join.left)?,
+        JoinType::Full => is_correlated(node)?,
+        _ => false,
+    })
+}
+
+/// DISTINCT would also compare the columns of the conditions, which differ unless the conditions are equalities.
+fn check_lateral(join: &Join) -> Result<()> {
+    let is_lateral = match join.right.as_ref() {
+        LogicalPlan::SubqueryAlias(alias) => alias.input.exists(|node| Ok(matches!(node, LogicalPlan::Subquery(_))))?,
+        other => matches!(other, LogicalPlan::Subquery(_)),
+    };
+    let is_inequality = |condition: &Expr| {
+        condition.contains_outer() && !matches!(condition, Expr::BinaryExpr(BinaryExpr { op: Operator::Eq, .. }))
+    };
+    let has_inequality = |node: &LogicalPlan| -> Result<bool> {
+        let LogicalPlan::Filter(filter) = node else { return Ok(false) };
+        Ok(split_conjunction(&filter.predicate).into_iter().any(is_inequality))
+    };
+    let is_wrong = |node: &LogicalPlan| -> Result<bool> {
+        Ok(matches!(node, LogicalPlan::Distinct(_)) && node.exists(has_inequality)?)
+    };
+    if is_lateral && join.right.exists(is_wrong)? {
+        return unsupported("DISTINCT with an inequality", "move DISTINCT to the outer query");
+    }
+    Ok(())
+}
+
+/// Returns the correlated subquery of EXISTS, IN, ANY or ALL.
+fn tested(expr: &Expr) -> Option<&Subquery> {
+    match expr {
+        Expr::Exists(Exists { subquery, .. })
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => {
+            Some(subquery).filter(|subquery| !subquery.outer_ref_columns.is_empty())
+        }
+        _ => None,
+    }
+}
+
+/// DataFusion's joins for such tests lose the row of an aggregate without input. Its scalar subqueries keep it.
+fn test_of_aggregate(expr: Expr) -> Result<Transformed<Expr>> {
+    let Some(subquery) = tested(&expr).cloned() else { return Ok(Transformed::no(expr)) };
+    if !subquery.subquery.exists(is_total)? {
+        return Ok(Transformed::no(expr));
+    }
+    let is_one_row = matches!(subquery.subquery.as_ref(), LogicalPlan::Projection(top) if is_total(&top.input)?);
+    let (left, op) = match expr {
+        Expr::InSubquery(test) if is_one_row => (test.expr, if test.negated { Operator::NotEq } else { Operator::Eq }),
+        Expr::SetComparison(test) if is_one_row => (test.expr, test.op),
+        _ => {
+            let instead = "an aggregate always returns a row; compare its result, as in (SELECT count(*) ...) > 0";
+            return unsupported("testing the rows of an aggregate", instead);
+        }
+    };
+    Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr::new(left, op, Box::new(Expr::ScalarSubquery(subquery))))))
+}
+
+/// For `inner::date = outer`, DataFusion groups by the column instead of its cast, which repeats rows of the outer query.
+/// This computes such casts below the filter.
+fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
+    if !filter.predicate.contains_outer() {
+        return Ok(None);
+    }
+    let mut casts = Vec::new();
+    let predicate = filter.predicate.clone().transform_down(|mut expr| {
+        let known = casts.len();
+        if let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &mut expr {
+            let (inner, outer) = if left.contains_outer() { (right, left) } else { (left, right) };
+            let is_cast = matches!(inner.as_ref(), Expr::Cast(_) | Expr::TryCast(_));
+            if is_cast && outer.contains_outer() && !inner.contains_outer() {
+                let name = format!("__correlation_{known}");
+                casts.push(std::mem::replace(inner.as_mut(), Expr::Column(Column::from_name(&name))).alias(name));
+            }
+        }
+        Ok(Transformed::new_transformed(expr, casts.len() > known))
+    })?;
+    if casts.is_empty() {
+        return Ok(None);
+    }
+    let columns = || filter.input.schema().columns().into_iter().map(Expr::Column);
+    let below = LogicalPlanBuilder::from(filter.input.clone()).project(columns().chain(casts))?;
+    below.filter(predicate.data)?.project(columns())?.build().map(Some)
+}

@@ -1,0 +1,68 @@
+//! Refuses queries that rely on the order of a subquery's rows where DataFusion loses it, or on a WITH query with random
+//! results being computed only once.
+
+use crate::statement::refused;
+use datafusion::common::Result;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::{Expr, LogicalPlan};
+
+/// Functions whose result depends on the order of their input.
+const ORDERED: [&str; 9] =
+    ["array_agg", "string_agg", "first_value", "last_value", "nth_value", "row_number", "lag", "lead", "ntile"];
+
+pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
+    let mut volatile: Vec<LogicalPlan> = Vec::new();
+    let checked = plan.apply_with_subqueries(|node| {
+        match node {
+            LogicalPlan::Aggregate(aggregate) => check_order(&aggregate.aggr_expr, &aggregate.input)?,
+            LogicalPlan::Window(window) => check_order(&window.window_expr, &window.input)?,
+            LogicalPlan::SubqueryAlias(alias) if alias.input.exists(is_volatile)? => {
+                if volatile.contains(node) {
+                    let what = format!("reading {} twice, which has random results,", alias.alias);
+                    return Err(refused(&what, "store its rows with CREATE TABLE ... AS").into());
+                }
+                volatile.push(node.clone());
+            }
+            _ => {}
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    checked.map(drop)
+}
+
+fn is_volatile(node: &LogicalPlan) -> Result<bool> {
+    let stop_at = |expr: &Expr| if expr.is_volatile() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue };
+    Ok(node.apply_expressions(|expr| Ok(stop_at(expr)))? == TreeNodeRecursion::Stop)
+}
+
+fn check_order(calls: &[Expr], input: &LogicalPlan) -> Result<()> {
+    if !is_sorted(input) {
+        return Ok(());
+    }
+    let unordered = calls.iter().filter_map(without_order).find(|name| ORDERED.contains(name));
+    unordered.map_or(Ok(()), |name| {
+        let instead = "move ORDER BY into the call, as in array_agg(x ORDER BY y) or row_number() OVER (ORDER BY y)";
+        Err(refused(&format!("{name} in the order of a subquery"), instead).into())
+    })
+}
+
+/// Returns the function of a call without ORDER BY.
+fn without_order(call: &Expr) -> Option<&str> {
+    match call {
+        Expr::Alias(alias) => without_order(&alias.expr),
+        Expr::AggregateFunction(call) if call.params.order_by.is_empty() => Some(call.func.name()),
+        Expr::WindowFunction(call) if call.params.order_by.is_empty() => Some(call.fun.name()),
+        _ => None,
+    }
+}
+
+fn is_sorted(mut plan: &LogicalPlan) -> bool {
+    loop {
+        plan = match plan {
+            LogicalPlan::Projection(projection) => &projection.input,
+            LogicalPlan::SubqueryAlias(alias) => &alias.input,
+            LogicalPlan::Filter(filter) => &filter.input,
+            other => return matches!(other, LogicalPlan::Sort(_)),
+        };
+    }
+}

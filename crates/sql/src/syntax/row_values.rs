@@ -1,0 +1,96 @@
+//! Comparisons of rows, such as `(a, b) < (1, 2)`, become comparisons of their fields. DataFusion compares structs, in which
+//! null is an ordinary value.
+
+use super::plain_arguments;
+use crate::Error;
+use crate::statement::refused;
+use datafusion::sql::sqlparser::ast::{BinaryOperator as Op, Expr, UnaryOperator};
+
+/// Limits for a row whose fields are repeated in the result.
+const REPEATED_BYTES_MAX: usize = 500;
+const REPEATED_FIELDS_MAX: usize = 16;
+
+pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
+    Ok(match expr {
+        Expr::IsNull(row) => each(row, Expr::IsNull),
+        Expr::IsNotNull(row) => each(row, Expr::IsNotNull),
+        Expr::BinaryOp { left, op: Op::Eq, right } => equal(left, right),
+        Expr::BinaryOp { left, op: Op::NotEq, right } => equal(left, right).map(not),
+        Expr::BinaryOp { left, op: op @ (Op::Lt | Op::LtEq | Op::Gt | Op::GtEq), right } => {
+            let Some(pairs) = pairs(left, right) else { return Ok(None) };
+            check_repeatable(left)?;
+            check_repeatable(right)?;
+            ordered(pairs, op)
+        }
+        Expr::InList { expr: row, list, negated } if fields(row).is_some() => {
+            check_repeatable(row)?;
+            let tests: Option<Vec<Expr>> = list.iter().map(|other| equal(row, other)).collect();
+            let found = tests.and_then(|tests| joined(tests, &Op::Or));
+            if *negated { found.map(not) } else { found }
+        }
+        _ => None,
+    })
+}
+
+fn fields(row: &Expr) -> Option<Vec<&Expr>> {
+    match row {
+        Expr::Tuple(fields) => Some(fields.iter().collect()),
+        Expr::Nested(inner) => fields(inner),
+        Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => plain_arguments(call),
+        _ => None,
+    }
+}
+
+fn pairs<'a>(left: &'a Expr, right: &'a Expr) -> Option<Vec<(&'a Expr, &'a Expr)>> {
+    let (left, right) = (fields(left)?, fields(right)?);
+    (left.len() == right.len()).then(|| left.into_iter().zip(right).collect())
+}
+
+fn check_repeatable(row: &Expr) -> Result<(), Error> {
+    if fields(row).is_some_and(|all| all.len() > REPEATED_FIELDS_MAX) || row.to_string().len() > REPEATED_BYTES_MAX {
+        return Err(refused("comparing such a long row", "compare its fields one by one"));
+    }
+    Ok(())
+}
+
+fn each(row: &Expr, test: fn(Box<Expr>) -> Expr) -> Option<Expr> {
+    joined(fields(row)?.into_iter().map(|field| test(Box::new(nested(field.clone())))).collect(), &Op::And)
+}
+
+fn equal(left: &Expr, right: &Expr) -> Option<Expr> {
+    let tests = pairs(left, right)?.into_iter().map(|(left, right)| binary(left.clone(), &Op::Eq, right.clone()));
+    joined(tests.collect(), &Op::And)
+}
+
+/// The first pair that is not equal decides.
+fn ordered(mut pairs: Vec<(&Expr, &Expr)>, op: &Op) -> Option<Expr> {
+    let strict = if matches!(op, Op::Lt | Op::LtEq) { Op::Lt } else { Op::Gt };
+    let test = |(left, right): (&Expr, &Expr), op: &Op| binary(left.clone(), op, right.clone());
+    let last = test(pairs.pop()?, op);
+    Some(
+        pairs.into_iter().rfold(last, |rest, pair| {
+            binary(test(pair, &strict), &Op::Or, binary(test(pair, &Op::Eq), &Op::And, rest))
+        }),
+    )
+}
+
+/// Joins conditions as a balanced tree, so that a long list does not nest deeply.
+fn joined(mut tests: Vec<Expr>, op: &Op) -> Option<Expr> {
+    if tests.len() < 2 {
+        return tests.pop();
+    }
+    let second = tests.split_off(tests.len() / 2);
+    Some(binary(joined(tests, op)?, op, joined(second, op)?))
+}
+
+fn binary(left: Expr, op: &Op, right: Expr) -> Expr {
+    Expr::BinaryOp { left: Box::new(nested(left)), op: op.clone(), right: Box::new(nested(right)) }
+}
+
+fn not(test: Expr) -> Expr {
+    Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(nested(test)) }
+}
+
+fn nested(expr: Expr) -> Expr {
+    Expr::Nested(Box::new(expr))
+}
