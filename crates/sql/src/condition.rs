@@ -20,6 +20,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
@@ -53,12 +54,14 @@ impl Engine {
     ///
     /// # Errors
     /// The text is not a condition, or refers to an unknown column.
-    pub async fn condition(&self, topic: &str, text: &str) -> Result<Condition, Error> {
-        let context = self.context();
-        let (state, topic, text) = (self.session(&context)?, topic.to_owned(), text.to_owned());
-        let compiled = self.runtime().compute.run(async move { compile(state, &context, &topic, &text) });
-        let program = compiled.await.map_err(|lost| Error::Lost { reason: lost.to_string() })??;
-        Ok(Condition { program: Arc::new(program), compute: self.runtime().compute.clone() })
+    pub fn condition<'a>(&'a self, topic: &'a str, text: &'a str) -> BoxFuture<'a, Result<Condition, Error>> {
+        Box::pin(async move {
+            let context = self.context();
+            let (state, topic, text) = (self.session(&context)?, topic.to_owned(), text.to_owned());
+            let compiled = self.runtime().compute.run(async move { compile(state, &context, &topic, &text) });
+            let program = compiled.await.map_err(|lost| Error::Lost { reason: lost.to_string() })??;
+            Ok(Condition { program: Arc::new(program), compute: self.runtime().compute.clone() })
+        })
     }
 }
 

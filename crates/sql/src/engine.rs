@@ -30,6 +30,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::parser::Statement;
+use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
 use millstream_runtime::Runtime;
 use millstream_schema::{SchemaLookup, UTC};
@@ -125,10 +126,16 @@ impl Engine {
         self.stream_spec_in(self.context(), sql).await
     }
 
-    pub(crate) async fn stream_spec_in(&self, context: Arc<Context>, sql: &str) -> Result<StreamSpec, Error> {
-        let (state, sql) = (self.session(&context)?, sql.to_owned());
-        let planned = self.config.runtime.compute.run(async move { compile::spec(&state, &sql, &context).await });
-        planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+    pub(crate) fn stream_spec_in<'a>(
+        &'a self,
+        context: Arc<Context>,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<StreamSpec, Error>> {
+        Box::pin(async move {
+            let (state, sql) = (self.session(&context)?, sql.to_owned());
+            let planned = self.config.runtime.compute.run(async move { compile::spec(&state, &sql, &context).await });
+            planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+        })
     }
 
     /// Names of the listed tables, for completion in a prompt.
@@ -142,10 +149,17 @@ impl Engine {
         self.compile_in(self.context(), query).await
     }
 
-    pub(crate) async fn compile_in(&self, context: Arc<Context>, query: &str) -> Result<compile::Program, Error> {
-        let (state, query) = (self.session(&context)?, query.to_owned());
-        let planned = self.config.runtime.compute.run(async move { compile::program(&state, &query, &context).await });
-        planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+    pub(crate) fn compile_in<'a>(
+        &'a self,
+        context: Arc<Context>,
+        query: &'a str,
+    ) -> BoxFuture<'a, Result<compile::Program, Error>> {
+        Box::pin(async move {
+            let (state, query) = (self.session(&context)?, query.to_owned());
+            let planned =
+                self.config.runtime.compute.run(async move { compile::program(&state, &query, &context).await });
+            planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+        })
     }
 
     /// Makes the materialized views among these deployments known to queries. Only the first call has an effect.

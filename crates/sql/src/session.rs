@@ -27,6 +27,7 @@ use crate::query::Context;
 use crate::statement::refused;
 use crate::{Engine, Error, Follower, QueryStream, StreamSpec};
 use arrow::datatypes::{DataType, SchemaRef};
+use futures::future::BoxFuture;
 use std::sync::Arc;
 
 /// One statement with the values of its parameters.
@@ -141,10 +142,14 @@ impl Session {
         }
     }
 
-    async fn start(&self, request: Request, goal: Goal) -> Result<QueryStream, Error> {
-        let context = self.context();
-        let planner = Planner::new(self.clone(), context.clone());
-        self.engine.run(context, async move { planner.start(request, goal).await }).await
+    /// The future is boxed to save compile time. Otherwise the compiler proves again for every `async_trait` method above
+    /// it that all of DataFusion's types are `Send`.
+    fn start(&self, request: Request, goal: Goal) -> BoxFuture<'_, Result<QueryStream, Error>> {
+        Box::pin(async move {
+            let context = self.context();
+            let planner = Planner::new(self.clone(), context.clone());
+            self.engine.run(context, async move { planner.start(request, goal).await }).await
+        })
     }
 
     /// Creates the context of one query, without the topics and system rows that the caller may not see.

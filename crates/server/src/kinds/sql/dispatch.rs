@@ -6,6 +6,7 @@ use super::queries::Queries;
 use super::saved_views::QuorumViews;
 use super::streams::{Created, Streams};
 use super::writes::Writes;
+use futures::future::BoxFuture;
 use millstream_admin::Caller;
 use millstream_sql::{Command, Engine, Error, Outcome, Request, Rows, Session, drop_stream_name, drops_view};
 use std::sync::Arc;
@@ -26,30 +27,38 @@ impl Statements {
     }
 
     /// Runs one statement. If it creates a stream and is not the last statement, it waits so that the next statement sees the stream's results.
-    pub(super) async fn run(&self, client: &Client, request: Request, is_last: bool) -> Result<Outcome, Error> {
-        match Command::parse(&request.sql)? {
-            Command::Query => self.rows(client, &request, &request.sql).await.map(Outcome::Rows),
-            Command::Insert(insert) => self.insert(client, &request, &insert).await,
-            Command::CreateTable(table) => self.create_table(client, &request, &table).await,
-            Command::CreateView(view) => self.create_view(client, &view).await,
-            Command::DropView { name, if_exists } => self.drop_view(client, &name, if_exists).await,
-            Command::CreateStream => {
-                let created = self.deploy(client, &request.sql).await?;
-                if !is_last || created.is_view {
-                    self.streams.wait_for_results(&created.name, created.generation).await?;
+    pub(super) fn run<'a>(
+        &'a self,
+        client: &'a Client,
+        request: Request,
+        is_last: bool,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        Box::pin(async move {
+            match Command::parse(&request.sql)? {
+                Command::Query => self.rows(client, &request, &request.sql).await.map(Outcome::Rows),
+                Command::Insert(insert) => self.insert(client, &request, &insert).await,
+                Command::CreateTable(table) => self.create_table(client, &request, &table).await,
+                Command::CreateView(view) => self.create_view(client, &view).await,
+                Command::DropView { name, if_exists } => self.drop_view(client, &name, if_exists).await,
+                Command::CreateStream => {
+                    let created = self.deploy(client, &request.sql).await?;
+                    if !is_last || created.is_view {
+                        self.streams.wait_for_results(&created.name, created.generation).await?;
+                    }
+                    Ok(done(&stream_tag("CREATE", created.is_view), created.sentence()))
                 }
-                Ok(done(&stream_tag("CREATE", created.is_view), created.sentence()))
+                Command::DropStream => {
+                    let (tag, (name, _)) =
+                        (stream_tag("DROP", drops_view(&request.sql)?), drop_stream_name(&request.sql)?);
+                    let sentence = self.streams.drop(client, &request.sql).await?;
+                    client.caller.changed(&tag, &format!("stream:{name}"));
+                    Ok(done(&tag, sentence))
+                }
+                Command::Cancel(id) => {
+                    self.queries.cancel(&client.caller, id).map(|()| done("CANCEL", format!("query {id} cancelled")))
+                }
             }
-            Command::DropStream => {
-                let (tag, (name, _)) = (stream_tag("DROP", drops_view(&request.sql)?), drop_stream_name(&request.sql)?);
-                let sentence = self.streams.drop(client, &request.sql).await?;
-                client.caller.changed(&tag, &format!("stream:{name}"));
-                Ok(done(&tag, sentence))
-            }
-            Command::Cancel(id) => {
-                self.queries.cancel(&client.caller, id).map(|()| done("CANCEL", format!("query {id} cancelled")))
-            }
-        }
+        })
     }
 
     /// Creates a stream or a materialized view.
