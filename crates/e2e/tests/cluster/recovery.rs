@@ -126,6 +126,7 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     cluster.grow(3, &settings);
     let home = &cluster.nodes[0];
     home.ok(&["topic", "create", "strict", "--partitions", "1", "--config", "min.insync.replicas=3"]);
+    assert!(probe(&cluster.nodes[1].http, "/metrics").contains("kafka_server_replicamanager_isrshrinks_total 0"));
     let paused = Instant::now();
     cluster.nodes[2].signal("STOP");
     // The acknowledgement waits until the node is fenced.
@@ -157,6 +158,8 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     eventually("the node is not ready", PATIENCE, || {
         probe(&home.http, "/readyz").contains("not ready: this node has not reached a controller").then_some(())
     });
+    assert!(home.fails(&["cluster", "remove", "2"]).contains("less than a majority"));
+    assert!(home.fails(&["cluster", "remove", "9"]).contains("has no node 9"));
     assert!(probe(&home.http, "/healthz").contains(" 200 "));
     until_records(home, 3);
 }

@@ -230,6 +230,22 @@ fn a_removed_node_leaves_the_quorum() {
 }
 
 #[test]
+fn a_removed_controller_joins_again_without_delay() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = three(&runtime, &disks).await;
+        let disk = kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
+        until(&runtime, &cluster.nodes[0], |image| !image.is_alive(BrokerId(1))).await;
+        cluster.nodes[0].ask(brokers::Unregister { broker: BrokerId(1) }).await.unwrap();
+        cluster.has_voters(&runtime, &[2, 3]).await;
+        let begun = runtime.clock.elapsed();
+        start_node(&runtime, &cluster.net, settings(&cluster.net, 1), &disk).await;
+        let took = runtime.clock.elapsed() - begun;
+        assert!(took < Duration::from_secs(3), "{took:?}");
+    });
+}
+
+#[test]
 fn a_node_returns_with_an_empty_disk() {
     let disks = disks();
     for lost in [1, 3] {

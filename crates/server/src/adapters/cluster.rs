@@ -198,6 +198,17 @@ impl Cluster for QuorumCluster {
 
     async fn remove_node(&self, node: i32) -> Result<(), Error> {
         let broker = BrokerId(node);
+        if self.log.quorum.image().broker(broker).is_none() {
+            let message = format!("the cluster has no node {node}; `millstream cluster status` shows all nodes");
+            return Err(Error::new(ErrorKind::NotFound, message));
+        }
+        // Without a majority a dead node is not fenced, and the controller would call it a running one.
+        if !self.log.quorum.reaches_majority() {
+            let message = format!(
+                "node {node} can't be removed while less than a majority of the voters answers; start more of them first"
+            );
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
         self.log.quorum.ask(Unregister { broker }).await.map_err(|error| refused(&error))
     }
 

@@ -26,6 +26,9 @@ impl NodeMeasures {
     /// Creates the measures of the node behind `log` and records its start time.
     pub fn new(log: LogTopics, metrics: Metrics) -> Self {
         metrics.gauge(&catalogue::START_TIME, &[]).set(log.runtime.clock.now().0 / 1000);
+        // A rate would miss the first change of a series that begins with it.
+        metrics.counter(&catalogue::ISR_SHRINKS, &[]).add(0);
+        metrics.counter(&catalogue::ISR_EXPANDS, &[]).add(0);
         Self { log, metrics, exported: Mutex::default() }
     }
 
