@@ -13,6 +13,7 @@ mod json_order;
 mod json_path;
 mod json_values;
 mod label;
+mod milliseconds;
 mod modulo;
 mod percentile;
 mod postgres_semantics;

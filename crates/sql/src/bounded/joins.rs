@@ -2,14 +2,19 @@
 //!
 //! A join whose condition is never true runs without yielding. Only its condition is evaluated regularly, so the condition checks for
 //! cancellation.
+//!
+//! The same wrapper hides computed conditions of filters from DataFusion's interval analysis. From `at::date = '2026-01-01'`
+//! or `n / 100 = 0` that analysis concludes that the column has only one value, and removes every sort by it.
 
 use crate::watch::Watch;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::internal_err;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::DataFusionError;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    ColumnarValue, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
 };
 use std::sync::{Arc, LazyLock};
 
@@ -23,7 +28,7 @@ static WHILE_RUNNING: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     Arc::new(ScalarUDF::new_from_impl(WhileRunning { signature: Signature::any(1, Volatility::Immutable) }))
 });
 
-/// Adds the cancellation check to the join conditions of an optimized plan. The plan in an EXPLAIN statement does not change.
+/// Adds the cancellation check to the join conditions and the computed filter conditions of an optimized plan. The plan in an EXPLAIN statement does not change.
 pub(crate) fn watch_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
     if matches!(plan, LogicalPlan::Explain(_)) {
         return Ok(plan);
@@ -34,10 +39,31 @@ pub(crate) fn watch_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionEr
                 join.filter = join.filter.take().map(|filter| WHILE_RUNNING.call(vec![filter]));
                 Transformed::yes(LogicalPlan::Join(join))
             }
+            LogicalPlan::Filter(mut filter) if is_computed(&filter.predicate) => {
+                let hide =
+                    |part: &Expr| if is_computed(part) { WHILE_RUNNING.call(vec![part.clone()]) } else { part.clone() };
+                if let Some(hidden) = conjunction(split_conjunction(&filter.predicate).into_iter().map(hide)) {
+                    filter.predicate = hidden;
+                }
+                Transformed::yes(LogicalPlan::Filter(filter))
+            }
             other => Transformed::no(other),
         })
     })?;
     Ok(watched.data)
+}
+
+/// Returns whether a condition has a cast or arithmetic, or a column that the optimizer has extracted from one.
+fn is_computed(condition: &Expr) -> bool {
+    let found = condition.exists(|expr| {
+        Ok(match expr {
+            Expr::Cast(_) | Expr::TryCast(_) | Expr::Negative(_) => true,
+            Expr::BinaryExpr(binary) => binary.op.is_numerical_operators(),
+            Expr::Column(column) => column.name.starts_with("__common_expr"),
+            _ => false,
+        })
+    });
+    found.unwrap_or(true)
 }
 
 impl ScalarUDFImpl for WhileRunning {

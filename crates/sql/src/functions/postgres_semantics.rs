@@ -4,6 +4,7 @@ use super::comparison::{comparison, with_seconds};
 use super::decimal_text::decimal_text;
 use super::difference::{epoch_of_interval, part_of_difference};
 use super::json_order::{exact_number, float, integer, is_json};
+use super::milliseconds::with_finer_constant;
 use super::regular_expressions::with_pattern;
 use super::template::Template;
 use super::{json_values, modulo};
@@ -49,7 +50,7 @@ impl FunctionRewrite for PostgresSemantics {
                 .or_else(|| quotient(binary, schema))
                 .or_else(|| real_and_exact(binary, schema)),
             Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => {
-                with_pattern(&expr).or_else(|| comparison(&expr, schema))
+                with_pattern(&expr).or_else(|| with_finer_constant(&expr, schema)).or_else(|| comparison(&expr, schema))
             }
             Expr::WindowFunction(call) if has_inexact_default(call, schema) => {
                 let reason = format!(
@@ -205,8 +206,12 @@ fn rounded(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
         let number = if to.is_floating() { float(expr) } else { exact_number(expr) };
         return rounded(&number, to, schema).or(Some(number));
     }
-    if matches!(to, DataType::Decimal128(_, 0..)) {
+    if let DataType::Decimal128(_, scale @ 0..) = to {
         return match expr.get_type(schema).ok()? {
+            // The optimizer removes a bare cast from a comparison with a constant, also one that rounds.
+            DataType::Decimal128(_, finer) if finer > *scale && !expr.column_refs().is_empty() => {
+                Some(round().call(vec![expr.clone(), lit(i64::from(*scale))]))
+            }
             DataType::Float64 => Some(decimal_text(expr.clone())),
             json if is_json(&json) => {
                 Some(coalesce(vec![cast(integer(expr), DataType::Utf8), decimal_text(float(expr))]))

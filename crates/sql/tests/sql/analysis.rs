@@ -213,3 +213,18 @@ async fn queries_that_would_answer_wrongly_are_refused() {
         assert!(error.to_string().contains(words), "{sql}: {error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_with_casts_keep_their_meaning() {
+    check(&[
+        ("_offset v FROM raw WHERE _timestamp::date = '1970-01-01' ORDER BY _timestamp DESC", "1 0"),
+        ("_offset v FROM raw WHERE _offset / 100 = 0 ORDER BY _offset DESC LIMIT 1", "1"),
+        ("count(*) v FROM (SELECT (id / 4.0)::numeric(5, 2) d FROM t) s WHERE d::numeric(5, 1) = '0.3'", "1"),
+        ("count(*) v FROM (SELECT (id / 4.0)::numeric(5, 2) d FROM t) s WHERE d::numeric(5, 0) = 0", "1"),
+        ("_offset v FROM raw WHERE _timestamp < '1970-01-01 00:00:00.0005'", "0"),
+        ("_offset v FROM raw WHERE timestamptz '1970-01-01 00:00:00.0005Z' <= _timestamp", "1"),
+        ("_offset v FROM raw WHERE _timestamp BETWEEN '1970-01-01 00:00:00.0005' AND '1971-01-01'", "1"),
+        ("count(*) v FROM raw WHERE _timestamp IN ('1970-01-01 00:00:00.0005')", "0"),
+    ])
+    .await;
+}
