@@ -19,6 +19,8 @@ export class ApiError extends Error {
   }
 }
 
+const unreachable = () => new ApiError('unreachable', 'The node does not answer. It may be restarting.', 0)
+
 async function failure(response: Response): Promise<ApiError> {
   const text = await response.text()
   try {
@@ -30,18 +32,19 @@ async function failure(response: Response): Promise<ApiError> {
   }
 }
 
+/** Sends `body` as JSON, or a `Blob` as a Wasm component. */
 export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<Response> {
   let response: Response
   try {
     response = await fetch(path, {
       method,
       signal,
-      headers: method === 'GET' ? {} : { 'content-type': 'application/json' },
-      body: body === undefined ? undefined : JSON.stringify(body),
+      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/wasm' : 'application/json' },
+      body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
     })
   } catch (error) {
     if (signal?.aborted) throw error
-    throw new ApiError('unreachable', 'The node does not answer. It may be restarting.', 0)
+    throw unreachable()
   }
   if (response.status === 401 && path !== SESSION) {
     logins.dispatchEvent(new Event('needed'))
@@ -55,7 +58,7 @@ export async function request(method: string, path: string, body?: unknown, sign
 /** Sends a request and returns its JSON response. */
 export async function send<T = unknown>(method: string, path: string, body?: unknown): Promise<T> {
   const response = await request(method, path, body)
-  const text = await response.text()
+  const text = await response.text().catch(() => Promise.reject(unreachable()))
   return (text ? parse(text) : null) as T
 }
 
@@ -68,16 +71,6 @@ export function useApi<T>(path: string | null, interval = 3000) {
     // The default backs off exponentially, which would keep the page stale long after a restart of the node.
     onErrorRetry: (_error, _key, _config, retry, options) => setTimeout(retry, 2000, options),
   })
-}
-
-/** Loads several paths together. A path that fails, for example because its group was deleted meanwhile, is left out. */
-export function useAll<T>(paths: string[] | undefined, interval = 5000): T[] | undefined {
-  const loaded = useSWR<(T | null)[], ApiError>(
-    paths && paths.length > 0 ? paths : null,
-    (keys: string[]) => Promise.all(keys.map((key) => send<T>('GET', key).catch(() => null))),
-    { refreshInterval: interval, keepPreviousData: true },
-  )
-  return paths?.length === 0 ? [] : loaded.data?.filter((one): one is T & {} => one !== null)
 }
 
 /** Calls `take` with the lines of a streamed response, in groups, as they arrive. */
@@ -182,6 +175,7 @@ export interface Deployment {
   generation: number
   inputs: string[]
   outputs: string[]
+  dead_letter_topic: string | null
   records_in: number
   records_out: number
   records_failed: number
@@ -220,6 +214,10 @@ export interface Broker {
   topics: number
   partitions: number
   home?: boolean
+  replicas: number
+  out_of_sync: number
+  /** Loss to the cluster if the node died now. */
+  at_risk: string
 }
 
 /** Rates over the last hour, and the current rate of each topic that has any. */

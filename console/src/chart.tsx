@@ -5,11 +5,24 @@ import { useElementSize } from '@mantine/hooks'
 import { useEffect, useRef } from 'react'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
+import { moment } from './format'
 
 export interface Series {
   label: string
   colour: string
   values: (number | null)[]
+}
+
+/** Range of the time axis. Fewer than two points get a minute, for which uPlot would choose years. */
+function span(min: number | null, max: number | null): [number, number] {
+  const end = max ?? Date.now() / 1000
+  return min !== null && min < end ? [min, end] : [end - 30, end + 30]
+}
+
+/** Label of a time on an axis that is `length` seconds long and has a label every `step` seconds. */
+function tick(time: number, step: number, length: number): string {
+  const [from, to] = step >= 86_400 ? [0, 10] : length >= 86_400 ? [5, 16] : [11, step >= 60 ? 16 : step >= 1 ? 19 : 21]
+  return moment(time * 1000).slice(from, to)
 }
 
 /** `times` are in seconds since the epoch. `show` prints a value of the vertical axis. */
@@ -34,7 +47,7 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
   latest.current = data
   useEffect(() => {
     if (!width || !ref.current) return
-    const axis = { stroke: dark ? '#9aa4ae' : '#66707a', grid: { stroke: dark ? '#2b2f35' : '#edf0f2', width: 1 }, ticks: { show: false }, font: '11px system-ui' }
+    const axis = { stroke: dark ? '#9aa4ae' : '#66707a', grid: { stroke: dark ? '#2b2f35' : '#edf0f2', width: 1 }, ticks: { show: false }, font: `11px ${getComputedStyle(document.body).fontFamily}` }
     const made = new uPlot(
       {
         width,
@@ -50,12 +63,18 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
             },
           ],
         },
-        scales: { y: { range: (_, _min, max) => [0, Math.max(max ?? 0, 1) * 1.08] } },
-        axes: [{ ...axis, space: 60 }, { ...axis, size: 62, values: (_, values) => values.map(show) }],
+        scales: {
+          x: { range: (_, min, max) => span(min, max) },
+          y: { range: (_, _min, max) => [0, (max || 10) * 1.08] },
+        },
+        axes: [
+          { ...axis, size: 26, space: (_, _axis, min, max) => (max - min >= 86_400 ? 90 : 58), values: (_, times, _axis, _space, step) => times.map((time) => tick(time, step, times.at(-1)! - times[0]!)) },
+          { ...axis, size: 58, values: (_, values) => values.map(show).map((label, at, all) => (label === all[at - 1] ? '' : label)) },
+        ],
         series: [
-          {},
+          { value: (_, time) => (time == null ? '–' : moment(time * 1000).slice(0, 19)) },
           ...series.map((one) => ({
-            label: one.label, stroke: one.colour, width: 1.8, fill: `${one.colour}22`, points: { show: false },
+            label: one.label, stroke: one.colour, width: bars ? 0 : 1.8, fill: `${one.colour}${bars ? 'bb' : '22'}`, points: { show: false },
             paths: bars ? uPlot.paths.bars!({ size: [0.85, 60] }) : undefined,
             value: (_: uPlot, value: number | null) => (value == null ? '–' : show(value)),
           })),

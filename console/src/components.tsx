@@ -5,14 +5,21 @@ import { modals } from '@mantine/modals'
 import { notifications } from '@mantine/notifications'
 import { IconAlertTriangle, IconSearch } from '@tabler/icons-react'
 import { useVirtualizer } from '@tanstack/react-virtual'
-import { useMemo, useRef, useState, type ReactNode } from 'react'
+import { Component, useMemo, useRef, useState, type ReactNode } from 'react'
 import { ApiError } from './api'
+import { exact } from './format'
+import { useQuery } from './route'
 
-export function Heading({ title, children, about }: { title: ReactNode; about?: ReactNode; children?: ReactNode }) {
+/** `parent` is the label and the address of the list that the page belongs to. */
+export function Heading({ title, children, about, parent, state }: { title: ReactNode; about?: ReactNode; children?: ReactNode; parent?: [string, string]; state?: string }) {
   return (
-    <Group justify="space-between" mb="md" align="flex-start" gap="sm">
+    <Group justify="space-between" mb="md" align="center" gap="sm">
       <Box style={{ minWidth: 0 }}>
-        <Title order={2} size="h3" style={{ overflowWrap: 'anywhere' }}>{title}</Title>
+        <Group gap={8}>
+          {parent && <Text size="lg" c="dimmed"><a className="parent-link" href={parent[1]}>{parent[0]}</a> /</Text>}
+          <Title order={2} size="h3" style={{ overflowWrap: 'anywhere' }}>{title}</Title>
+          {state && <State state={state} />}
+        </Group>
         {about && <Text size="sm" c="dimmed">{about}</Text>}
       </Box>
       <Group gap="xs">{children}</Group>
@@ -38,6 +45,28 @@ export function Empty({ title, children }: { title: string; children?: ReactNode
   )
 }
 
+export function Figure({ label, value, note, colour }: { label: string; value: ReactNode; note?: ReactNode; colour?: string }) {
+  return (
+    <Box className="card" px="md" py="sm" style={{ minWidth: 0 }}>
+      <Text size="xs" c="dimmed" fw={600}>{label}</Text>
+      <Text size="xl" fw={700} c={colour} style={{ fontVariantNumeric: 'tabular-nums' }}>{value}</Text>
+      {note !== undefined && <Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }}>{note}</Text>}
+    </Box>
+  )
+}
+
+/** Shows an error of its children instead of an empty page, for example if a script cannot be loaded while the node restarts. */
+export class Boundary extends Component<{ children: ReactNode }, { error?: unknown }> {
+  override state: { error?: unknown } = {}
+
+  static getDerivedStateFromError = (error: unknown) => ({ error })
+
+  override render() {
+    if (this.state.error === undefined) return this.props.children
+    return <><Problem title="This page cannot be shown" error={this.state.error} /><Button variant="default" onClick={() => location.reload()}>Load it again</Button></>
+  }
+}
+
 export function Card({ title, right, children, p = 'md' }: { title?: ReactNode; right?: ReactNode; children: ReactNode; p?: string | number }) {
   return (
     <Box className="card" style={{ minWidth: 0 }}>
@@ -54,10 +83,11 @@ export function Card({ title, right, children, p = 'md' }: { title?: ReactNode; 
 
 const COLOURS: Record<string, string> = {
   running: 'teal', finished: 'blue', paused: 'gray', failed: 'red', retrying: 'orange', starting: 'yellow', stable: 'teal', empty: 'gray', dead: 'red',
+  function: 'grape', stream: 'blue', connector: 'orange', rule: 'pink',
 }
 
 export function State({ state }: { state: string }) {
-  return <Badge variant="light" size="sm" color={COLOURS[state.toLowerCase()] ?? 'yellow'}>{state}</Badge>
+  return <Badge variant="light" size="sm" miw="max-content" color={COLOURS[state.toLowerCase()] ?? 'yellow'}>{state}</Badge>
 }
 
 export interface Column<T> {
@@ -80,13 +110,13 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
   rows: T[] | undefined
   columns: Column<T>[]
   id: (row: T) => string
-  /** Text that the search field looks in. Without it, there is no search field. */
+  /** Text that the search field looks in. Without it, there is no search field. The search is part of the address. */
   filter?: (row: T) => string
   empty: ReactNode
   height?: number | string
   onRow?: (row: T) => void
 }) {
-  const [search, setSearch] = useState('')
+  const [search, setSearch] = useQuery('filter')
   const [order, setOrder] = useState<{ column: number; down: boolean } | null>(null)
   const frame = useRef<HTMLDivElement>(null)
   const shown = useMemo(() => {
@@ -109,8 +139,8 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
   const below = virtual.getTotalSize() - (items.at(-1)?.end ?? 0)
   return (
     <>
-      {filter && rows.length > 5 && (
-        <TextInput p="sm" placeholder={`Filter ${rows.length} by name`} aria-label="Filter" value={search} onChange={(event) => setSearch(event.currentTarget.value)} leftSection={<IconSearch size={15} />} />
+      {filter && (rows.length > 5 || search) && (
+        <TextInput p="sm" placeholder={`Filter ${exact(rows.length)} by name`} aria-label="Filter" value={search} onChange={(event) => setSearch(event.currentTarget.value)} leftSection={<IconSearch size={15} />} />
       )}
       <div ref={frame} className="scroll" style={{ maxHeight: height ?? 'calc(100vh - 230px)' }}>
         <table className="table">

@@ -18,6 +18,15 @@ export function parse<T = unknown>(text: string): T {
   })
 }
 
+/** Parses a JSON object. Other text gives undefined. */
+export function parseObject(text: string): object | undefined {
+  try {
+    return /^\s*\{/.test(text) ? parse<object>(text) : undefined
+  } catch {
+    return undefined
+  }
+}
+
 /** The nearest double of a parsed number, for charts and sorting. Other values give null. */
 export function approximate(value: unknown): number | null {
   if (typeof value === 'number') return value

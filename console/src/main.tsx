@@ -13,6 +13,10 @@ import './style.css'
 
 const theme = createTheme({
   primaryColor: 'teal',
+  // Darker than the default, so that white text on buttons is readable.
+  primaryShade: 8,
+  // The greys of style.css.
+  colors: { dark: ['#d7dce1', '#b9c0c7', '#98a2ab', '#737d87', '#3a4048', '#2f343b', '#262a2f', '#1d2024', '#191b1f', '#121416'] },
   fontFamily: 'Inter, system-ui, -apple-system, "Segoe UI", Roboto, sans-serif',
   fontFamilyMonospace: 'ui-monospace, "SF Mono", "Cascadia Mono", Menlo, Consolas, monospace',
   defaultRadius: 'md',

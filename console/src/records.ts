@@ -14,6 +14,9 @@ export interface Filter {
   key: string
   since: string
   until: string
+  partition: string
+  /** Offset from which records are read forwards. Without it, the newest ones are read. */
+  from: string
 }
 
 export function address(topic: string, filter: Partial<Filter>, more: Record<string, string>): string {
@@ -31,12 +34,14 @@ function bounded(records: Record_[]): Record_[] {
  * show, starts again at the newest records.
  */
 export function useRecords(topic: string, filter: Filter, amount: number, live: boolean) {
+  live &&= !filter.from
   const [records, setRecords] = useState<Record_[]>()
   const [error, setError] = useState<unknown>()
+  const [notice, setNotice] = useState<string>()
   const [sampledPath, setSampledPath] = useState<string>()
   const [round, setRound] = useState(0)
   const reload = useCallback(() => setRound((now) => now + 1), [])
-  const path = address(topic, filter, { last: String(amount), follow: live ? 'true' : '' })
+  const path = address(topic, filter, filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' })
   useEffect(() => {
     const stop = new AbortController()
     let found: Record_[] = []
@@ -47,8 +52,11 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
     const take = (more: unknown[]) => {
       const failed = (more.at(-1) as { error?: { kind: string; message: string } }).error
       if (failed) throw new ApiError(failed.kind, failed.message, 200)
-      found = bounded([...(more as Record_[]).reverse(), ...found])
-      arrived += more.length
+      const said = (more as { notice?: { message: string } }[]).findLast((line) => line.notice)?.notice
+      if (said) setNotice(said.message)
+      const next = (more as Record_[]).filter((line) => 'offset' in line)
+      found = bounded(filter.from ? [...found, ...next] : [...next.reverse(), ...found])
+      arrived += next.length
       if (!live || arrived <= SHOWN_MAX) return
       setSampledPath(path)
       stop.abort()
@@ -57,6 +65,7 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
     const load = async () => {
       const response = await request('GET', path, undefined, stop.signal)
       setError(undefined)
+      setNotice(undefined)
       if (live) drawing = window.setInterval(() => { arrived = Math.min(arrived, 0); setRecords(found) }, 250)
       await lines(response, take)
       setRecords(found)
@@ -73,6 +82,6 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
       clearTimeout(retrying)
       stop.abort()
     }
-  }, [path, amount, live, filter.until, round, reload])
-  return { records, error, sampled: sampledPath === path, reload }
+  }, [path, amount, live, filter.until, filter.from, round, reload])
+  return { records, error, notice, sampled: sampledPath === path, reload }
 }

@@ -6,12 +6,12 @@ import {
 } from '@mantine/core'
 import { useDisclosure, useHotkeys } from '@mantine/hooks'
 import {
-  IconArrowsSplit2, IconBinaryTree2, IconCloudComputing, IconDatabaseSearch, IconFunction, IconGauge, IconMoon, IconPlugConnected,
+  IconArrowsSplit2, IconBinaryTree2, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconMoon, IconPlugConnected,
   IconSearch, IconServer2, IconShieldLock, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
 } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, type ComponentType } from 'react'
 import { KINDS, useApi, type Kind } from './api'
-import { Problem } from './components'
+import { Boundary, Problem } from './components'
 import Access from './pages/access'
 import Cluster from './pages/cluster'
 import Deployments from './pages/deployments'
@@ -28,18 +28,18 @@ import { UserMenu } from './session'
 const Flow = lazy(() => import('./pages/flow'))
 const Sql = lazy(() => import('./pages/sql'))
 
-const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number; stroke?: number }> }[] = [
+const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number; stroke?: number }>; section?: string }[] = [
   { path: '', label: 'Overview', icon: IconGauge },
   { path: 'flow', label: 'Flow', icon: IconBinaryTree2 },
-  { path: 'topics', label: 'Topics', icon: IconStack2 },
+  { path: 'topics', label: 'Topics', icon: IconStack2, section: 'Data' },
   { path: 'groups', label: 'Consumer groups', icon: IconUsersGroup },
+  { path: 'schemas', label: 'Schemas', icon: IconBraces },
   { path: 'sql', label: 'SQL', icon: IconDatabaseSearch },
-  { path: 'functions', label: 'Functions', icon: IconFunction },
+  { path: 'functions', label: 'Functions', icon: IconFunction, section: 'Processing' },
   { path: 'streams', label: 'Streams', icon: IconWaveSine },
   { path: 'connectors', label: 'Connectors', icon: IconPlugConnected },
   { path: 'rules', label: 'Event rules', icon: IconArrowsSplit2 },
-  { path: 'schemas', label: 'Schemas', icon: IconCloudComputing },
-  { path: 'access', label: 'Access', icon: IconShieldLock },
+  { path: 'access', label: 'Access', icon: IconShieldLock, section: 'Administration' },
   { path: 'cluster', label: 'Cluster', icon: IconServer2 },
 ]
 
@@ -111,18 +111,23 @@ export function Shell() {
           </Group>
         </Group>
       </AppShell.Header>
-      <AppShell.Navbar p="xs">
-        {PAGES.map(({ path, label, icon: Icon }) => (
-          <NavLink key={path} href={link([path].filter(Boolean))} label={label} active={current === path} leftSection={<Icon size={18} stroke={1.7} />} style={{ borderRadius: 8 }} />
+      <AppShell.Navbar p="xs" style={{ overflowY: 'auto' }}>
+        {PAGES.map(({ path, label, icon: Icon, section }) => (
+          <div key={path}>
+            {section && <Text size="xs" c="dimmed" fw={600} px="sm" mt="md" mb={4}>{section}</Text>}
+            <NavLink href={link([path].filter(Boolean))} label={label} active={current === path} aria-current={current === path ? 'page' : undefined} leftSection={<Icon size={18} stroke={1.7} />} py={6} style={{ borderRadius: 8 }} />
+          </div>
         ))}
       </AppShell.Navbar>
       <AppShell.Main>
         <Unreachable />
-        <Suspense fallback={<Center h={200}><Loader /></Center>}>
-          <Page />
-        </Suspense>
+        <Boundary key={path.join('/')}>
+          <Suspense fallback={<Center h={200}><Loader /></Center>}>
+            <Page />
+          </Suspense>
+        </Boundary>
       </AppShell.Main>
-      <Search />
+      <Search pages={PAGES} />
     </AppShell>
   )
 }

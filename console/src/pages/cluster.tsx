@@ -1,10 +1,39 @@
-// Nodes and disks.
+// Nodes, cold storage and disks.
 
 import { Badge, Group, Stack, Text } from '@mantine/core'
 import { useApi, type Broker, type Traffic } from '../api'
 import { Card, DataTable, Heading, Problem } from '../components'
-import { bytes, count } from '../format'
+import { bytes, count, many } from '../format'
+import { link } from '../route'
 import { useSession } from '../session'
+
+interface Tier {
+  topic: string
+  bytes_hot: number
+  bytes_cold: number
+  segments_cold: number
+  error: string | null
+}
+
+function ColdStorage() {
+  const partitions = useApi<Tier[]>('/v1/tier', 10_000).data ?? []
+  const topics = new Map<string, Tier>()
+  for (const one of partitions) {
+    const { bytes_hot = 0, bytes_cold = 0, segments_cold = 0, error = null } = topics.get(one.topic) ?? {}
+    topics.set(one.topic, { topic: one.topic, bytes_hot: bytes_hot + one.bytes_hot, bytes_cold: bytes_cold + one.bytes_cold, segments_cold: segments_cold + one.segments_cold, error: error ?? one.error })
+  }
+  if (topics.size === 0) return null
+  return (
+    <Card title="Cold storage" p={0}>
+      <DataTable height={320} rows={[...topics.values()]} id={(one) => one.topic} empty={null} columns={[
+        { title: 'Topic', cell: (one) => <><a className="name-link" href={link(['topics', one.topic])}>{one.topic}</a><Text size="xs" c="red">{one.error}</Text></>, by: (one) => one.topic },
+        { title: 'On disk', cell: (one) => bytes(one.bytes_hot), by: (one) => one.bytes_hot, right: true },
+        { title: 'In the object store', cell: (one) => bytes(one.bytes_cold), by: (one) => one.bytes_cold, right: true },
+        { title: 'Segments there', cell: (one) => count(one.segments_cold), by: (one) => one.segments_cold, right: true, optional: true },
+      ]} />
+    </Card>
+  )
+}
 
 export default function Cluster() {
   const brokers = useApi<Broker[]>('/v1/cluster')
@@ -20,9 +49,12 @@ export default function Cluster() {
             { title: 'Node', cell: (one) => one.node, by: (one) => one.node },
             { title: 'Address', cell: (one) => <span className="mono">{one.address}</span>, by: (one) => one.address },
             { title: 'State', cell: (one) => <Group gap={5}><Badge variant="light" size="sm" color={one.fenced ? 'red' : 'teal'}>{one.fenced ? 'away' : 'ready'}</Badge>{one.controller && <Badge variant="light" size="sm" color="gray">controller</Badge>}{one.home && <Badge variant="light" size="sm" color="blue">home</Badge>}</Group> },
-            { title: 'Leads', cell: (one) => `${count(one.partitions)} partitions`, by: (one) => one.partitions, right: true },
+            { title: 'Leads', cell: (one) => many(one.partitions, 'partition'), by: (one) => one.partitions, right: true, optional: true },
+            { title: 'Replicas', cell: (one) => <>{count(one.replicas)}{one.out_of_sync > 0 && <Text span size="sm" c="red">, {count(one.out_of_sync)} out of sync</Text>}</>, by: (one) => one.replicas, right: true, optional: true },
+            { title: 'If it fails', cell: (one) => <Text size="sm" c="dimmed">{one.at_risk || 'Other nodes take over.'}</Text>, optional: true, width: '34%' },
           ]} />
         </Card>
+        <ColdStorage />
         {user.sees_cluster && (
           <Card title="Disks">
             {(traffic.data?.disk ?? []).map((disk) => {

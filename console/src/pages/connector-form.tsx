@@ -121,9 +121,9 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
           <>
             {!edited && <TextInput required label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />}
             {chosen?.direction === 'source' && own.length < 2 ? (
-              <Autocomplete label="Topic" description="Records are written here. The topic is created if it does not exist." value={own[0] ?? ''} onChange={(next) => setOwn(next ? [next] : [])} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
+              <Autocomplete limit={50} label="Topic" description="Records are written here. The topic is created if it does not exist." value={own[0] ?? ''} onChange={(next) => setOwn(next ? [next] : [])} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
             ) : (
-              <TagsInput label="Topics" description="Records are read from these." value={own} onChange={setOwn} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
+              <TagsInput limit={50} label="Topics" description="Records are read from these." value={own} onChange={setOwn} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
             )}
             {(all ? fields : basic).map((one) => (
               <Field key={`${type}.${one.field}`} name={one.field} schema={one.schema} required={one.required} value={settings[one.field]} change={(value) => setSettings((now) => {

@@ -1,23 +1,30 @@
 // Functions, streams, connectors and rules: state, progress, errors and actions. They share one runtime and one page.
 
-import { Alert, Anchor, Button, Group, Menu, Modal, SimpleGrid, Stack, Table, Text, TextInput } from '@mantine/core'
+import { Anchor, Button, Menu, Modal, SimpleGrid, Stack, Text, TextInput } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import { IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'
-import { errorText, send, useApi, type Deployment, type DeploymentDetail, type Kind } from '../api'
-import { Card, DataTable, Empty, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
-import { bytes, count, many } from '../format'
+import { errorText, send, useApi, type Deployment, type DeploymentDetail, type Kind, type TaskStatus } from '../api'
+import { Block } from '../code'
+import { Card, DataTable, Empty, Figure, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
+import { bytes, count, many, moment } from '../format'
 import { go, link } from '../route'
 import { useSession } from '../session'
 import ConnectorForm from './connector-form'
+import { Failure } from './failure'
+import FunctionForm from './function-form'
 import RuleForm from './rule-form'
 
 const WORDS: Record<Kind, { title: string; one: string; about: string; empty: React.ReactNode }> = {
-  functions: { title: 'Functions', one: 'function', about: 'WebAssembly that transforms records inside the broker.', empty: <>Make one with <code>millstream function new</code>, and deploy it with <code>millstream function deploy</code>.</> },
+  functions: { title: 'Functions', one: 'function', about: 'WebAssembly that transforms records inside the broker.', empty: <>Make one with <code>millstream function new</code>, build it, and try it here on real records before you deploy it.</> },
   streams: { title: 'Streams', one: 'stream', about: 'Streams and materialized views: SQL queries that stay up to date.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
   connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to read files, receive HTTP requests or write to an object store.' },
   rules: { title: 'Event rules', one: 'rule', about: 'Patterns that send matching events on.', empty: 'Create one to send matching records to a topic or a URL.' },
 }
+
+const FORMS = { functions: FunctionForm, streams: undefined, connectors: ConnectorForm, rules: RuleForm }
+/** Failed tasks whose errors are shown above the table of all tasks. */
+const ERRORS_MAX = 3
 
 const lagOf = (lag: { amount: number; unit: string } | null | undefined) => (lag == null || lag.amount === 0 ? 'caught up' : lag.unit === 'bytes' ? `${bytes(lag.amount)} behind` : `${many(lag.amount, lag.unit.replace(/s$/, ''))} behind`)
 
@@ -43,12 +50,47 @@ function Reset({ kind, name, close }: { kind: Kind; name: string; close: () => v
   )
 }
 
+function Errors({ data }: { data: DeploymentDetail }) {
+  const failed = data.status.tasks.filter((task) => task.state === 'failed')
+  if (failed.length > 0) return failed.slice(0, ERRORS_MAX).map((task) => <Failure key={task.task} title={`The task ${task.task} has failed`} message={errorText(task.error) ?? ''} />)
+  const [error, earlier] = [errorText(data.error), errorText(data.last_error)]
+  if (error) return <Failure title={data.state === 'failed' ? 'It has failed' : 'It is retrying'} message={error} />
+  return earlier && <Failure past title="Earlier error" message={earlier} />
+}
+
+function Tasks({ tasks }: { tasks: TaskStatus[] }) {
+  return (
+    <Card title="Tasks" p={0}>
+      <DataTable height={340} rows={tasks} id={(task) => task.task} empty={<Empty title="No tasks run" />} columns={[
+        { title: 'Task', cell: (task) => task.task, by: (task) => task.task },
+        { title: 'State', cell: (task) => <span title={errorText(task.error) ?? undefined}><State state={task.state} /></span>, by: (task) => task.state },
+        { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
+        { title: 'Out', cell: (task) => count(task.records_out), by: (task) => task.records_out, right: true, optional: true },
+        { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
+      ]} />
+    </Card>
+  )
+}
+
+function Log({ path }: { path: string }) {
+  const lines = useApi<{ time: string; level: string; message: string }[]>(path).data ?? []
+  return (
+    <Card title="Log" p={0}>
+      <div className="scroll" style={{ maxHeight: 340, paddingBottom: 10 }}>
+        {lines.length === 0 && <Text size="sm" c="dimmed" px="md">Nothing was logged.</Text>}
+        {lines.toReversed().map((line, at) => (
+          <Text key={at} size="xs" className="mono" px="md" py={3} c={line.level === 'error' ? 'red' : undefined} style={{ overflowWrap: 'anywhere' }}>{moment(Date.parse(line.time)).slice(11, 19)} {line.message}</Text>
+        ))}
+      </div>
+    </Card>
+  )
+}
+
 function Detail({ kind, name }: { kind: Kind; name: string }) {
   const one = useApi<DeploymentDetail>(`/v1/${kind}/${encodeURIComponent(name)}`, 1500)
-  const logs = useApi<{ time: string; level: string; message: string }[]>(`/v1/${kind}/${encodeURIComponent(name)}/logs`, 3000)
   const [resetting, setResetting] = useState(false)
   const [editing, setEditing] = useState(false)
-  const words = WORDS[kind]
+  const [words, Form] = [WORDS[kind], FORMS[kind]]
   if (one.error && !one.data) return <Problem title={`The ${words.one} ${name} cannot be shown`} error={one.error} />
   const data = one.data
   if (!data) return null
@@ -65,24 +107,23 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       }
     },
   })
-  const error = errorText(data.error)
-  const earlier = errorText(data.last_error)
+  const failed = data.status.tasks.filter((task) => task.state === 'failed')
+  const isPartly = failed.length > 0 && failed.length < data.tasks
   const statement = typeof data.spec.sql === 'string' ? data.spec.sql : null
   const shown = { ...data.spec }
   for (const key of ['sql', 'query', 'schema']) if (statement) delete shown[key]
   return (
     <>
-      <Anchor href={link([kind])} size="sm">{words.title}</Anchor>
-      <Heading title={name} about={<>Generation {data.generation}, {lagOf(data.status.lag)}</>}>
-        <State state={data.state} />
+      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>Generation {data.generation}, {lagOf(data.status.lag)}</>}>
         {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
-        {data.may_change && (data.state === 'failed' || error) && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
+        {data.may_change && Form && <Button size="xs" variant="default" onClick={() => setEditing(true)}>Edit</Button>}
+        {data.may_change && data.state === 'failed' && <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>{isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}</Button>}
+        {data.may_change && data.state === 'retrying' && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
         {data.may_change && (
           <Menu position="bottom-end">
             <Menu.Target><Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>More</Button></Menu.Target>
             <Menu.Dropdown>
-              {(kind === 'connectors' || kind === 'rules') && <Menu.Item onClick={() => setEditing(true)}>Edit</Menu.Item>}
-              <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart</Menu.Item>
+              <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart all tasks</Menu.Item>
               <Menu.Item onClick={() => setResetting(true)}>Process records again…</Menu.Item>
               {data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
               <Menu.Item color="red" onClick={remove}>Delete</Menu.Item>
@@ -90,49 +131,26 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           </Menu>
         )}
       </Heading>
-      {error && <Problem title={data.state === 'failed' ? 'It has failed' : 'It is retrying'} error={error} />}
-      {!error && earlier && <Alert color="gray" mb="sm" py="xs" style={{ overflowWrap: 'anywhere' }}>Earlier error: {earlier}</Alert>}
-      <SimpleGrid cols={{ base: 1, lg: 2 }}>
-        <Card title="Progress since the last start">
-          <Table variant="vertical" withRowBorders={false} verticalSpacing={4}>
-            <Table.Tbody>
-              {data.inputs.length > 0 && <Table.Tr><Table.Th w={130}>Reads</Table.Th><Table.Td><Topics names={data.inputs} /></Table.Td></Table.Tr>}
-              {data.outputs.length > 0 && <Table.Tr><Table.Th w={130}>Writes</Table.Th><Table.Td><Topics names={data.outputs} /></Table.Td></Table.Tr>}
-              <Table.Tr><Table.Th w={130}>Records</Table.Th><Table.Td>{count(data.records_in)} in, {count(data.records_out)} out, {count(data.records_failed)} failed</Table.Td></Table.Tr>
-              {data.status.dead_letter_topic && <Table.Tr><Table.Th w={130}>Dead letters</Table.Th><Table.Td>{count(data.status.dead_letters)} in <Topics names={[data.status.dead_letter_topic]} /></Table.Td></Table.Tr>}
-            </Table.Tbody>
-          </Table>
-        </Card>
-        <Card title="Specification" p={0}>
-          {statement && <pre className="pre">{statement}</pre>}
-          {(!statement || Object.keys(shown).length > 0) && <pre className="pre">{JSON.stringify(shown, null, 2)}</pre>}
-        </Card>
+      <Errors data={data} />
+      <SimpleGrid cols={{ base: 2, md: 4 }} mb="md">
+        <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>from <Topics names={data.inputs} /></> : 'since the last start'} />
+        <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>to <Topics names={data.outputs} /></> : 'since the last start'} />
+        <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
+        <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
       </SimpleGrid>
-      <Group h={12} />
-      <SimpleGrid cols={{ base: 1, lg: 2 }}>
-        <Card title="Tasks" p={0}>
-          <DataTable height={340} rows={data.status.tasks} id={(task) => task.task} empty={<Empty title="No tasks run" />} columns={[
-            { title: 'Task', cell: (task) => task.task, by: (task) => task.task },
-            { title: 'State', cell: (task) => <State state={task.state} />, by: (task) => task.state },
-            { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
-            { title: 'Out', cell: (task) => count(task.records_out), by: (task) => task.records_out, right: true, optional: true },
-            { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
-          ]} />
-        </Card>
-        <Card title="Log" p={0}>
-          {(logs.data ?? []).length === 0 ? <Empty title="Nothing was logged" /> : (
-            <div className="scroll" style={{ maxHeight: 340 }}>
-              {logs.data!.map((line, at) => (
-                <Text key={at} size="xs" className="mono" px="md" py={3} c={line.level === 'error' ? 'red' : undefined} style={{ overflowWrap: 'anywhere' }}>{line.time.slice(11, 19)} {line.message}</Text>
-              ))}
-            </div>
-          )}
+      <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
+        <Stack miw={0}>
+          <Tasks tasks={data.status.tasks} />
+          <Log path={`/v1/${kind}/${encodeURIComponent(name)}/logs`} />
+        </Stack>
+        <Card title="Specification" p={0}>
+          {statement && <Block text={statement} />}
+          {(!statement || Object.keys(shown).length > 0) && <Block text={JSON.stringify(shown, null, 2)} />}
         </Card>
       </SimpleGrid>
       <Modal opened={resetting} onClose={() => setResetting(false)} title="Process records again"><Reset kind={kind} name={name} close={() => setResetting(false)} /></Modal>
-      <Modal opened={editing} onClose={() => setEditing(false)} size="lg" title={`Edit ${name}`}>
-        {editing && kind === 'connectors' && <ConnectorForm name={name} spec={data.spec} close={() => setEditing(false)} />}
-        {editing && kind === 'rules' && <RuleForm name={name} spec={data.spec} close={() => setEditing(false)} />}
+      <Modal opened={editing} onClose={() => setEditing(false)} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`Edit ${name}`}>
+        {editing && Form && <Form name={name} spec={data.spec} close={() => setEditing(false)} />}
       </Modal>
     </>
   )
@@ -143,13 +161,13 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
   const [open, { open: add, close }] = useDisclosure()
   const { user } = useSession()
   if (name) return <Detail key={name} kind={kind} name={name} />
-  const words = WORDS[kind]
+  const [words, Form] = [WORDS[kind], FORMS[kind]]
   if (all.error && !all.data) return <Problem title={`The ${kind} cannot be loaded`} error={all.error} />
   return (
     <>
       <Heading title={words.title} about={words.about}>
         {user.writes_topics && kind === 'streams' && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => go('#/sql')}>New stream</Button>}
-        {user.writes_topics && (kind === 'connectors' || kind === 'rules') && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {words.one}</Button>}
+        {user.writes_topics && Form && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {words.one}</Button>}
       </Heading>
       <Card p={0}>
         <DataTable rows={all.data} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title={`No ${words.title.toLowerCase()} yet`}>{user.writes_topics && words.empty}</Empty>} columns={[
@@ -163,9 +181,8 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
           { title: 'Error', cell: (one) => <Text size="xs" c="red" lineClamp={2} maw={320}>{errorText(one.error)}</Text>, optional: true },
         ]} />
       </Card>
-      <Modal opened={open} onClose={close} size="lg" title={`New ${words.one}`}>
-        {open && kind === 'connectors' && <ConnectorForm close={close} />}
-        {open && kind === 'rules' && <RuleForm close={close} />}
+      <Modal opened={open} onClose={close} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`New ${words.one}`}>
+        {open && Form && <Form close={close} />}
       </Modal>
     </>
   )

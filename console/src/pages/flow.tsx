@@ -7,16 +7,16 @@ import '@xyflow/react/dist/style.css'
 import { useMemo } from 'react'
 import { errorText, useApi, type Group as ConsumerGroup, type Topic, type Traffic } from '../api'
 import { Card, Empty, Heading, Problem, State } from '../components'
-import { count, rate } from '../format'
+import { count, many, rate } from '../format'
 import { go, link } from '../route'
 import { useDeployments } from './overview'
 
 type Part = { kind: string; name: string; path: string[]; note: string; state?: string; failed: boolean }
 
 const COLOURS: Record<string, string> = {
-  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', group: '#7c8794', outside: '#7c8794',
+  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', group: '#7c8794',
 }
-const SIZE = { width: 210, height: 66 }
+const SIZE = { width: 176, height: 66 }
 
 function PartNode({ data, sourcePosition = Position.Right, targetPosition = Position.Left }: NodeProps<Node<Part>>) {
   const open = () => data.path.length > 0 && go(link(data.path))
@@ -28,12 +28,14 @@ function PartNode({ data, sourcePosition = Position.Right, targetPosition = Posi
         {data.state && data.state !== 'running' && <State state={data.state} />}
       </Group>
       <div className="cut" title={data.name} style={{ fontWeight: 600 }}>{data.name}</div>
-      <div className="cut" style={{ opacity: 0.65, fontSize: 11.5 }}>{data.note}</div>
+      <div className="cut note">{data.note}</div>
       <Handle type="source" position={sourcePosition} style={{ opacity: 0 }} />
     </div>
   )
 }
 
+/** Smallest zoom of the first view. A larger graph is panned, or fitted with the button. */
+const READABLE_ZOOM = 0.55
 const TYPES = { part: PartNode }
 /** Consumer groups in the graph. */
 const READERS_MAX = 40
@@ -43,7 +45,7 @@ const ALONE_MAX = 24
 /** Arranges the connected parts in layers, and estimates the zoom at which they fit the window. */
 function layers(connected: Set<string>, links: Edge[], rankdir: 'LR' | 'TB') {
   const graph = new dagre.graphlib.Graph().setDefaultEdgeLabel(() => ({}))
-  graph.setGraph({ rankdir, nodesep: 22, ranksep: rankdir === 'LR' ? 84 : 40 })
+  graph.setGraph({ rankdir, nodesep: 24, ranksep: rankdir === 'LR' ? 64 : 40 })
   connected.forEach((id) => graph.setNode(id, { ...SIZE }))
   links.forEach((edge) => graph.setEdge(edge.source, edge.target))
   dagre.layout(graph)
@@ -89,15 +91,15 @@ export default function Flow() {
     const known = new Map((topics.data ?? []).map((topic) => [topic.name, topic]))
     const topic = (name: string) => {
       const id = `topic:${name}`
-      const flowing = rates[name]?.records_in
-      parts.set(id, { kind: 'topic', name, path: ['topics', name], failed: false, note: flowing ? rate(flowing) : `${count(known.get(name)?.records)} records` })
+      parts.set(id, { kind: 'topic', name, path: ['topics', name], failed: false, note: many(known.get(name)?.records ?? 0, 'record') })
       return id
     }
-    const connect = (source: string, target: string, lag: number | null | undefined, active: boolean) => {
-      const speed = active && source.startsWith('topic:') && rates[source.slice('topic:'.length)]?.records_in
+    const connect = (source: string, target: string, lag: number | null | undefined, active: boolean, dashed = false) => {
+      const speed = active && rates[(source.startsWith('topic:') ? source : target).slice('topic:'.length)]?.records_in
+      const label = [speed && rate(speed), lag && `${count(lag)} behind`].filter(Boolean).join(', ')
       links.set(`${source}>${target}`, {
-        id: `${source}>${target}`, source, target, animated: active, label: lag ? `${count(lag)} behind` : speed ? rate(speed) : undefined,
-        markerEnd: { type: MarkerType.ArrowClosed }, style: { stroke: lag ? '#e8833a' : active ? '#12a594' : '#98a2ab', strokeWidth: active || lag ? 1.8 : 1.2 },
+        id: `${source}>${target}`, source, target, animated: Boolean(speed), label: label || undefined, labelBgBorderRadius: 4,
+        markerEnd: { type: MarkerType.ArrowClosed }, style: { stroke: lag ? '#e8833a' : speed ? '#12a594' : '#98a2ab', strokeWidth: speed || lag ? 2 : 1.4, strokeDasharray: dashed ? '2 4' : undefined },
       })
     }
     for (const one of deployments) {
@@ -108,10 +110,12 @@ export default function Flow() {
       const flows = (name: string) => active && (rates[name]?.records_in ?? 0) > 0
       one.inputs.forEach((name) => connect(topic(name), id, one.lag, flows(name)))
       one.outputs.forEach((name) => connect(id, topic(name), null, flows(name)))
+      // Rules share one dead-letter topic, which would connect all of them.
+      if (one.dead_letter_topic && (one.kind !== 'rules' || one.records_failed > 0)) connect(id, topic(one.dead_letter_topic), null, flows(one.dead_letter_topic), true)
     }
     for (const group of readers) {
       const id = `group:${group.group}`
-      parts.set(id, { kind: 'group', name: group.group, path: ['groups', group.group], failed: false, note: `${group.members} members` })
+      parts.set(id, { kind: 'group', name: group.group, path: ['groups', group.group], failed: false, note: many(group.members, 'member') })
       for (const [name, lag] of Object.entries(group.topics)) connect(topic(name), id, lag, group.members > 0)
     }
     const alone = [...known.values()].filter((one) => !one.internal && !parts.has(`topic:${one.name}`))
@@ -128,7 +132,7 @@ export default function Flow() {
         {ready && graph.nodes.length === 0 ? <Empty title="Nothing flows yet">Write to a topic, or create a connector.</Empty> : (
           <div style={{ height: 'calc(100vh - 170px)', minHeight: 360 }}>
             {ready && (
-              <ReactFlow nodes={graph.nodes} edges={graph.edges} nodeTypes={TYPES} fitView fitViewOptions={{ maxZoom: 1, padding: '28px' }} minZoom={0.1} style={{ colorScheme: dark ? 'dark' : 'light' }} nodesConnectable={false} nodesDraggable={false} proOptions={{ hideAttribution: true }}>
+              <ReactFlow nodes={graph.nodes} edges={graph.edges} nodeTypes={TYPES} fitView fitViewOptions={{ minZoom: READABLE_ZOOM, maxZoom: 1, padding: '28px' }} minZoom={0.1} style={{ colorScheme: dark ? 'dark' : 'light' }} nodesConnectable={false} nodesDraggable={false} proOptions={{ hideAttribution: true }}>
                 <Background gap={22} />
                 <Controls showInteractive={false} position="bottom-right" />
               </ReactFlow>
@@ -137,7 +141,7 @@ export default function Flow() {
         )}
       </Card>
       <Group gap="md" mt="xs">
-        {Object.entries(COLOURS).filter(([kind]) => kind !== 'outside').map(([kind, colour]) => (
+        {Object.entries(COLOURS).map(([kind, colour]) => (
           <Group key={kind} gap={5}><span style={{ width: 9, height: 9, borderRadius: 3, background: colour }} /><Text size="xs" c="dimmed">{kind}</Text></Group>
         ))}
         {graph.hidden > 0 && <Text size="xs" c="dimmed">{count(graph.hidden)} more topics without a connection are not drawn.</Text>}

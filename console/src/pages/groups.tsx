@@ -1,6 +1,6 @@
 // Consumer groups: lag by partition, members, and moving offsets with a preview.
 
-import { Anchor, Button, Group, Modal, Select, SimpleGrid, Stack, Text, TextInput } from '@mantine/core'
+import { Button, Modal, Select, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { send, useApi, type Group as ConsumerGroup, type GroupDetail } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
@@ -11,6 +11,11 @@ import { useRights } from '../session'
 interface Plan {
   applied: boolean
   partitions: { topic: string; partition: number; old_offset: number | null; new_offset: number; read_again: number; skipped: number }[]
+}
+
+/** An offset, as a link to the records that are read from there. */
+function Position({ topic, partition, offset, target }: { topic: string; partition: number; offset: number; target?: string }) {
+  return <a className="name-link" title="Show the records from here" target={target} href={link(['topics', topic], { partition: String(partition), from: String(offset) })}>{exact(offset)}</a>
 }
 
 function Reset({ group, close, done }: { group: GroupDetail; close: () => void; done: () => void }) {
@@ -45,7 +50,7 @@ function Reset({ group, close, done }: { group: GroupDetail; close: () => void; 
             <div className="scroll card" style={{ maxHeight: 220 }}>
               <table className="table">
                 <thead><tr><th>Partition</th><th className="right">Now</th><th className="right">Then</th></tr></thead>
-                <tbody>{plan.partitions.map((one) => <tr key={`${one.topic}-${one.partition}`}><td>{one.topic}-{one.partition}</td><td className="right">{exact(one.old_offset)}</td><td className="right">{exact(one.new_offset)}</td></tr>)}</tbody>
+                <tbody>{plan.partitions.map((one) => <tr key={`${one.topic}-${one.partition}`}><td>{one.topic}-{one.partition}</td><td className="right">{exact(one.old_offset)}</td><td className="right"><Position topic={one.topic} partition={one.partition} offset={one.new_offset} target="_blank" /></td></tr>)}</tbody>
               </table>
             </div>
           </>
@@ -61,6 +66,9 @@ function owner(group: string): string | null {
   const [, kind, name] = /^millstream-(function|stream|connector|rule)-(.+)$/.exec(group) ?? []
   return kind && name ? link([`${kind}s`, name]) : null
 }
+
+/** The group of a deployment never has members, so its kind says more than its state. */
+export const GroupState = ({ group }: { group: ConsumerGroup }) => <State state={owner(group.group) ? group.group.split('-')[1]! : group.state} />
 
 function Detail({ name }: { name: string }) {
   const group = useApi<GroupDetail>(`/v1/groups/${encodeURIComponent(name)}`, 2000)
@@ -81,9 +89,7 @@ function Detail({ name }: { name: string }) {
   })
   return (
     <>
-      <Anchor href="#/groups" size="sm">Consumer groups</Anchor>
-      <Heading title={name} about={data && `${many(data.members, 'member')}, ${many(data.lag, 'record')} behind`}>
-        {data && <State state={data.state} />}
+      <Heading title={name} parent={['Consumer groups', '#/groups']} state={owner(name) ? undefined : data?.state} about={data && `${many(data.members, 'member')}, ${many(data.lag, 'record')} behind`}>
         {owner(name) ? <Button size="xs" variant="default" component="a" href={owner(name)!}>Open its {/^millstream-(\w+)-/.exec(name)?.[1]}</Button> : may.change_group && (
           <>
             <Button size="xs" variant="default" onClick={() => setResetting(true)} disabled={!data || data.offsets.length === 0}>Move offsets</Button>
@@ -91,12 +97,13 @@ function Detail({ name }: { name: string }) {
           </>
         )}
       </Heading>
-      <SimpleGrid cols={{ base: 1, lg: 2 }}>
+      <Stack>
         <Card title="Offsets" p={0}>
           <DataTable rows={data?.offsets} id={(one) => `${one.topic}-${one.partition}`} empty={<Empty title="No committed offsets" />} columns={[
             { title: 'Topic', cell: (one) => <a className="name-link" href={link(['topics', one.topic])}>{one.topic}</a>, by: (one) => one.topic },
             { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition, right: true },
-            { title: 'Committed', cell: (one) => exact(one.offset), by: (one) => one.offset, right: true },
+            { title: 'Member', cell: (one) => data?.member_details.find((member) => member.member_id === one.member)?.client_id ?? '–', by: (one) => one.member ?? '', optional: true },
+            { title: 'Committed', cell: (one) => <Position {...one} />, by: (one) => one.offset, right: true },
             { title: 'End', cell: (one) => exact(one.high_watermark), by: (one) => one.high_watermark ?? 0, right: true, optional: true },
             { title: 'Behind', cell: (one) => <Text span size="sm" fw={one.lag ? 600 : 400} c={one.lag ? 'orange' : undefined}>{exact(one.lag)}</Text>, by: (one) => one.lag ?? 0, right: true },
           ]} />
@@ -109,11 +116,10 @@ function Detail({ name }: { name: string }) {
             { title: 'Behind', cell: (one) => exact(lagOf(one.member_id)), by: (one) => lagOf(one.member_id), right: true },
           ]} />
         </Card>
-      </SimpleGrid>
+      </Stack>
       <Modal opened={resetting} onClose={() => setResetting(false)} title={`Move the offsets of ${name}`}>
         {data && <Reset group={data} close={() => setResetting(false)} done={() => void group.mutate()} />}
       </Modal>
-      <Group h={8} />
     </>
   )
 }
@@ -128,8 +134,9 @@ export default function Groups({ name }: { name?: string }) {
       <Card p={0}>
         <DataTable rows={groups.data} id={(group) => group.group} filter={(group) => group.group} empty={<Empty title="No consumer groups yet">A group appears here when a client with a <code>group.id</code> reads a topic.</Empty>} columns={[
           { title: 'Group', cell: (group) => <a className="name-link" href={link(['groups', group.group])}>{group.group}</a>, by: (group) => group.group },
-          { title: 'State', cell: (group) => <State state={group.state} />, by: (group) => group.state },
-          { title: 'Members', cell: (group) => group.members, by: (group) => group.members, right: true },
+          { title: 'State', cell: (group) => <GroupState group={group} />, by: (group) => group.state },
+          { title: 'Reads', cell: (group) => <Text size="sm" lineClamp={1}>{Object.keys(group.topics).join(', ')}</Text>, optional: true },
+          { title: 'Members', cell: (group) => group.members, by: (group) => group.members, right: true, optional: true },
           { title: 'Behind', cell: (group) => (group.lag ? <Text span size="sm" fw={600} c="orange">{count(group.lag)}</Text> : '0'), by: (group) => group.lag, right: true },
           { title: 'Protocol', cell: (group) => group.group_type, by: (group) => group.group_type, optional: true },
         ]} />

@@ -1,17 +1,20 @@
 // One sentence of health, then traffic, the groups that are furthest behind, failed work, disks and nodes.
 
-import { Alert, Anchor, Button, Code, Grid, Group, List, SimpleGrid, Skeleton, Stack, Text } from '@mantine/core'
+import { Alert, Anchor, Code, List, SimpleGrid, Skeleton, Stack, Text } from '@mantine/core'
 import { IconCircleCheck, IconCircleX } from '@tabler/icons-react'
-import { Suspense, lazy } from 'react'
+import { Suspense, lazy, useState } from 'react'
+import useSWR from 'swr'
 import { KINDS, errorText, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
-import { Card, Empty, Heading, Problem, State, attempt, succeeded } from '../components'
-import { send } from '../api'
+import { Card, Empty, Figure, Heading, Problem, State } from '../components'
 import { ago, bytes, count, many, rate } from '../format'
 import { address } from '../records'
-import { go, link } from '../route'
+import { link } from '../route'
 import { useRights, useSession } from '../session'
+import { ClientSettings, FirstSteps } from './first-steps'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
+
+const NEEDS_MAX = 8
 
 /** Something that needs a person, with the page that helps. */
 interface Need {
@@ -30,25 +33,22 @@ export function useDeployments() {
   return { all, loaded: KINDS.every((kind) => lists[kind].data) }
 }
 
-function Figure({ label, value, note }: { label: string; value: string; note?: string }) {
-  return (
-    <Card>
-      <Text size="xs" c="dimmed" fw={600}>{label}</Text>
-      <Text size="xl" fw={700} style={{ fontVariantNumeric: 'tabular-nums' }}>{value}</Text>
-      <Text size="xs" c="dimmed">{note ?? '\u00a0'}</Text>
-    </Card>
-  )
-}
-
 function Health({ needs }: { needs: Need[] }) {
   if (needs.length === 0) {
-    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md">The node serves clients, and nothing has failed.</Alert>
+    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md" styles={{ body: { gap: 2 } }}>The node serves clients, and nothing has failed.</Alert>
   }
   return (
     <Alert color="red" icon={<IconCircleX />} title={needs.length === 1 ? 'One thing needs you' : `${needs.length} things need you`} mb="md">
-      <List size="sm">{needs.slice(0, 8).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm">{need.text}</Anchor></List.Item>)}</List>
+      <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{need.text}</Anchor></List.Item>)}</List>
+      {needs.length > NEEDS_MAX && <Text size="sm" c="dimmed">and {needs.length - NEEDS_MAX} more</Text>}
     </Alert>
   )
+}
+
+/** Reasons why the node is not ready, and its partitions with damaged or missing records. */
+function useReadiness(): string[] {
+  const { data = '' } = useSWR('/readyz', (path) => fetch(path).then((response) => response.text()), { refreshInterval: 5000 })
+  return data.split('\n').filter((line) => line !== '' && line !== 'ready').map((line) => line.replace(/^not ready/, 'The node is not ready'))
 }
 
 function useNeeds(brokers: Broker[] | undefined, deployments: (Deployment & { kind: Kind })[], traffic: Traffic | undefined): Need[] {
@@ -60,7 +60,9 @@ function useNeeds(brokers: Broker[] | undefined, deployments: (Deployment & { ki
   const full = (traffic?.disk ?? [])
     .filter((disk) => disk.free_bytes < 0.05 * (disk.free_bytes + disk.used_bytes))
     .map((disk) => ({ text: `The disk of ${disk.folder} is almost full: ${bytes(disk.free_bytes)} left`, to: '#/topics' }))
-  return [...away, ...full, ...failed]
+  const lagging = (brokers ?? []).filter((broker) => !broker.fenced && broker.out_of_sync > 0).map((broker) => ({ text: `Node ${broker.node} has ${many(broker.out_of_sync, 'replica')} out of sync`, to: '#/cluster' }))
+  const unready = useReadiness().map((text) => ({ text, to: '#/cluster' }))
+  return [...unready, ...away, ...full, ...failed, ...lagging]
 }
 
 /** Free space, and how long it lasts at the rate of the last hour if retention deletes nothing. */
@@ -78,43 +80,7 @@ function NextRecord({ group }: { group: string }) {
   const may = useRights(worst?.topic ?? null)
   const path = worst && may.read ? address(worst.topic, {}, { partition: String(worst.partition), from: String(worst.offset), limit: '1' }) : null
   const time = useApi<Record_ | null>(path, 0).data?.timestamp
-  return time ? <Text span size="sm" c="dimmed">next is from {ago(time)}</Text> : null
-}
-
-/** First steps on a node without data. */
-function FirstSteps({ address }: { address: string }) {
-  const write = async () => {
-    const record = { records: [{ key: 'ada', value: { user: 'ada', amount: 120.5 } }] }
-    const written = await attempt('write a record', async () => {
-      await send('POST', '/v1/topics', { name: 'orders', partitions: 3 }).catch(() => undefined)
-      return send('POST', '/v1/topics/orders/records', record)
-    })
-    if (written) {
-      succeeded('Wrote a record to the new topic orders.')
-      go('#/topics/orders')
-    }
-  }
-  return (
-    <Card title="This node has no data yet">
-      <Grid>
-        <Grid.Col span={{ base: 12, md: 4 }}>
-          <Text fw={600} size="sm">Write a first record</Text>
-          <Text size="sm" c="dimmed" mb="xs">Creates the topic orders with one record.</Text>
-          <Button size="xs" onClick={write}>Write a record</Button>
-        </Grid.Col>
-        <Grid.Col span={{ base: 12, md: 4 }}>
-          <Text fw={600} size="sm">Connect your clients</Text>
-          <Text size="sm" c="dimmed" mb="xs">Any Kafka client works with this setting.</Text>
-          <Code block>bootstrap.servers={address}</Code>
-        </Grid.Col>
-        <Grid.Col span={{ base: 12, md: 4 }}>
-          <Text fw={600} size="sm">See it with real data</Text>
-          <Text size="sm" c="dimmed" mb="xs">Loads a year of flights on a node of its own.</Text>
-          <Code block>millstream demo --keep</Code>
-        </Grid.Col>
-      </Grid>
-    </Card>
-  )
+  return time ? <Text span size="sm" c="dimmed" title="Age of the next record to read">{ago(time).replace('ago', 'behind')}</Text> : null
 }
 
 export function Overview() {
@@ -124,6 +90,7 @@ export function Overview() {
   const traffic = useApi<Traffic>('/v1/traffic', 5000)
   const { all: deployments, loaded } = useDeployments()
   const { user } = useSession()
+  const [step, setStep] = useState<string>()
   const needs = useNeeds(brokers.data, deployments, traffic.data)
   if (topics.error && !topics.data) return <Problem title="The overview cannot be loaded" error={topics.error} />
   if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
@@ -133,14 +100,14 @@ export function Overview() {
   const now = (of: 'records_in' | 'bytes_in') => traffic.data && Object.values(traffic.data.topics).reduce((sum, rates) => sum + rates[of], 0)
   return (
     <>
-      <Heading title="Overview" />
-      <Health needs={needs} />
-      {own.length === 0 && user.creates_topics && <FirstSteps address={brokers.data?.[0]?.address ?? 'localhost:9092'} />}
+      <Heading title="Overview"><ClientSettings brokers={brokers.data} /></Heading>
+      {!brokers.error && <Health needs={needs} />}
+      {(own.length === 0 || step) && user.creates_topics && <FirstSteps brokers={brokers.data} step={step} setStep={setStep} />}
       <SimpleGrid cols={{ base: 2, md: 4 }} spacing="md" my="md">
-        <Figure label="RECORDS IN" value={rate(now('records_in'))} note={`${bytes(now('bytes_in'))}/s written`} />
-        <Figure label="TOPICS" value={count(own.length)} note={many(own.reduce((sum, topic) => sum + topic.records, 0), 'record')} />
-        <Figure label="ON DISK" value={bytes(topics.data.reduce((sum, topic) => sum + topic.bytes, 0))} note={traffic.data && room(traffic.data)} />
-        <Figure label="NODES" value={count(brokers.data?.length)} note={(brokers.data ?? []).some((one) => one.fenced) ? 'some are away' : 'all are here'} />
+        <Figure label="Records in" value={rate(now('records_in'))} note={`${bytes(now('bytes_in'))}/s written`} />
+        <Figure label="Topics" value={count(own.length)} note={many(own.reduce((sum, topic) => sum + topic.records, 0), 'record')} />
+        <Figure label="On disk" value={bytes(topics.data.reduce((sum, topic) => sum + topic.bytes, 0))} note={traffic.data && room(traffic.data)} />
+        <Figure label="Nodes" value={count(brokers.data?.length)} note={(brokers.data ?? []).some((one) => one.fenced) ? 'some are away' : 'all are here'} />
       </SimpleGrid>
       {user.sees_cluster && (
         <SimpleGrid cols={{ base: 1, md: 2 }} spacing="md" mb="md">
@@ -177,7 +144,7 @@ export function Overview() {
           {deployments.length === 0 ? <Empty title="No functions, streams, connectors or rules">Create one on its page, or with the <Code>millstream</Code> command.</Empty> : (
             <div className="scroll" style={{ maxHeight: 260 }}>
               <table className="table">
-                <tbody>{deployments.map((one) => (
+                <tbody>{deployments.toSorted((a, b) => Number(Boolean(b.error)) - Number(Boolean(a.error))).map((one) => (
                   <tr key={one.kind + one.name}>
                     <td><a className="name-link" href={link([one.kind, one.name])}>{one.name}</a></td>
                     <td><State state={one.state} /></td>
@@ -190,7 +157,6 @@ export function Overview() {
           )}
         </Card>
       </SimpleGrid>
-      <Group h={24} />
     </>
   )
 }

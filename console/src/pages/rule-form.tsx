@@ -5,7 +5,7 @@ import { useState } from 'react'
 import { ApiError, lines, request, send, useApi, type Record_, type Topic } from '../api'
 import { attempt, succeeded } from '../components'
 import { many, text } from '../format'
-import { parse } from '../json'
+import { parseObject } from '../json'
 import { address } from '../records'
 import { go, link } from '../route'
 import { useSession } from '../session'
@@ -15,20 +15,12 @@ type Place = { topic?: string; bus?: string; http?: { url: string } }
 /** Number of the newest records on which a pattern is tried. */
 const SAMPLE = 20
 
-function object(json: string): object | undefined {
-  try {
-    return /^\s*\{/.test(json) ? parse<object>(json) : undefined
-  } catch {
-    return undefined
-  }
-}
-
 /** Tries a pattern on the newest records of a topic. */
 async function trial(topic: string, pattern: object) {
   const values: string[] = []
   await lines(await request('GET', address(topic, {}, { last: String(SAMPLE) })), (more) => values.push(...(more as Record_[]).map(({ value }) => text(value))))
   const spec = { input: { topic: 'in' }, pattern, target: { topic: 'out' } }
-  const verdicts = await Promise.all(values.map(object).map((event) => event && send<{ matches: boolean }[]>('POST', '/v1/rules/test', { event, spec })))
+  const verdicts = await Promise.all(values.map(parseObject).map((event) => event && send<{ matches: boolean }[]>('POST', '/v1/rules/test', { event, spec })))
   return { tried: values.length, matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
 }
 
@@ -47,7 +39,7 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
   const { user } = useSession()
   const [result, setResult] = useState<Awaited<ReturnType<typeof trial>>>()
   const parsed = () => {
-    const found = object(pattern)
+    const found = parseObject(pattern)
     if (!found) throw new ApiError('invalid', 'The pattern is not a JSON object.', 400)
     return found
   }
@@ -68,7 +60,7 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
         {!edited && <TextInput required data-autofocus label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />}
         <Group align="flex-end" grow preventGrowOverflow={false}>
           <SegmentedControl value={from} onChange={setFrom} data={[{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Event bus' }]} />
-          <Autocomplete required label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : (buses.data ?? []).map((one) => one.name)} />
+          <Autocomplete required limit={50} label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : (buses.data ?? []).map((one) => one.name)} />
         </Group>
         <JsonInput required label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={(next) => { setPattern(next); setResult(undefined) }} />
         <Group>
@@ -78,7 +70,7 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
         {result?.matches.slice(-3).map((value, at) => <Text key={at} size="xs" className="mono cut">{value.slice(0, 200)}</Text>)}
         <Group align="flex-end" grow preventGrowOverflow={false}>
           <SegmentedControl value={to} onChange={setTo} data={[{ value: 'topic', label: 'Topic' }, { value: 'url', label: 'URL', disabled: !user.is_admin }]} />
-          {to === 'topic' ? <Autocomplete required label="Matching events go to" value={destination} onChange={setDestination} data={names} /> : <TextInput required type="url" label="Matching events go to" placeholder="https://example.com/hook" value={destination} onChange={(event) => setDestination(event.currentTarget.value)} />}
+          {to === 'topic' ? <Autocomplete required limit={50} label="Matching events go to" value={destination} onChange={setDestination} data={names} /> : <TextInput required type="url" label="Matching events go to" placeholder="https://example.com/hook" value={destination} onChange={(event) => setDestination(event.currentTarget.value)} />}
         </Group>
         <Text size="xs" c="dimmed">The documentation of event patterns lists all conditions: prefix, suffix, numeric, exists, anything-but and others.</Text>
         <Button type="submit">{edited ? 'Save' : 'Create rule'}</Button>

@@ -84,9 +84,9 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
       <Stack p="md" gap={6}>
         {top.map((row, at) => (
           <Group key={at} wrap="nowrap" gap="sm">
-            <Text size="sm" w={160} className="cut">{text(row[label])}</Text>
+            <Text size="sm" w="25%" maw={220} className="cut">{text(row[label])}</Text>
             <div className="bar" style={{ flex: 1, height: 16 }}><div style={{ width: `${(100 * Math.abs(approximate(row[value]) ?? 0)) / max}%` }} /></div>
-            <Text size="sm" w={90} ta="right">{count(approximate(row[value]) ?? 0)}</Text>
+            <Text size="sm" w={64} ta="right">{count(approximate(row[value]) ?? 0)}</Text>
           </Group>
         ))}
       </Stack>

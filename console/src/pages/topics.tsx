@@ -66,7 +66,7 @@ export default function Topics() {
           filter={(topic) => topic.name}
           columns={[
             { title: 'Name', cell: (topic) => <a className="name-link" href={link(['topics', topic.name])}>{topic.name}</a>, by: (topic) => topic.name },
-            { title: 'Records', cell: (topic) => count(topic.records), by: (topic) => topic.records, right: true },
+            { title: 'Records', cell: (topic) => <span title="Offsets in use, including markers of transactions and compacted records">{count(topic.records)}</span>, by: (topic) => topic.records, right: true },
             { title: 'Written', cell: (topic) => (speed(topic) ? rate(speed(topic)) : '–'), by: speed, right: true },
             { title: 'Last write', cell: (topic) => (written(topic) ? ago(written(topic) * 1000) : <span title="Not written since the node started">–</span>), by: written, right: true, optional: true },
             { title: 'Readers', cell: (topic) => (lags(topic).length > 0 ? many(lags(topic).length, 'group') + (lag(topic) ? `, ${count(lag(topic))} behind` : '') : '–'), by: lag, right: true, optional: true },

@@ -23,12 +23,15 @@ fn chromium() -> PathBuf {
 
 #[test]
 fn everyday_jobs_in_the_console() {
-    let node = Node::start(&[]);
+    let (node, for_demo) = (Node::start(&[]), Node::start(&[]));
     let pictures = node.folder().join("pictures");
     std::fs::create_dir_all(&pictures).unwrap();
-    let arguments = [node.http.as_str(), pictures.to_str().unwrap(), chromium().to_str().unwrap()].map(str::to_owned);
-    let jobs = run_script("console.js", &arguments.each_ref().map(String::as_str), &[]);
-    assert_eq!(jobs.len(), 13, "{jobs:?}");
+    let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../functions/flights-enrich/flights-enrich.wasm");
+    let paths = [pictures, chromium(), component];
+    let [pictures, chromium, component] = paths.each_ref().map(|path| path.to_str().unwrap());
+    let jobs =
+        run_script("console.js", &[node.http.as_str(), for_demo.http.as_str(), pictures, chromium, component], &[]);
+    assert_eq!(jobs.len(), 18, "{jobs:?}");
 }
 
 /// Runs the demo in `folder` on the first rows of its data.

@@ -12,8 +12,8 @@ const [, , binary, folder, pictures, executablePath] = process.argv
 const PASSWORD = 'a long password'
 /** Every page, with a text that it shows once it has loaded. */
 const PAGES = {
-  '': 'next is from', flow: 'very-late', topics: 'airlines', 'topics/flights': 'carrier', 'topics/flights?tab=readers': 'billing',
-  'topics/flights?tab=partitions': 'End offset', 'topics/flights?tab=options': 'retention.ms', groups: 'billing', 'groups/billing': 'Committed',
+  '': /\d (s|min) behind/, flow: 'very-late', topics: 'airlines', 'topics/flights': 'carrier', 'topics/flights?tab=readers': 'billing',
+  'topics/flights?tab=partitions': 'End offset', 'topics/flights?tab=options': 'remote.storage.enable', groups: 'billing', 'groups/billing': 'Committed',
   'sql?q=SELECT origin, count(*) AS flights FROM flights GROUP BY origin': 'JFK', functions: 'enrich', 'functions/enrich': 'Specification',
   streams: 'long_delays', 'streams/long_delays': 'CREATE STREAM', connectors: 'lake', 'connectors/lake': 'object-store', rules: 'very-late',
   'rules/very-late': 'numeric', schemas: 'flights-value', 'schemas/flights-value': 'properties', access: 'You are', cluster: 'controller',
@@ -184,6 +184,8 @@ const JOBS = {
     await api('POST', 'topics/notes/records', { records: [{ key: 'huge', value: { text: 'x'.repeat(8_000_000) } }] })
     await page.getByText('huge').click()
     await see('Download the record to see all of it')
+    // An editor with so much text would freeze the page.
+    assert.equal(await button('Edit and write again').count(), 0)
   },
   async 'numbers are exact'() {
     await open("sql?q=SELECT 9007199254740992 %2B 1 AS a, CAST('1234567890.1234567890123' AS DECIMAL(30, 13)) AS b")
@@ -212,7 +214,6 @@ const JOBS = {
   async 'send a dead letter back'() {
     await api('POST', 'topics/departures/records', { records: [{ key: 'broken', value: 'not a flight' }] })
     await open('topics/departures-rejected?live=yes')
-    await page.getByText('not a flight').click()
     await click('Send back to departures')
     await page.locator('tr.clickable', { hasText: 'not a flight' }).nth(1).waitFor()
   },

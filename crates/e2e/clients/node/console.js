@@ -1,11 +1,18 @@
-// Uses the web console in a real browser, as a person would. Arguments: the node's HTTP address, a folder for the
-// pictures, and the path of Chromium. Prints a JSON line for each finished job, and fails with the page's own words.
+// Uses the web console in a real browser, as a person would. Arguments: the HTTP addresses of two empty nodes, a folder for the
+// pictures, the path of Chromium, and that of the demo's function. Prints a JSON line for each finished job, and fails with the page's own words.
 
+const assert = require('node:assert/strict')
 const { chromium } = require('playwright-core')
 
-const [, , address, pictures, executablePath] = process.argv
-const base = `http://${address}/`
+const [, , address, demoAddress, pictures, executablePath, component] = process.argv
+let base = `http://${address}/`
 const problems = []
+
+async function api(method, path, body) {
+  const response = await fetch(`${base}v1/${path}`, { method, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
+  assert(response.ok, `${method} ${path}: ${response.status}`)
+  return response.json()
+}
 
 async function main() {
   const browser = await chromium.launch({ executablePath, args: ['--disable-background-networking', '--disable-sync', '--no-first-run'] })
@@ -131,6 +138,18 @@ async function main() {
     await page.getByRole('button', { name: 'Delete the topic' }).click()
     await see('Deleted old')
   })
+  await job('find one of 10,000 topics', async () => {
+    const [real] = await api('GET', 'topics')
+    const json = Array.from({ length: 10_000 }, (_, at) => ({ ...real, internal: false, id: String(at), name: `<i>topic-${at}` }))
+    await page.route('**/v1/topics', (route) => route.fulfill({ json }))
+    await open('topics')
+    await page.getByPlaceholder('Filter 10,000 by name').waitFor()
+    assert((await page.locator('tbody tr').count()) < 100)
+    await page.getByLabel('Filter').fill('-9876')
+    await page.reload()
+    await see('<i>topic-9876')
+    await page.unroute('**/v1/topics')
+  })
   await job('read it on a phone', async () => {
     await page.setViewportSize({ width: 400, height: 800 })
     for (const path of ['', 'topics', 'topics/orders', 'groups/billing', 'functions', 'streams/who', 'schemas', 'cluster']) {
@@ -139,6 +158,48 @@ async function main() {
       const wide = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth)
       if (wide > 0) throw new Error(`#/${path} is ${wide} pixels wider than the screen`)
     }
+  })
+  base = `http://${demoAddress}/`
+  await page.setViewportSize({ width: 1280, height: 860 })
+  await job('load the demo', async () => {
+    await open('')
+    await page.getByRole('button', { name: 'Load the demo' }).click()
+    await page.locator('.flow-node', { hasText: 'late_airlines' }).first().waitFor({ timeout: 120_000 })
+    await open('topics/flights?live=yes')
+    await see('"carrier":')
+    assert.equal((await api('GET', 'topics/departures')).records, 6000)
+  })
+  await job('try a function and deploy it', async () => {
+    await api('POST', 'topics', { name: 'gate', partitions: 2 })
+    const { value } = await api('GET', 'topics/departures/records?limit=1')
+    await api('POST', 'topics/gate/records', { records: [{ partition: 0, value }, { partition: 1, value: '<b>no flight' }] })
+    await open('functions')
+    await page.getByRole('button', { name: 'New function' }).click()
+    await page.locator('input[type=file]').setInputFiles(component)
+    for (const [name, topics] of [['Reads', 'gate,'], ['Writes', 'left,stayed,']]) await page.getByRole('textbox', { name }).pressSequentially(topics)
+    await page.getByLabel('Settings').fill('{"unknown": 1}')
+    await page.getByRole('button', { name: 'Try on the newest records' }).click()
+    await see('unknown field')
+    await page.getByLabel('Settings').fill('{}')
+    await page.getByRole('button', { name: 'Try on the newest records' }).click()
+    for (const text of ['2 records tried: 1 output, 0 dropped, 1 failed', 'the value is not a flight', 'to left']) await see(text)
+    assert(!(await api('GET', 'topics')).some(({ name }) => name === 'left'))
+    await page.getByRole('button', { name: 'Deploy', exact: true }).click()
+    await see('The task gate-1 has failed')
+    await page.locator('pre', { hasText: '<b>no flight' }).waitFor()
+  })
+  await job('restart only the failed task', async () => {
+    const answered = page.waitForResponse('**/restart-failed')
+    await page.getByRole('button', { name: 'Restart 1 failed task' }).click()
+    assert.deepEqual((await (await answered).json()).restarted, ['gate-1'])
+    await page.getByRole('link', { name: 'Open in gate' }).click()
+    await page.getByRole('button', { name: 'Edit and write again' }).waitFor()
+  })
+  await job('filter records that do not all fit their schema', async () => {
+    await api('POST', 'topics/airports/records', { records: [{ value: 'not an airport' }] })
+    await open(`topics/airports?where=${encodeURIComponent("faa = 'JFK'")}`)
+    await see('1 record does not fit the schema')
+    assert.equal(await page.locator('tbody tr').count(), 1)
   })
   await browser.close()
   if (problems.length > 0) throw new Error(`errors in the page:\n${problems.join('\n')}`)

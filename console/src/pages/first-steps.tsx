@@ -1,0 +1,72 @@
+// First steps on a node without data, and the settings of Kafka clients.
+
+import { Button, Popover, SimpleGrid, Text } from '@mantine/core'
+import { IconPlugConnected } from '@tabler/icons-react'
+import { send, type Broker } from '../api'
+import { Block } from '../code'
+import { Card, attempt, succeeded } from '../components'
+import { loadDemo } from '../demo'
+import { go } from '../route'
+import { useSession } from '../session'
+
+const STOPPED = 'The demo is incomplete. Load it again to add the rest.'
+
+function Settings({ brokers = [] }: { brokers?: Broker[] }) {
+  const { needs_login } = useSession()
+  return (
+    <>
+      <Block framed label="Copy the settings" text={`bootstrap.servers=${brokers.map((one) => one.address).join(',')}`} />
+      {needs_login && <Text size="xs" c="dimmed" mt={4}>If the listener needs a login, add its security.protocol, sasl.mechanism and your credentials.</Text>}
+    </>
+  )
+}
+
+export function ClientSettings({ brokers }: { brokers?: Broker[] }) {
+  return (
+    <Popover position="bottom-end" width={360} shadow="md">
+      <Popover.Target><Button size="xs" variant="default" leftSection={<IconPlugConnected size={15} />}>Connect a client</Button></Popover.Target>
+      <Popover.Dropdown><Settings brokers={brokers} /></Popover.Dropdown>
+    </Popover>
+  )
+}
+
+/** `step` describes the progress of the demo. While it is set, the overview keeps this card although topics exist. */
+export function FirstSteps({ brokers, step, setStep }: { brokers?: Broker[]; step?: string; setStep: (step?: string) => void }) {
+  const write = async () => {
+    const record = { records: [{ key: 'ada', value: { user: 'ada', amount: 120.5 } }] }
+    const written = await attempt('write a record', async () => {
+      await send('POST', '/v1/topics', { name: 'orders', partitions: 3 }).catch(() => undefined)
+      return send('POST', '/v1/topics/orders/records', record)
+    })
+    if (!written) return
+    succeeded('Wrote a record to the new topic orders.')
+    go('#/topics/orders')
+  }
+  const demo = async () => {
+    if (!(await attempt('load the demo', () => loadDemo((what) => setStep(`${what}…`)).then(() => true)))) return setStep(STOPPED)
+    setStep(undefined)
+    succeeded('The demo is loaded. Click a part to open it.')
+    go('#/flow')
+  }
+  return (
+    <Card title="This node has no data yet">
+      <SimpleGrid cols={{ base: 1, md: 3 }} spacing="lg">
+        <div>
+          <Text fw={600} size="sm">See it with real data</Text>
+          <Text size="sm" c="dimmed" mb="xs" aria-live="polite">{step ?? 'A week of flights from New York, with a function, a stream, a view and a rule.'}</Text>
+          <Button size="xs" loading={step !== undefined && step !== STOPPED} onClick={demo}>Load the demo</Button>
+        </div>
+        <div>
+          <Text fw={600} size="sm">Write a first record</Text>
+          <Text size="sm" c="dimmed" mb="xs">Creates the topic orders with one record, and opens the topic.</Text>
+          <Button size="xs" variant="default" onClick={write}>Write a record</Button>
+        </div>
+        <div>
+          <Text fw={600} size="sm">Connect your clients</Text>
+          <Text size="sm" c="dimmed" mb="xs">Any Kafka client works with this setting.</Text>
+          <Settings brokers={brokers} />
+        </div>
+      </SimpleGrid>
+    </Card>
+  )
+}

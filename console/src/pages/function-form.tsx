@@ -1,0 +1,140 @@
+// Form for a function: upload a component, try it on the newest records of its input, and deploy it.
+
+import { Alert, Autocomplete, Badge, Button, FileInput, Group, JsonInput, NativeSelect, SimpleGrid, Stack, TagsInput, Text, TextInput } from '@mantine/core'
+import { IconFlask, IconUpload } from '@tabler/icons-react'
+import { useRef, useState } from 'react'
+import { ApiError, send, useApi, type Topic } from '../api'
+import { Coloured } from '../code'
+import { Problem, succeeded } from '../components'
+import { many, text } from '../format'
+import { parseObject } from '../json'
+import { go, link } from '../route'
+
+interface Trial {
+  records: { partition: number; offset: number; value: unknown; outputs: { topic: string; value: unknown }[]; error: string | null }[]
+  untried: number
+  log: { level: string; message: string }[]
+}
+
+/** Characters of a value, and outputs of a record, that the results show. */
+const PREVIEW = 600
+const OUTPUTS_MAX = 5
+
+const POLICIES = [
+  { value: 'fail', label: 'Stop its partition' },
+  { value: 'skip', label: 'Skip the record' },
+  { value: 'dead-letter', label: 'Write a dead letter' },
+]
+
+const Value = ({ value }: { value: unknown }) => <Text className="mono" lineClamp={3} style={{ overflowWrap: 'anywhere' }}><Coloured text={text(value).slice(0, PREVIEW)} /></Text>
+
+function Results({ trial: { records, untried, log } }: { trial: Trial }) {
+  if (records.length === 0) return <Alert color="gray">The function accepts its settings, but its input has no records to try.</Alert>
+  const failed = records.filter((one) => one.error !== null)
+  const written = records.reduce((sum, one) => sum + one.outputs.length, 0)
+  const dropped = records.filter((one) => one.error === null && one.outputs.length === 0).length
+  return (
+    <Stack gap="xs">
+      <Text size="sm">
+        <b>{many(records.length, 'record')} tried: {many(written, 'output')}, {dropped} dropped, {failed.length} failed.</b> Nothing was written.
+        {untried > 0 && ` The trial reached its limit of time or size before the other ${untried}.`}
+      </Text>
+      <div className="scroll card" style={{ maxHeight: 300 }}>
+        <table className="table" style={{ tableLayout: 'fixed' }}>
+          <thead><tr><th style={{ width: 90 }} className="optional">Offset</th><th>Input</th><th>Result</th></tr></thead>
+          <tbody style={{ verticalAlign: 'top' }}>
+            {[...failed, ...records.filter((one) => one.error === null)].map((one) => (
+              <tr key={`${one.partition}:${one.offset}`}>
+                <td className="mono cut optional">{one.partition}:{one.offset}</td>
+                <td><Value value={one.value} /></td>
+                <td>
+                  {one.error !== null && <Text size="sm" c="red" lineClamp={5} style={{ overflowWrap: 'anywhere' }}>{one.error}</Text>}
+                  {one.error === null && one.outputs.length === 0 && <Badge variant="light" size="sm" color="gray">dropped</Badge>}
+                  {one.outputs.slice(0, OUTPUTS_MAX).map((output, at) => <div key={at}><Badge variant="light" size="sm" tt="none">to {output.topic}</Badge><Value value={output.value} /></div>)}
+                  {one.outputs.length > OUTPUTS_MAX && <Text size="xs" c="dimmed">and {one.outputs.length - OUTPUTS_MAX} more</Text>}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+      {log.length > 0 && <pre className="pre card" style={{ maxHeight: 120 }}>{log.map((line) => `${line.level} ${line.message}`).join('\n')}</pre>}
+    </Stack>
+  )
+}
+
+export default function FunctionForm({ name: edited, spec = {}, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
+  const topics = (useApi<Topic[]>('/v1/topics', 0).data ?? []).filter((one) => !one.internal).map((one) => one.name)
+  const [file, setFile] = useState<File | null>(null)
+  const [form, setForm] = useState({
+    name: edited ?? '',
+    inputs: (spec.inputs ?? []) as string[],
+    outputs: (spec.outputs ?? []) as string[],
+    settings: JSON.stringify(spec.settings ?? {}, null, 2),
+    policy: String(spec.on_error ?? 'fail'),
+    deadLetters: String(spec.dead_letter_topic ?? ''),
+    from: String(spec.from ?? 'earliest'),
+  })
+  const [trial, setTrial] = useState<Trial>()
+  const [error, setError] = useState<{ title: string; error: unknown }>()
+  const [busy, setBusy] = useState<'try' | 'deploy'>()
+  const uploads = useRef(new WeakMap<File, string>())
+  const frame = useRef<HTMLFormElement>(null)
+  const change = (part: Partial<typeof form>) => {
+    setForm((now) => ({ ...now, ...part }))
+    setTrial(undefined)
+  }
+  const choose = (chosen: File | null) => {
+    setFile(chosen)
+    change({ name: form.name || (chosen?.name.replace(/\.wasm$/, '') ?? '') })
+  }
+  const draft = async () => {
+    const settings = parseObject(form.settings || '{}')
+    if (!settings) throw new ApiError('invalid', 'The settings are not a JSON object.', 400)
+    if (!file && !edited) throw new ApiError('invalid', 'Choose the .wasm file of the function.', 400)
+    if (file && !uploads.current.has(file)) uploads.current.set(file, (await send<{ hash: string }>('PUT', '/v1/components', file)).hash)
+    const { name, inputs, outputs, policy, deadLetters, from } = form
+    const dead_letter_topic = policy === 'dead-letter' ? deadLetters || `${name}-dead-letters` : null
+    // Fields that this form does not show, such as the limits, stay as they are.
+    return { name, spec: { ...spec, component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from } }
+  }
+  const run = (verb: 'try' | 'deploy', action: () => Promise<void>) => {
+    if (!frame.current?.reportValidity()) return
+    setBusy(verb)
+    setError(undefined)
+    action().catch((error) => setError({ title: `Could not ${verb} the function`, error })).finally(() => setBusy(undefined))
+  }
+  const test = async () => {
+    const body = await draft()
+    const all = await Promise.all(form.inputs.map((topic) => send<Trial>('POST', '/v1/components/test', { ...body, topic })))
+    setTrial({ records: all.flatMap((one) => one.records), untried: all.reduce((sum, one) => sum + one.untried, 0), log: all.flatMap((one) => one.log) })
+  }
+  const deploy = async () => {
+    await send('POST', '/v1/functions', await draft())
+    succeeded(`The function ${form.name} is deployed.`)
+    close()
+    go(link(['functions', form.name]))
+  }
+  return (
+    <form ref={frame} onSubmit={(event) => { event.preventDefault(); run('deploy', deploy) }}>
+      <Stack gap="sm">
+        <SimpleGrid cols={{ base: 1, sm: 2 }} verticalSpacing="sm">
+          <FileInput label="Component" withAsterisk={!edited} description="The .wasm file that millstream function build writes." placeholder={edited ? 'Keep the deployed one' : 'Choose a file'} accept=".wasm" leftSection={<IconUpload size={15} />} value={file} onChange={choose} />
+          <TextInput label="Name" required disabled={Boolean(edited)} description="The name of the deployment." value={form.name} onChange={(event) => change({ name: event.currentTarget.value })} />
+          <TagsInput label="Reads" withAsterisk required={form.inputs.length === 0} description="The input topics." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
+          <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
+          <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
+          {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
+          {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}
+        </SimpleGrid>
+        <JsonInput label="Settings" autosize minRows={1} maxRows={8} validationError="This is not JSON." value={form.settings} onChange={(settings) => change({ settings })} />
+        <Group justify="flex-end">
+          <Button variant="default" leftSection={<IconFlask size={16} />} loading={busy === 'try'} onClick={() => run('try', test)}>Try on the newest records</Button>
+          <Button type="submit" loading={busy === 'deploy'}>Deploy</Button>
+        </Group>
+        {error && <Problem {...error} />}
+        {trial && <Results trial={trial} />}
+      </Stack>
+    </form>
+  )
+}
