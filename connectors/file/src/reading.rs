@@ -31,6 +31,8 @@ pub(crate) struct Reading {
     rows: Rows,
     stream: Stream,
     consumed: Consumed,
+    /// Offset after the header of a CSV file, or 0.
+    header_end: u64,
     /// Uncompressed bytes that are not consumed yet.
     buffer: Vec<u8>,
     splitter: Splitter,
@@ -68,6 +70,7 @@ impl Reading {
             identity: Identity::of(&seen),
             stream,
             consumed: Consumed::default(),
+            header_end: 0,
             buffer: Vec::new(),
             splitter: splitter(settings, &[]),
             begun: false,
@@ -185,10 +188,11 @@ impl Reading {
         if !self.overwritten {
             self.seen = self.stream.metadata().map_err(|error| explain(&self.settings, &self.path, &error))?;
         }
-        // If only the header was read, it is read again with the first row.
+        // If only the header was read, it is read again with the first row. It does not tell files apart.
         let start = Consumed::default();
-        let consumed = if self.rows.needs_header() { &start } else { &self.consumed };
-        let done = if self.stream.is_plain() { consumed.offset } else { self.stream.taken() };
+        let has_rows = !self.rows.needs_header() && self.consumed.offset > self.header_end;
+        let consumed = if has_rows { &self.consumed } else { &start };
+        let done = if self.stream.is_plain() { self.consumed.offset } else { self.stream.taken() };
         let lag = Lag { amount: self.seen.len().saturating_sub(done), unit: "bytes".to_owned() };
         let position = Position {
             offset: consumed.offset,
@@ -297,6 +301,7 @@ impl Reading {
             let is_header = self.rows.take_header(&self.buffer[..end])?;
             self.advance(end);
             if is_header {
+                self.header_end = self.consumed.offset;
                 return Ok(true);
             }
         }

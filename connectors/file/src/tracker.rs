@@ -37,6 +37,11 @@ pub(crate) struct Tracker {
     reading: Option<Reading>,
     quiet_looks: u32,
     history: History,
+    /// Position at which a followed file was opened, until its first row is read. No content identifies the file until
+    /// then, so only its copy shows that it was filled, copied and truncated.
+    opened: Option<Position>,
+    /// Rotated files that had no unread records at the last look.
+    examined: Vec<Other>,
 }
 
 /// Result of the search for a file.
@@ -56,29 +61,34 @@ enum Unread {
 impl Tracker {
     pub fn new(settings: Arc<Settings>, policy: ErrorPolicy, position: Option<Position>) -> Self {
         let history = position.as_ref().map(|position| position.history.clone()).unwrap_or_default();
-        Self { settings, policy, position, reading: None, quiet_looks: 0, history }
+        Self { settings, policy, position, reading: None, quiet_looks: 0, history, opened: None, examined: Vec::new() }
     }
 
     /// Reads the next batch, or switches to the next file.
     pub fn step(&mut self) -> Result<Step, OperatorError> {
         loop {
             let Some(reading) = &mut self.reading else { return self.open().map(Step::Batch) };
-            if let Some(batch) = reading.step()? {
-                self.quiet_looks = 0;
+            let batch = reading.step()?;
+            let ((position, lag), has_ended, is_overwritten) =
+                (reading.position()?, reading.has_ended(), reading.is_overwritten());
+            if let Some(opened) = self.missed_copy(&position)? {
+                return self.open_next(&opened, None).map(Step::Batch);
+            }
+            if let Some(batch) = batch {
+                (self.quiet_looks, self.opened) = (0, None);
                 return Ok(Step::Batch(batch));
             }
-            let (position, lag) = reading.position()?;
-            if reading.has_ended() {
-                let unread = reading.is_overwritten() && lag.amount > 0;
+            if has_ended {
+                let unread = is_overwritten && lag.amount > 0;
                 let notice = unread.then(|| self.lost(&position, &[]));
                 return self.open_next(&position, notice).map(Step::Batch);
             }
-            if reading.is_overwritten() {
+            if is_overwritten {
                 match self.search(&position)? {
                     Search::Found(rest) => return self.continue_in(*rest, &position).map(Step::Batch),
                     Search::Lost(_) => self.end(),
                 }
-            } else if self.is_done()? {
+            } else if self.is_done(&position)? {
                 self.end();
             } else if self.settings.follow {
                 return Ok(Step::Wait);
@@ -103,17 +113,41 @@ impl Tracker {
     }
 
     /// Returns whether the open file was replaced at its path and no longer grows.
-    fn is_done(&mut self) -> Result<bool, OperatorError> {
+    fn is_done(&mut self, position: &Position) -> Result<bool, OperatorError> {
         let (Some(reading), Some(now)) = (&self.reading, self.at_path()?) else { return Ok(false) };
         if Identity::of(&now).is(reading.identity()) {
             return Ok(false);
         }
-        if !self.settings.follow || reading.path() != self.settings.path {
-            return Ok(!self.settings.follow || now.len() > 0);
+        let was_at_path = reading.path() == self.settings.path;
+        let has_successor = !self.settings.follow || now.len() > 0 || self.has_unread_after(position, position)?;
+        if !self.settings.follow || !was_at_path {
+            return Ok(has_successor);
         }
         // A writer uses the new file only after it has opened its log again. Until then it appends to the renamed one.
-        self.quiet_looks += u32::from(now.len() > 0);
+        self.quiet_looks += u32::from(has_successor);
         Ok(self.quiet_looks > QUIET_LOOKS)
+    }
+
+    /// Returns the position at which the file was opened, if it was copied and truncated before its first row was read.
+    fn missed_copy(&mut self, position: &Position) -> Result<Option<Position>, OperatorError> {
+        let Some(opened) = self.opened.clone() else { return Ok(None) };
+        let is_at_path = self.at_path()?.is_some_and(|here| Identity::of(&here).is(opened.identity));
+        Ok((is_at_path && self.has_unread_after(&opened, position)?).then_some(opened))
+    }
+
+    /// Returns whether a file that was rotated after `done` has unread records. A copy of the open file, which is at
+    /// `position`, does not count.
+    fn has_unread_after(&mut self, done: &Position, position: &Position) -> Result<bool, OperatorError> {
+        let (rotated, _) = self.rotated_after(done)?;
+        for other in rotated.iter().filter(|other| other.is_readable() && !self.examined.contains(other)) {
+            let copy = Reading::resume(&self.settings, self.policy, &other.path, position);
+            let is_copy = position.offset > 0 && copy.is_ok_and(|copy| copy.is_some());
+            if !is_copy && !matches!(self.unread(other, done).map_err(|error| needed(&error))?, Unread::Nothing) {
+                return Ok(true);
+            }
+        }
+        self.examined = rotated;
+        Ok(false)
     }
 
     fn at_path(&self) -> Result<Option<Metadata>, OperatorError> {
@@ -166,6 +200,9 @@ impl Tracker {
         if found.path() != self.settings.path && !found.identity().is(position.identity) {
             self.history.continue_in_copy(position);
         }
+        if position.offset == 0 {
+            self.opened.get_or_insert_with(|| position.clone());
+        }
         self.begin(found, None)
     }
 
@@ -173,7 +210,13 @@ impl Tracker {
     /// is renamed now.
     fn begin(&mut self, mut reading: Reading, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
         reading.history = self.history.clone();
-        let (position, lag) = reading.position()?;
+        let (mut position, lag) = reading.position()?;
+        let is_unknown = self.settings.follow && position.offset == 0 && reading.path() == self.settings.path;
+        if let Some(earlier) = self.opened.take().filter(|earlier| is_unknown && earlier.identity.is(position.identity))
+        {
+            position.modified_us = earlier.modified_us;
+        }
+        self.opened = is_unknown.then(|| position.clone());
         tracing::info!(path = %reading.path().display(), offset = position.offset, "a file source has a path");
         self.reading = Some(reading);
         self.quiet_looks = 0;
@@ -227,6 +270,7 @@ impl Tracker {
     fn open_next(&mut self, done: &Position, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
         let (settings, policy) = (self.settings.clone(), self.policy);
         let mut unreadable = Vec::new();
+        self.opened = None;
         if settings.follow {
             self.history.finish(done);
         }

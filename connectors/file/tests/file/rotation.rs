@@ -315,3 +315,36 @@ async fn a_finished_file_that_changes_gives_no_doubled_or_split_rows_in_silence(
         assert!(host.stop().await);
     }
 }
+
+/// Copies a log to a rotated file with a later modification time, and truncates it to `header`.
+fn copy_and_truncate(path: &Path, number: u64, header: &str) {
+    let copy = beside(path, &format!("app.log-{number}"));
+    std::fs::copy(path, &copy).unwrap();
+    postdate(&copy, 60 * number);
+    std::fs::write(path, header).unwrap();
+}
+
+#[tokio::test]
+async fn a_log_that_is_copied_and_truncated_before_its_first_row_was_read_loses_nothing() {
+    for (format, header, last) in [("lines", "", "3\n"), ("lines", "", ""), ("csv", "n\n", "3\n")] {
+        let node = Node::new();
+        let path = node.write("app.log", header.as_bytes());
+        let host = node.start();
+        let settings = json!({"format": format, "follow": true, "poll_interval_ms": 10});
+        host.deploy(key(), spec(&path, settings, json!({}))).await.unwrap();
+        until("the position", || host.status_one(&key()).unwrap().tasks.iter().any(|task| task.position.is_some()))
+            .await;
+        assert!(host.stop().await);
+        for number in [1, 2] {
+            append(&path, &format!("{number}\n"));
+            copy_and_truncate(&path, number, header);
+        }
+        append(&path, last);
+        let host = node.start();
+        let rows = if last.is_empty() { 2 } else { 3 };
+        until("all rows", || node.values().len() >= rows).await;
+        let digits: String = node.values().concat().chars().filter(char::is_ascii_digit).collect();
+        assert_eq!(digits, "123"[..rows], "{format}");
+        assert!(host.stop().await);
+    }
+}
