@@ -11,6 +11,7 @@ use crate::tier::Shared;
 use millstream_types::LeaderEpoch;
 use object_store::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use uuid::Uuid;
 
 impl Shared {
@@ -56,6 +57,9 @@ impl Shared {
             }
             read => read?,
         };
+        if partition.manifest().is_some_and(|known| known.write_id != manifest.write_id) {
+            partition.is_matched.store(false, Ordering::Release);
+        }
         Ok(partition.set_manifest(manifest))
     }
 

@@ -76,8 +76,13 @@ impl Tier {
         outcome
     }
 
-    /// Refuses a local log that does not continue the segments in the store. The caller holds the writer lock.
-    pub(crate) async fn check_fits(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<(), Error> {
+    /// Refuses a local log that does not continue the segments in the store. Returns the manifest that
+    /// it has checked. The caller holds the writer lock.
+    pub(crate) async fn check_fits(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+    ) -> Result<Arc<Manifest>, Error> {
         let remote = remote_only(source);
         let manifest = self.0.manifest_for(partition, &remote).await?;
         if let Some(lost) = manifest.lacks(&remote) {
@@ -97,7 +102,7 @@ impl Tier {
             }
         }
         partition.is_matched.store(true, Ordering::Release);
-        Ok(())
+        Ok(manifest)
     }
 
     /// Returns whether the log and the store both have a batch with `offset`, and the two differ.

@@ -6,7 +6,7 @@ use crate::manifest::{Manifest, Segment};
 use crate::plan;
 use crate::source::SegmentSource;
 use crate::state::Partition;
-use crate::tier::{Shared, Tier};
+use crate::tier::Tier;
 use futures::{StreamExt, TryStreamExt};
 use millstream_types::Offset;
 
@@ -31,41 +31,42 @@ impl Tier {
     pub async fn offload(&self, source: &dyn SegmentSource) -> Result<Offloaded, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
-        let offloaded = async {
-            self.check_fits(&partition, source).await?;
-            self.0.offload(&partition, source).await
-        };
-        let outcome = offloaded.await;
+        let outcome = self.upload_all(&partition, source).await;
         self.0.note(&partition, &outcome);
         outcome
     }
-}
 
-impl Shared {
-    /// The caller holds the partition's writer lock, and has checked that the log fits the store.
-    pub(crate) async fn offload(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<Offloaded, Error> {
-        let mut manifest = self.manifest(partition).await?;
-        self.describe(&source.topic()).await?;
+    /// The caller holds the partition's writer lock.
+    pub(crate) async fn upload_all(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+    ) -> Result<Offloaded, Error> {
+        let shared = &self.0;
+        let mut manifest = self.check_fits(partition, source).await?;
+        shared.describe(&source.topic()).await?;
         let mut done = Offloaded::default();
         while !source.config().remote_log_copy_disable {
             let closed = source.closed_segments().await?;
             let mut planned = plan::uploads(&closed, &manifest, (source.log_start(), source.stable_end()));
-            self.instruments.waiting(&partition.topic, planned.iter().map(|segment| segment.size).sum());
+            shared.instruments.waiting(&partition.topic, planned.iter().map(|segment| segment.size).sum());
             planned.truncate(SEGMENTS_PER_COMMIT);
             if planned.is_empty() {
                 break;
             }
             let mut copies = Vec::with_capacity(planned.len());
             for closed in planned {
-                copies.push(self.upload(partition, source, closed));
+                copies.push(shared.upload(partition, source, closed));
             }
             let uploaded: Vec<Segment> =
-                futures::stream::iter(copies).buffered(self.config.uploads_max.max(1)).try_collect().await?;
+                futures::stream::iter(copies).buffered(shared.config.uploads_max.max(1)).try_collect().await?;
             done.segments += uploaded.len();
             done.bytes += uploaded.iter().map(Segment::bytes).sum::<u64>();
-            manifest = self
-                .commit(partition, source.leader_epoch(), |current| with_segments(current, &uploaded, source))
-                .await?;
+            // The manifest of another writer is checked before anything is added: it may have other records.
+            let checked = manifest.write_id;
+            let change = |now: &Manifest| with_segments(now, &uploaded, source).filter(|_| now.write_id == checked);
+            shared.commit(partition, source.leader_epoch(), change).await?;
+            manifest = self.check_fits(partition, source).await?;
         }
         done.end = manifest.end();
         if let Some(end) = done.end {
@@ -75,7 +76,7 @@ impl Shared {
     }
 }
 
-/// Adds segments to the manifest. Returns `None` if another writer has already added all of them.
+/// Adds segments to the manifest. Returns `None` if it has all their records already.
 fn with_segments(current: &Manifest, uploaded: &[Segment], source: &dyn SegmentSource) -> Option<Manifest> {
     let mut next = plan::started_at(current, source.log_start()).unwrap_or_else(|| current.clone());
     for segment in uploaded {

@@ -37,8 +37,8 @@ impl Tier {
         }
         let _writer = partition.writer.lock().await;
         let tended = async {
-            self.check_fits(&partition, source).await?;
-            self.0.round(&partition, source).await
+            let offloaded = self.upload_all(&partition, source).await?;
+            self.0.round(&partition, source, offloaded).await
         };
         let outcome = tended.await;
         self.0.note(&partition, &outcome);
@@ -102,9 +102,13 @@ impl Tier {
 }
 
 impl Shared {
-    async fn round(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<MaintenanceOutcome, Error> {
-        let mut tended =
-            MaintenanceOutcome { offloaded: self.offload(partition, source).await?, ..MaintenanceOutcome::default() };
+    async fn round(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+        offloaded: Offloaded,
+    ) -> Result<MaintenanceOutcome, Error> {
+        let mut tended = MaintenanceOutcome { offloaded, ..MaintenanceOutcome::default() };
         if !source.still_leads().await {
             return Ok(tended);
         }

@@ -20,7 +20,8 @@ pub struct Partition {
     pub writer: tokio::sync::Mutex<()>,
     /// Held while the manifest is read, over I/O. Others wait for the result.
     pub loader: tokio::sync::Mutex<()>,
-    /// Set once the last batch in the store is known to be the one of the local log.
+    /// Set once the last batch in the store is known to be the one of the local log. A manifest of another writer
+    /// clears it.
     pub is_matched: AtomicBool,
     state: Mutex<State>,
 }

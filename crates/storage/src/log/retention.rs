@@ -17,15 +17,13 @@ impl Log {
     /// I/O errors.
     pub async fn retained_from(&self, now: TimestampMs, below: Offset) -> Result<Offset, Error> {
         let (config, start) = (self.config(), self.log_start());
-        if !config.delete || (config.remote_storage_enable && !config.remote_log_copy_disable) {
+        // Without uploads, local segments expire here, but only after the tier has expired the earlier remote ones.
+        let is_tiered = config.remote_storage_enable && (!config.remote_log_copy_disable || start < self.local_start());
+        if !config.delete || is_tiered {
             return Ok(start);
         }
         let limits = (config.retention_ms, config.retention_bytes);
-        let segments = self.0.segments();
-        let kept = kept_from(&segments, now, below, limits).await?;
-        // While the first local segment stays, the older ones in remote storage may have to stay too.
-        let has_expired = segments.first().is_some_and(|first| kept > first.base);
-        Ok(if has_expired || !config.remote_storage_enable { start.max(kept) } else { start })
+        Ok(start.max(kept_from(&self.0.segments(), now, below, limits).await?))
     }
 
     /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if the log already starts

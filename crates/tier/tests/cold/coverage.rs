@@ -90,14 +90,18 @@ async fn a_larger_segment_of_a_new_leader_replaces_the_ones_that_it_contains() {
 #[tokio::test]
 async fn a_log_with_other_records_in_the_same_epoch_is_refused() {
     let (original, restored) = (Harness::new(&[]).await, Harness::new(&[]).await);
+    // This one has checked the store before the other node writes to it.
+    let running = original.new_tier("running");
+    running.offload(&restored.source).await.unwrap();
     original.offloaded().await;
     let mut other = millstream_record::BatchBuilder::new(millstream_record::Codec::None);
     other.push(TimestampMs(0), None, Some(b"written after the restore"), []);
     let epoch = millstream_types::LeaderEpoch(0);
     restored.source.log.append(&[other.build(Offset(0), epoch).unwrap()], epoch).await.unwrap();
     restored.segments(2, 10).await;
-    let tier = original.new_tier("restored");
-    assert!(matches!(tier.offload(&restored.source).await, Err(Error::Diverged { .. })));
+    for tier in [original.new_tier("restored"), running] {
+        assert!(matches!(tier.offload(&restored.source).await, Err(Error::Diverged { .. })));
+    }
 }
 
 #[tokio::test]
@@ -107,8 +111,12 @@ async fn cold_records_outlive_the_end_of_uploads_and_a_deleted_checkpoint() {
     harness.append(1, 0).await;
     harness.source.log.close(None).await.unwrap();
     std::fs::remove_file(harness.source.log.folder().join("millstream.checkpoint")).unwrap();
+    harness.options.insert("retention.ms".to_owned(), "1000".to_owned());
     harness.options.insert("remote.log.copy.disable".to_owned(), "true".to_owned());
     let log = open(&harness.runtime, harness.dir.path(), &harness.options, Recovery::CLEAN).await;
     assert_eq!((log.log_start(), log.local_start()), (Offset(0), Offset(30)));
-    assert_eq!(log.retained_from(TimestampMs(0), log.log_end()).await.unwrap(), Offset(0));
+    // The local records have expired at the later time, but only the tier knows the times of the remote ones.
+    for now in [0, 1_000_000] {
+        assert_eq!(log.retained_from(TimestampMs(now), log.log_end()).await.unwrap(), Offset(0));
+    }
 }
