@@ -90,6 +90,8 @@ export function State({ state }: { state: string }) {
   return <Badge variant="light" size="sm" miw="max-content" color={COLOURS[state.toLowerCase()] ?? 'yellow'}>{state}</Badge>
 }
 
+const NAMES = new Intl.Collator('en', { numeric: true })
+
 export interface Column<T> {
   title: string
   /** Content of a cell. */
@@ -124,7 +126,7 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
     let found = (rows ?? []).filter((row) => !wanted || !filter || filter(row).toLowerCase().includes(wanted))
     const by = order && columns[order.column]?.by
     if (by) {
-      const compare = (a: string | number, b: string | number) => (typeof a === 'number' && typeof b === 'number' ? a - b : String(a).localeCompare(String(b), 'en', { numeric: true }))
+      const compare = (a: string | number, b: string | number) => (typeof a === 'number' && typeof b === 'number' ? a - b : NAMES.compare(String(a), String(b)))
       found = [...found].sort((a, b) => compare(by(a), by(b)) * (order.down ? -1 : 1))
     }
     return found

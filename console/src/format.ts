@@ -7,6 +7,8 @@ const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumFracti
 const plain = new Intl.NumberFormat('en')
 
 export const count = (value: number | null | undefined) => (value == null ? '–' : value < 100_000 ? plain.format(Math.round(value)) : compact.format(value))
+/** Like `count`, but keeps the decimals of small values. */
+export const measure = (value: number) => (Math.abs(value) < 1000 ? plain.format(Number(value.toPrecision(4))) : count(value))
 export const exact = (value: number | null | undefined) => (value == null ? '–' : plain.format(value))
 
 /** `1 record`, `2 records`. */

@@ -22,6 +22,7 @@ const theme = createTheme({
   defaultRadius: 'md',
   respectReducedMotion: true,
   cursorType: 'pointer',
+  components: { Menu: { defaultProps: { shadow: 'md' } } },
 })
 
 createRoot(document.getElementById('root')!).render(

@@ -9,11 +9,15 @@ import { useSession } from './session'
 
 const NOUN = { functions: 'Function', streams: 'Stream', connectors: 'Connector', rules: 'Event rule' }
 
+/** Results of each kind. The shortest names come first, because they match best. */
+const SHOWN_MAX = 8
+
 export const openSearch = () => spotlight.open()
 
 export function Search({ pages }: { pages: { path: string; label: string }[] }) {
   const { user, needs_login } = useSession()
   const [open, setOpen] = useState(false)
+  const [query, setQuery] = useState('')
   const topics = useApi<Topic[]>(open ? '/v1/topics' : null, 0)
   const groups = useApi<Group[]>(open ? '/v1/groups' : null, 0)
   const functions = useApi<Deployment[]>(open ? '/v1/functions' : null, 0)
@@ -23,21 +27,25 @@ export function Search({ pages }: { pages: { path: string; label: string }[] }) 
   const subjects = useApi<string[]>(open ? '/subjects' : null, 0)
   const users = useApi<{ name: string }[]>(open && needs_login && user.is_admin ? '/v1/users' : null, 0)
   const deployments = { functions, streams, connectors, rules }
-  const action = (path: string[], label: string, description: string, filter?: string): SpotlightActionData => ({
-    id: link(path, { filter }), label, description, onClick: () => go(link(path, { filter })),
-  })
+  const wanted = query.trim().toLowerCase()
+  /** Filters before it creates the actions, because there may be 10,000 names. */
+  const find = (description: string, names: string[] | undefined, to: (name: string) => string): SpotlightActionData[] =>
+    (names ?? []).filter((name) => name.toLowerCase().includes(wanted)).sort((a, b) => a.length - b.length).slice(0, SHOWN_MAX)
+      .map((label) => ({ id: `${description} ${label}`, label, description, onClick: () => go(to(label)) }))
+  const below = (page: string) => (name: string) => link([page, name])
   const actions = [
-    ...(topics.data ?? []).map((one) => action(['topics', one.name], one.name, 'Topic')),
-    ...(groups.data ?? []).map((one) => action(['groups', one.group], one.group, 'Consumer group')),
-    ...KINDS.flatMap((kind) => (deployments[kind].data ?? []).map((one) => action([kind, one.name], one.name, NOUN[kind]))),
-    ...(subjects.data ?? []).map((one) => action(['schemas', one], one, 'Schema')),
-    ...(users.data ?? []).map((one) => action(['access'], one.name, 'User', one.name)),
-    ...pages.map(({ path, label }) => action([path], label, 'Page')),
+    ...find('Topic', topics.data?.filter((one) => wanted || !one.internal).map((one) => one.name), below('topics')),
+    ...find('Consumer group', groups.data?.map((one) => one.group), below('groups')),
+    ...KINDS.flatMap((kind) => find(NOUN[kind], deployments[kind].data?.map((one) => one.name), below(kind))),
+    ...find('Schema', subjects.data, below('schemas')),
+    ...find('User', users.data?.map((one) => one.name), (filter) => link(['access'], { filter })),
+    ...find('Page', pages.map((page) => page.label), (label) => link([pages.find((page) => page.label === label)!.path])),
   ]
   return (
     <Spotlight
       actions={actions}
-      limit={12}
+      query={query}
+      onQueryChange={setQuery}
       shortcut={null}
       highlightQuery
       scrollable

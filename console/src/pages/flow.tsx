@@ -45,7 +45,7 @@ const ALONE_MAX = 24
 /** Arranges the connected parts in layers, and estimates the zoom at which they fit the window. */
 function layers(connected: Set<string>, links: Edge[], rankdir: 'LR' | 'TB') {
   const graph = new dagre.graphlib.Graph().setDefaultEdgeLabel(() => ({}))
-  graph.setGraph({ rankdir, nodesep: 24, ranksep: rankdir === 'LR' ? 64 : 40 })
+  graph.setGraph({ rankdir, nodesep: 24, ranksep: rankdir === 'LR' ? 72 : 54 })
   connected.forEach((id) => graph.setNode(id, { ...SIZE }))
   links.forEach((edge) => graph.setEdge(edge.source, edge.target))
   dagre.layout(graph)

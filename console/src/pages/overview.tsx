@@ -6,7 +6,7 @@ import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
 import { KINDS, errorText, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Figure, Heading, Problem, State } from '../components'
-import { ago, bytes, count, many, rate } from '../format'
+import { ago, bytes, count, many, measure, rate } from '../format'
 import { address } from '../records'
 import { link } from '../route'
 import { useRights, useSession } from '../session'
@@ -113,7 +113,7 @@ export function Overview() {
         <SimpleGrid cols={{ base: 1, md: 2 }} spacing="md" mb="md">
           <Card title="Records written per second, last hour">
             <Suspense fallback={<Skeleton height={170} />}>
-              <Chart times={history.map((point) => point[0])} show={count} series={[{ label: 'Records', colour: '#12a594', values: history.map((point) => point[1]) }]} />
+              <Chart times={history.map((point) => point[0])} show={measure} series={[{ label: 'Records', colour: '#12a594', values: history.map((point) => point[1]) }]} />
             </Suspense>
           </Card>
           <Card title="Bytes per second, last hour">

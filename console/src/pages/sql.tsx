@@ -11,7 +11,7 @@ import { basicSetup } from 'codemirror'
 import { Suspense, lazy, useCallback, useEffect, useMemo, useRef, useState } from 'react'
 import { request, sql, type Answer } from '../api'
 import { Card, DataTable, Heading, Problem, attempt, succeeded, type Column } from '../components'
-import { count, many, text } from '../format'
+import { count, many, measure, text } from '../format'
 import { approximate } from '../json'
 import { go, link, useQuery } from '../route'
 import { useSession } from '../session'
@@ -86,7 +86,7 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
           <Group key={at} wrap="nowrap" gap="sm">
             <Text size="sm" w="25%" maw={220} className="cut">{text(row[label])}</Text>
             <div className="bar" style={{ flex: 1, height: 16 }}><div style={{ width: `${(100 * Math.abs(approximate(row[value]) ?? 0)) / max}%` }} /></div>
-            <Text size="sm" w={64} ta="right">{count(approximate(row[value]) ?? 0)}</Text>
+            <Text size="sm" w={64} ta="right">{measure(approximate(row[value]) ?? 0)}</Text>
           </Group>
         ))}
       </Stack>
@@ -95,7 +95,7 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
   const sorted = [...rows].sort((a, b) => Date.parse(String(a[axis])) - Date.parse(String(b[axis])))
   return (
     <Suspense>
-      <Chart height={320} show={count} times={sorted.map((row) => Date.parse(String(row[axis])) / 1000)} series={lines.map((column, at) => ({ label: column, colour: COLOURS[at]!, values: sorted.map((row) => approximate(row[column])) }))} />
+      <Chart height={320} show={measure} times={sorted.map((row) => Date.parse(String(row[axis])) / 1000)} series={lines.map((column, at) => ({ label: column, colour: COLOURS[at]!, values: sorted.map((row) => approximate(row[column])) }))} />
     </Suspense>
   )
 }

@@ -7,7 +7,7 @@ import { Fragment, Suspense, lazy, useEffect, useState, type ComponentProps } fr
 import { send, sql, type Record_ } from '../api'
 import { Block, Coloured } from '../code'
 import { Card, Empty, Problem, attempt, succeeded } from '../components'
-import { ago, compacted, count, exact, moment, pretty, text } from '../format'
+import { ago, compacted, exact, measure, moment, pretty, text } from '../format'
 import { SHOWN_MAX, address, useRecords } from '../records'
 import { link, useQuery } from '../route'
 import { useRights } from '../session'
@@ -136,7 +136,7 @@ function Histogram({ topic, where, onRange }: { topic: string; where: string; on
   const range = (from: number, to: number) => onRange(new Date(from * 1000).toISOString(), new Date(to * 1000).toISOString())
   return (
     <Suspense>
-      <Chart bars height={110} times={bins.times} show={count} onRange={range} series={[{ label: 'Records', colour: '#12a594', values: bins.counts }]} />
+      <Chart bars height={110} times={bins.times} show={measure} onRange={range} series={[{ label: 'Records', colour: '#12a594', values: bins.counts }]} />
       <Text size="xs" c="dimmed" px="sm">Drag over a range to see its records.</Text>
     </Suspense>
   )
