@@ -20,13 +20,15 @@ use uuid::Uuid;
 
 /// Interval at which waiting readers ask for the ends of the partitions.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Number of polls after which the number of partitions is read again.
+const DISCOVERY_POLLS: u64 = 10;
 /// The only options in the views of topics.
 const RETENTION_OPTIONS: &[&str] = &["retention.ms", "cleanup.policy", "message.timestamp.type"];
 
 pub struct Log {
     client: Client,
     /// The ids are local, because brokers before Kafka 2.8 have none.
-    topics: BTreeMap<TopicId, TopicView>,
+    topics: Mutex<BTreeMap<TopicId, TopicView>>,
     bounds: Mutex<BTreeMap<Partition, Result<Bounds, Error>>>,
     /// Offsets by the timestamp that was searched.
     times: Mutex<BTreeMap<i64, Offsets>>,
@@ -56,7 +58,7 @@ impl Log {
         }
         Ok(Self {
             client: client.clone(),
-            topics,
+            topics: Mutex::new(topics),
             bounds: Mutex::default(),
             times: Mutex::default(),
             poller: tokio::sync::Mutex::default(),
@@ -74,12 +76,12 @@ impl Log {
         self.producer.lock().await.failure.clone().map_or(Ok(()), Err)
     }
 
-    fn view(&self, partition: TopicPartition) -> Result<&TopicView, Error> {
-        self.topics.get(&partition.topic).ok_or_else(|| codes::no_topic(&partition.topic.to_string()))
+    fn view(&self, partition: TopicPartition) -> Result<TopicView, Error> {
+        self.topics.lock().get(&partition.topic).cloned().ok_or_else(|| codes::no_topic(&partition.topic.to_string()))
     }
 
     fn named(&self, partition: TopicPartition) -> Result<Partition, Error> {
-        Ok((self.view(partition)?.name.clone(), partition.partition.0))
+        Ok((self.view(partition)?.name, partition.partition.0))
     }
 
     /// Returns all partitions of the topic of `partition`.
@@ -108,6 +110,14 @@ impl Log {
         self.known_bounds(partition)
     }
 
+    /// Adds new partitions to the topic of `partition`.
+    async fn discover(&self, partition: TopicPartition) -> Result<(), Error> {
+        let name = self.view(partition)?.name;
+        let count = i32::try_from(self.client.topic_metadata(&name).await?.partitions.len()).unwrap_or(i32::MAX);
+        self.topics.lock().entry(partition.topic).and_modify(|topic| topic.partitions = topic.partitions.max(count));
+        Ok(())
+    }
+
     async fn search(&self, partition: TopicPartition, time: i64) -> Result<i64, Error> {
         let named = self.named(partition)?;
         let known = self.times.lock().get(&time).and_then(|offsets| offset_of(offsets, &named).ok());
@@ -129,11 +139,11 @@ fn only_for_tasks(operation: &str) -> Error {
 #[async_trait]
 impl Topics for Log {
     fn topic(&self, name: &str) -> Option<TopicView> {
-        self.topics.values().find(|topic| topic.name == name).cloned()
+        self.topics.lock().values().find(|topic| topic.name == name).cloned()
     }
 
     fn topics(&self) -> Vec<TopicView> {
-        self.topics.values().cloned().collect()
+        self.topics.lock().values().cloned().collect()
     }
 
     async fn create(&self, _: &str, _: i32, _: &BTreeMap<String, String>) -> Result<TopicView, Error> {
@@ -170,6 +180,9 @@ impl Topics for Log {
             }
             if polls == self.polls.load(Ordering::Relaxed) {
                 tokio::time::sleep(POLL_INTERVAL).await;
+                if polls.is_multiple_of(DISCOVERY_POLLS) {
+                    self.client.retry(|| self.discover(partition)).await?;
+                }
                 self.client.retry(|| self.refresh(partition)).await?;
                 self.polls.fetch_add(1, Ordering::Relaxed);
             }

@@ -132,6 +132,11 @@ fn both_protocols_print_the_same_and_a_retry_stores_no_duplicate() {
             assert_eq!(kafka.ok(&args), http.ok(&args), "{args:?}");
         }
     }
+    let follower =
+        kafka.start(&["topic", "consume", "t", "--follow", "--from", "earliest", "-n", "5", "-f", "got"], "got");
+    kafka.ok(&["topic", "alter", "t", "-p", "4"]);
+    kafka.typed(&["topic", "produce", "t", "-p", "3"], "in the new partition\n");
+    follower.ends();
     // An address on the command line overrides the variable.
     assert!(kafka.fails(&["topic", "list", "--http", "127.0.0.1:1"]).contains("no node answers"));
 }

@@ -46,6 +46,12 @@ impl<'a> Running<'a> {
         found.unwrap_or_else(|| panic!("nothing said {name:?}: {:?}", self.said)).trim().to_owned()
     }
 
+    /// Waits until the command exits by itself, which it must do successfully.
+    pub fn ends(mut self) {
+        let process = self.process.as_mut().unwrap();
+        assert!(eventually("the command ends", PATIENCE, || process.try_wait().unwrap()).success());
+    }
+
     /// Stops the command, which must exit successfully.
     pub fn stop(mut self) {
         let process = self.process.take().unwrap();
