@@ -162,9 +162,12 @@ mod tests {
 
     #[test]
     fn secrets_of_a_url_are_masked_as_the_receiver_gets_them() {
-        let urls = json!(["http://me:p%40ss@example.com/?key=a%2Fb%2Fc", "http://token@example.com/"]);
+        let urls = json!(["http://me:p%40ss@example.com/?key=a%2Fb%2Fc", "http://token@example.com/?b=c d"]);
         let (_, secrets) = resolve(&urls, &environment()).unwrap();
-        assert_eq!(secrets.hide_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c"), "Basic *** Basic *** *** ***");
+        assert_eq!(
+            secrets.hide_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c c%20d"),
+            "Basic *** Basic *** *** *** ***"
+        );
     }
 
     #[test]

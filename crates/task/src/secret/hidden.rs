@@ -6,9 +6,11 @@ use crate::Error;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use millstream_types::ErrorKind;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use serde_json::{Map, Value};
 
+/// Characters that the HTTP client encodes in both a path and a query.
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 /// Fields of a spec that may contain secrets. Patterns, queries and topic names are never masked.
 const PLACES: [&str; 2] = ["settings", "target"];
 /// Field with HTTP request headers. Any header may be a secret.
@@ -129,6 +131,7 @@ fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secret
                 for (secret, shown) in url.secrets() {
                     secrets.add(secret, shown);
                     secrets.add(&percent_decode_str(secret).decode_utf8_lossy(), shown);
+                    secrets.add(&utf8_percent_encode(secret, ENCODED).to_string(), shown);
                 }
             }
         }
