@@ -4,7 +4,7 @@ use crate::Handle;
 use crate::forward::Forwarded;
 use crate::heartbeat::BrokerHeartbeat;
 use crate::raft_types::{Snapshot, TypeConfig, Vote};
-use crate::wire::{self, Part, decode_append, decode_part, for_member, from_json, to_json};
+use crate::wire::{self, Part, decode_append, decode_part, from_json, to_json};
 use bytes::{Bytes, BytesMut};
 use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;
@@ -27,7 +27,7 @@ impl Inbound {
     /// Returns a message for the log of the caller if this member has stopped, or can't read the request.
     pub async fn handle(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.shared().raft;
-        let body = if api < wire::FORWARD { for_member(self.0.replica_id(), &body)? } else { body };
+        let body = if api < wire::FORWARD { self.for_this_member(api, &body).await? } else { body };
         match api {
             wire::APPEND => {
                 let request = decode_append(&body)?;
@@ -50,6 +50,18 @@ impl Inbound {
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }
+    }
+
+    /// Returns the content of a call of the Raft library, unless the call is for another member.
+    async fn for_this_member(&self, api: u16, body: &Bytes) -> Result<Bytes, String> {
+        let content = wire::for_member(self.0.replica_id(), body);
+        // The node may have got another directory id after this folder was copied. The caller still reveals the copy.
+        if content.is_err()
+            && let Some(vote) = wire::caller_vote(api, body)
+        {
+            self.check(vote).await?;
+        }
+        content
     }
 
     async fn check(&self, vote: Vote) -> Result<(), String> {

@@ -15,7 +15,7 @@ use crate::frame::Reader;
 use crate::raft_types::{LogId, ReplicaId, SnapshotMeta, TypeConfig, Vote};
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_types::{BrokerId, DirectoryId};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -32,6 +32,8 @@ pub(crate) const HEARTBEAT: u16 = 21;
 pub(crate) const RECALL: u16 = 22;
 pub(crate) const DESCRIBE: u16 = 23;
 
+/// Size of the member id at the start of a call.
+const MEMBER_BYTES: usize = 20;
 /// Size of the parts in which a snapshot is sent.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
@@ -47,7 +49,7 @@ pub(crate) fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 
 /// Addresses the call of a Raft library to a member.
 pub(crate) fn to_member(member: ReplicaId, body: &[u8]) -> Bytes {
-    let mut addressed = BytesMut::with_capacity(20 + body.len());
+    let mut addressed = BytesMut::with_capacity(MEMBER_BYTES + body.len());
     addressed.put_i32(member.node.0);
     addressed.put_u128(member.directory.0.as_u128());
     addressed.put_slice(body);
@@ -65,6 +67,16 @@ pub(crate) fn for_member(own: ReplicaId, body: &Bytes) -> Result<Bytes, String> 
         return Err(format!("the call is for member {member}, but this is member {own}"));
     }
     Ok(body.slice_ref(reader.0))
+}
+
+/// Returns the vote of the leader or candidate that has sent a call, whichever member the call is for.
+pub(crate) fn caller_vote(api: u16, body: &Bytes) -> Option<Vote> {
+    let content = body.slice_ref(body.get(MEMBER_BYTES..)?);
+    match api {
+        APPEND => decode_append(&content).ok().map(|request| request.vote),
+        VOTE | PRE_VOTE => from_json::<VoteRequest<TypeConfig>>(&content).ok().map(|request| request.vote),
+        _ => None,
+    }
 }
 
 /// Position of a part in a snapshot.

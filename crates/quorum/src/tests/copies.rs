@@ -158,3 +158,20 @@ fn a_folder_that_has_served_alone_is_kept_out_of_its_old_cluster() {
         });
     }
 }
+
+#[test]
+fn a_snapshot_that_serves_alone_stops_at_a_call_for_its_successor() {
+    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        let (mut cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
+        let empty = Arc::new(SimDisk::new());
+        let own = Config { form: false, seeds: vec![address(2)], ..settings(&cluster.net, 1) };
+        cluster.nodes.push(start_node(&runtime, &cluster.net, own, &empty).await);
+        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+        kill(&cluster.net, cluster.nodes.pop().unwrap(), &empty).await;
+        let apart = Arc::new(Net::default());
+        let alone = start_node(&runtime, &apart, settings(&apart, 1), &snapshot).await;
+        cluster.net.connect(1, &alone);
+        runtime.clock.sleep(Duration::from_secs(10)).await;
+        assert!(matches!(alone.health(), Err(Error::OldCopy { .. })));
+    });
+}
