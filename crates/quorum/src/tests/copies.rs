@@ -91,7 +91,7 @@ fn all_nodes_start_from_backups_once_a_majority_is_accepted() {
         let kept: Vec<bool> = nodes.iter().zip(old).map(|(node, old)| node.replica_id() == old).collect();
         assert_eq!(kept, [true, true, false]);
         assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["kept"]));
-        Cluster { net, nodes }.has_voters(&runtime, &[1, 2, 3]).await;
+        Cluster { net: net.clone(), nodes }.has_voters(&runtime, &[1, 2, 3]).await;
     });
 }
 
