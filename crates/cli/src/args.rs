@@ -73,7 +73,7 @@ pub enum Command {
 #[derive(ClapArgs, Clone)]
 pub struct Node {
     /// The node's HTTP address, with https:// for TLS. `millstream profile` changes the default.
-    #[arg(long, global = true, env = "MILLSTREAM_HTTP", default_value_t = crate::profiles::default_address(), value_name = "HOST:PORT")]
+    #[arg(long, global = true, env = "MILLSTREAM_HTTP", hide_env_values = true, default_value_t = crate::profiles::default_address(), value_name = "HOST:PORT")]
     pub http: String,
     /// The output format: a table, one JSON object per line, or CSV.
     #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table)]

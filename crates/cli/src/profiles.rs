@@ -67,6 +67,11 @@ impl Profiles {
 impl Profile {
     /// Returns the credentials for `address`. Variables override the profile, which applies only to its own address.
     pub fn of(address: &str) -> Result<Self, Error> {
+        // Errors name the address, so it must not contain a password.
+        if address.contains('@') {
+            let message = "the node's address contains credentials: set MILLSTREAM_USER and MILLSTREAM_PASSWORD instead";
+            return Err(Error::Usage(message.to_owned()));
+        }
         let (stored, url) = (Profiles::load()?, url(address));
         let found = stored.selected()?.into_iter().chain(stored.profiles.values()).find(|one| one.url == url);
         let mut profile = found.cloned().unwrap_or(Self { url, ..Self::default() });

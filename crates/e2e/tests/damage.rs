@@ -94,3 +94,14 @@ fn groups_whose_files_were_deleted_are_not_said_to_be_missing() {
 fn node_says(node: &Node, words: &str) -> Option<()> {
     node.fails(&["group", "describe", "billing"]).contains(words).then_some(())
 }
+
+#[test]
+fn secrets_are_neither_open_on_disk_nor_repeated_in_errors() {
+    use std::os::unix::fs::PermissionsExt;
+    let node = Node::start(&[]);
+    assert_eq!(std::fs::metadata(node.data().join("metadata")).unwrap().permissions().mode() & 0o777, 0o700);
+    for args in [&["topic", "list"][..], &["topic", "list", "--help"]] {
+        let output = Command::new(binary()).args(args).env("MILLSTREAM_HTTP", "http://a:hush@127.0.0.1:1").output().unwrap();
+        assert!(!String::from_utf8([output.stdout, output.stderr].concat()).unwrap().contains("hush"), "{args:?}");
+    }
+}

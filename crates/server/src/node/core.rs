@@ -238,6 +238,7 @@ async fn enter(
     config.peers = Arc::new(RemotePeers(links.client.clone()));
     let quorum = QuorumService::open(runtime, config).await?;
     // The quorum holds the lock of the data folder now.
+    hide_metadata(&settings.data_dir);
     let entered = async {
         links.save(&*runtime.disk, &settings.data_dir).await?;
         links.services.serve_quorum(quorum.inbound());
@@ -250,6 +251,15 @@ async fn enter(
             let _ = quorum.stop().await;
             Err(error)
         }
+    }
+}
+
+/// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.
+fn hide_metadata(data_dir: &std::path::Path) {
+    use std::os::unix::fs::PermissionsExt;
+    let folder = data_dir.join("metadata");
+    if let Err(error) = std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o700)) {
+        tracing::warn!(folder = %folder.display(), %error, "other users of this machine may be able to read secrets in this folder");
     }
 }
 
