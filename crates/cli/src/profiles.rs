@@ -69,7 +69,8 @@ impl Profile {
     pub fn of(address: &str) -> Result<Self, Error> {
         // Errors name the address, so it must not contain a password.
         if address.contains('@') {
-            let message = "the node's address contains credentials: set MILLSTREAM_USER and MILLSTREAM_PASSWORD instead";
+            let message =
+                "the node's address contains credentials: set MILLSTREAM_USER and MILLSTREAM_PASSWORD instead";
             return Err(Error::Usage(message.to_owned()));
         }
         let (stored, url) = (Profiles::load()?, url(address));

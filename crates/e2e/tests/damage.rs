@@ -101,7 +101,8 @@ fn secrets_are_neither_open_on_disk_nor_repeated_in_errors() {
     let node = Node::start(&[]);
     assert_eq!(std::fs::metadata(node.data().join("metadata")).unwrap().permissions().mode() & 0o777, 0o700);
     for args in [&["topic", "list"][..], &["topic", "list", "--help"]] {
-        let output = Command::new(binary()).args(args).env("MILLSTREAM_HTTP", "http://a:hush@127.0.0.1:1").output().unwrap();
+        let output =
+            Command::new(binary()).args(args).env("MILLSTREAM_HTTP", "http://a:hush@127.0.0.1:1").output().unwrap();
         assert!(!String::from_utf8([output.stdout, output.stderr].concat()).unwrap().contains("hush"), "{args:?}");
     }
 }

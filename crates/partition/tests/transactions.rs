@@ -192,7 +192,7 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
 #[tokio::test]
 async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
     let path = std::path::Path::new("data/t-0/00000000000000000000.txnindex");
-    for (damage, is_killed) in (0..4).flat_map(|damage| [(damage, false), (damage, true)]) {
+    for (damage, is_killed) in (0..6).flat_map(|damage| [(damage, false), (damage, true)]) {
         let disk = Arc::new(SimDisk::new());
         let node = Node::start(&disk, image(&[])).await;
         for (round, outcome) in (0..).zip([Outcome::Abort, Outcome::Commit, Outcome::Abort]) {
@@ -206,8 +206,14 @@ async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
             node.stop().await;
         }
         let content = disk.read(path).await.unwrap();
+        let checkpoint = path.with_file_name("millstream.checkpoint");
         match damage {
-            0 => disk.remove_file(path).await.unwrap(),
+            4 => disk.remove_file(&checkpoint).await.unwrap(),
+            5 => disk.write_atomic(&checkpoint, "garbage".into()).await.unwrap(),
+            _ => {}
+        }
+        match damage {
+            0 | 4 | 5 => disk.remove_file(path).await.unwrap(),
             1 => disk.write_atomic(path, content.slice(..0)).await.unwrap(),
             2 => disk.write_atomic(path, content.slice(..content.len() / 2)).await.unwrap(),
             // Another producer id.

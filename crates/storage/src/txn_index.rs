@@ -33,6 +33,9 @@ pub struct Digest {
 }
 
 impl Digest {
+    /// Digest that no index has, so that the index is rebuilt.
+    pub const UNKNOWN: Self = Self { entries: 0, sum: 1 };
+
     pub fn of(entries: &[AbortedTxn]) -> Self {
         let mut digest = Self::default();
         digest.add(entries);

@@ -112,7 +112,8 @@ fn put(
     let has_user = value.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/') && rest.contains(['@', '?']));
     if has_user && matches!(def.name, "tier.url" | "tier.store.endpoint") {
         let expected =
-            "a URL without credentials and query: set tier.store.access.key.id and tier.store.secret.access.key".to_owned();
+            "a URL without credentials and query: set tier.store.access.key.id and tier.store.secret.access.key"
+                .to_owned();
         return Err(SettingsError::Value { name: def.name, value: "(not shown)".to_owned(), expected });
     }
     values.insert(name.to_owned(), def.normal(&value).map_err(|error| refused(error.named(name)))?);
@@ -161,7 +162,8 @@ mod tests {
         for set in [
             "sasl.users admin:hush",
             "sasl.users:a:hush==",
-            "tier.url=s3://key:hu/hush@b", "tier.url=https://b/x?sig=hush",
+            "tier.url=s3://key:hu/hush@b",
+            "tier.url=https://b/x?sig=hush",
             "tier.store.endpoint=http://a:hush@b",
         ] {
             let error = Sources { set: vec![set.into()], ..Sources::default() }.resolve().unwrap_err().to_string();

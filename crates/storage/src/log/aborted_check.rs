@@ -25,6 +25,10 @@ pub(super) async fn check(
 ) -> Result<BTreeMap<Offset, Digest>, Error> {
     let (segments, files) = (listing.segments(), listing.txn_indexes(has_remote));
     let mut unmatched = stored.map(|stored| stored.aborted.clone()).unwrap_or_default();
+    if stored.is_none() && listing.has(producer_checkpoint::NAME) {
+        // Kafka did not write this folder, so its checkpoint was lost.
+        unmatched.extend(segments.first().map(|first| (*first, Digest::UNKNOWN)));
+    }
     let (mut digests, mut stale) = (BTreeMap::new(), Vec::new());
     for base in files {
         let path = names::file(folder, base, Suffix::TxnIndex);
@@ -41,7 +45,7 @@ pub(super) async fn check(
     }
     if let Some(base) = unmatched.keys().find(|base| segments.contains(base)) {
         let file = names::file(folder, *base, Suffix::TxnIndex);
-        tracing::warn!(file = %file.display(), "an index of aborted transactions differs from the checkpoint; it is rebuilt from the log");
+        tracing::warn!(file = %file.display(), "an index of aborted transactions is not confirmed by the checkpoint; it is rebuilt from the log");
         let later = listing.snapshots().filter(|at| segments.first().is_some_and(|first| at > first));
         stale.extend(later.map(|at| names::file(folder, at, Suffix::Snapshot)));
         stale.extend(listing.has(producer_checkpoint::NAME).then(|| producer_checkpoint::path(folder)));

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::names::{self, Suffix};
 use crate::partition_metadata::{self, Claim};
 use crate::segment::{Cut, Segment, Trust};
+use crate::txn_index::Digest;
 use millstream_runtime::Runtime;
 use millstream_types::{Offset, TopicConfig};
 use parking_lot::Mutex;
@@ -240,7 +241,8 @@ async fn stored_or_derived(
     let log_start = epochs.and_then(|epochs| epochs.iter().next()).map_or(first, |(_, start)| start);
     // Closed segments are synced.
     let recovery_point = bases.last().copied().unwrap_or_default();
-    let derived = Checkpoint { log_start, recovery_point, ..Checkpoint::default() };
+    let aborted = bases.first().map(|first| (*first, Digest::UNKNOWN)).into_iter().collect();
+    let derived = Checkpoint { log_start, recovery_point, aborted, ..Checkpoint::default() };
     derived.write(&*runtime.disk, folder).await?;
     Ok(Some(derived))
 }
