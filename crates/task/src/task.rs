@@ -195,13 +195,14 @@ impl Task {
     async fn finish(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
         let len = batch.records.len();
         let dropped = if self.outlet.job.outputs.is_empty() { 0 } else { policy::dropped(len, &outcome) };
-        self.settle(batch, outcome).await?;
+        let settled = self.settle(batch, outcome).await;
+        // A task that stops at a record has processed the records before it.
+        let processed = batch.records.offsets.partition_point(|offset| *offset < self.position.0) as u64;
+        self.outlet.job.instruments.records_in.add(processed);
+        self.outlet.progress.note(|task| task.counts.records_in += processed);
+        settled?;
         self.operator.written();
-        self.outlet.job.instruments.records_in.add(len as u64);
-        self.outlet.progress.note(|task| {
-            task.counts.records_in += len as u64;
-            task.counts.records_dropped += dropped;
-        });
+        self.outlet.progress.note(|task| task.counts.records_dropped += dropped);
         Ok(())
     }
 

@@ -15,6 +15,7 @@ async fn fail_stops_before_the_record_and_a_better_generation_goes_on_there() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     let failed = state(&host, &key(), State::Failed).await;
+    assert_eq!((failed.counts.records_in, failed.counts.records_out), (1, 1));
     let error = failed.error.unwrap();
     assert!(
         error.message.starts_with("the record at offset 1 of in-0 can't be processed: bad is bad;"),
