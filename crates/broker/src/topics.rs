@@ -50,6 +50,21 @@ pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
     view_refusal(image, name).map_or(Ok(()), |message| Err(Failure::new(ResponseError::InvalidTopicException, message)))
 }
 
+/// Refuses to delete a topic that only the node writes, or one with the progress of a running deployment.
+pub(crate) fn check_deletable(image: &Image, name: &str) -> Result<(), Failure> {
+    check_writable(image, name)?;
+    if ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
+        return Ok(());
+    }
+    if image.deployments().iter().any(|(_, deployment)| deployment.value["state"] == "running") {
+        let message = format!(
+            "{name:?} holds the progress of running deployments, which would write their outputs again: pause all of them first, and reset each before you resume it"
+        );
+        return Err(Failure::new(ResponseError::InvalidTopicException, message));
+    }
+    Ok(())
+}
+
 /// Returns the topic with that name.
 pub(crate) fn named<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, Failure> {
     image

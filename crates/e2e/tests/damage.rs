@@ -106,3 +106,21 @@ fn secrets_are_neither_open_on_disk_nor_repeated_in_errors() {
         assert!(!String::from_utf8([output.stdout, output.stderr].concat()).unwrap().contains("hush"), "{args:?}");
     }
 }
+
+#[test]
+fn the_offsets_topic_cannot_be_deleted_under_a_running_deployment() {
+    const DELETE: &str = "import sys; from confluent_kafka.admin import AdminClient
+admin = AdminClient({'bootstrap.servers': sys.argv[1]})
+print(admin.delete_topics(['__consumer_offsets'])['__consumer_offsets'].exception())";
+    let node = Node::start(&["offsets.topic.num.partitions=1"]);
+    node.ok(&["topic", "create", "orders"]);
+    node.ok(&["rule", "create", "all", "--topic", "orders", "--pattern", r#"{"id":[1]}"#, "--to-topic", "copy"]);
+    let delete = || {
+        let python = millstream_e2e::clients_folder().join("python/bin/python");
+        String::from_utf8(Command::new(python).args(["-c", DELETE, &node.kafka]).output().unwrap().stdout).unwrap()
+    };
+    let refused = delete();
+    assert!(refused.contains("progress of running deployments"), "{refused}");
+    node.ok(&["rule", "pause", "all"]);
+    assert_eq!(delete(), "None\n");
+}

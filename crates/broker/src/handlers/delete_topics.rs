@@ -2,7 +2,7 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use crate::topics::check_writable;
+use crate::topics::check_deletable;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
@@ -49,7 +49,7 @@ impl Broker {
             }
             Some(name) => {
                 self.check_deletion(call, &name)?;
-                check_writable(&self.image(), &name)?;
+                check_deletable(&self.image(), &name)?;
                 TopicRef::Name(name.to_string())
             }
             None if id == TopicId::ZERO => {
@@ -59,7 +59,7 @@ impl Broker {
                 if !call.access.allows(Operation::Delete, Resource::CLUSTER) {
                     call.access.of_id(Operation::Delete, &self.image(), id)?;
                 }
-                self.image().topic(id).map_or(Ok(()), |topic| check_writable(&self.image(), &topic.name))?;
+                self.image().topic(id).map_or(Ok(()), |topic| check_deletable(&self.image(), &topic.name))?;
                 TopicRef::Id(id)
             }
         };
