@@ -44,9 +44,9 @@ export async function loadDemo(step: (what: string) => void) {
   step('Deploying a function, a stream, a view and a rule')
   const { hash } = await send<{ hash: string }>('PUT', '/v1/components', new Blob([Uint8Array.from(atob(component), (byte) => byte.charCodeAt(0))]))
   const spec = { component: hash, inputs: ['departures'], outputs: ['flights', 'cancelled'], on_error: 'dead-letter', dead_letter_topic: 'departures-rejected' }
-  await create('/v1/functions', { name: 'enrich', spec })
+  await create('/v1/functions', { name: 'enrich', spec, replace: false })
   for (const sql of STATEMENTS) await create('/v1/streams', { sql })
-  await create('/v1/rules', { name: 'very-late', spec: { input: { topic: 'flights' }, pattern: { dep_delay: [{ numeric: ['>', 600] }] }, target: { topic: 'alerts' } } })
+  await create('/v1/rules', { name: 'very-late', replace: false, spec: { input: { topic: 'flights' }, pattern: { dep_delay: [{ numeric: ['>', 600] }] }, target: { topic: 'alerts' } } })
   for (const [table, topic, key] of TABLES) {
     step(`Writing the ${table}`)
     await send('POST', `/v1/topics/${topic}/records`, { records: records(tables[table]!, key) })

@@ -110,7 +110,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     setTrial({ records: all.flatMap((one) => one.records), untried: all.reduce((sum, one) => sum + one.untried, 0), log: all.flatMap((one) => one.log) })
   }
   const deploy = async () => {
-    await send('POST', '/v1/functions', await draft())
+    await send('POST', '/v1/functions', { ...(await draft()), replace: Boolean(edited) })
     succeeded(`The function ${form.name} is deployed.`)
     close()
     go(link(['functions', form.name]))
