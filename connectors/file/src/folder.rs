@@ -45,6 +45,7 @@ impl Other {
 /// included.
 pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let is_link = path.is_symlink();
     let mut others = Vec::new();
     for path in BTreeSet::from([path, &target]) {
         let (Some(folder), Some(name)) = (path.parent(), path.file_name().map(|name| name.to_string_lossy())) else {
@@ -61,11 +62,12 @@ pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
             // Skip files that a rotation removes during the listing.
             let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file) else { continue };
             if other != path && other != target {
+                let other_name = entry.file_name().to_string_lossy().into_owned();
                 others.push(Other {
                     identity: Identity::of(&metadata),
                     modified_us: modified_us(&metadata),
-                    is_rotated: is_rotated(&name, &entry.file_name().to_string_lossy()),
-                    extends_name: entry.file_name().to_string_lossy().starts_with(&*name),
+                    is_rotated: is_rotated(&name, &other_name) || is_link && has_other_date(&name, &other_name),
+                    extends_name: other_name.starts_with(&*name),
                     path: other,
                 });
             }
@@ -89,6 +91,17 @@ fn is_rotated(name: &str, other: &str) -> bool {
     let behind = other.strip_prefix(name);
     let within = other.strip_prefix(stem).and_then(|rest| rest.strip_suffix(extension));
     [behind, within].into_iter().flatten().any(is_mark)
+}
+
+/// Returns whether `name` has a date and `other` differs from it only in digits, like the successive targets of a link
+/// to the current log.
+fn has_other_date(name: &str, other: &str) -> bool {
+    const DATE_DIGITS_MIN: usize = 6;
+    let other = COMPRESSED.iter().find_map(|end| other.strip_suffix(end)).unwrap_or(other);
+    let is_alike = |(one, two): (u8, u8)| one == two || one.is_ascii_digit() && two.is_ascii_digit();
+    name.bytes().filter(u8::is_ascii_digit).count() >= DATE_DIGITS_MIN
+        && name.len() == other.len()
+        && name.bytes().zip(other.bytes()).all(is_alike)
 }
 
 /// Returns whether the text marks a rotated file: ".1", "-20260131", ".2026-01-31_23".

@@ -292,7 +292,11 @@ impl Tracker {
                 }
             }
         }
-        let same = if settings.follow { None } else { Reading::resume(&settings, policy, &settings.path, done)? };
+        let may_continue = !settings.follow || self.was_replaced(done)?;
+        let mut same = if may_continue { Reading::resume(&settings, policy, &settings.path, done)? } else { None };
+        // A short match may be a coincidence.
+        let is_doubtful = same.take_if(|_| settings.follow && done.offset < WINDOW_BYTES as u64).is_some();
+        let notice = notice.or_else(|| self.changed(done).filter(|_| is_doubtful));
         let reading = same.map_or_else(|| Reading::start(&settings, policy, &settings.path), Ok)?;
         self.history.original_us = None;
         let skipped = (!unreadable.is_empty() && notice.is_none()).then(|| {
@@ -303,6 +307,13 @@ impl Tracker {
             format!("{} was not read: it seems to be another log, because rotated files have other names", other.name())
         });
         self.begin(reading, notice.or(skipped).or(foreign))
+    }
+
+    /// Returns whether a finished file has left its path without a rotation, as when rsync or an editor writes a new
+    /// version of it.
+    fn was_replaced(&self, done: &Position) -> Result<bool, OperatorError> {
+        let is_rotation = |other: &Other| other.identity.is(done.identity) || may_be_copy(other, done);
+        Ok(done.file.is_none() && done.offset > 0 && !self.others()?.iter().any(is_rotation))
     }
 
     /// Compares a rotated file with the finished files, because it may be a compressed copy of one of them.
@@ -343,7 +354,7 @@ impl Tracker {
         let path = self.settings.path.display();
         (position.offset > 0).then(|| {
             format!(
-                "{path} has changed before byte {}, up to which it was read: it is read from its start, so rows that it still has are written again",
+                "{path} was changed or replaced after {} bytes of it were read: it is read from its start, so rows that it still has are written again",
                 position.offset
             )
         })

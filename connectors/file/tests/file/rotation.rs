@@ -348,3 +348,31 @@ async fn a_log_that_is_copied_and_truncated_before_its_first_row_was_read_loses_
         assert!(host.stop().await);
     }
 }
+
+#[tokio::test]
+async fn every_dated_target_of_a_link_is_read() {
+    let node = Node::new();
+    let link = node.folder.path().join("current");
+    std::os::unix::fs::symlink(node.write("2026-01-01.log", b"a\n"), &link).unwrap();
+    assert!(follow(&node, &link, &["a"]).await.stop().await);
+    postdate(&node.write("2026-01-02.log", b"b\n"), 60);
+    std::fs::remove_file(&link).unwrap();
+    std::os::unix::fs::symlink(node.write("2026-01-03.log", b"c\n"), &link).unwrap();
+    let host = node.start();
+    until("the newest target", || node.values().last().is_some_and(|last| last == "c")).await;
+    assert_eq!(node.values(), ["a", "b", "c"]);
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
+async fn a_followed_file_that_is_replaced_by_a_longer_copy_is_not_doubled_in_silence() {
+    for (first, lines, warnings) in [("x".repeat(2_000), 2, 0), ("x".to_owned(), 3, 1)] {
+        let node = Node::new();
+        let path = node.write("app.log", format!("{first}\n").as_bytes());
+        let host = follow(&node, &path, &[&first]).await;
+        std::fs::rename(node.write("next", format!("{first}\nz\n").as_bytes()), &path).unwrap();
+        until("the new line", || node.values().last().is_some_and(|last| last == "z")).await;
+        assert_eq!((node.values().len(), notices(&host).len()), (lines, warnings));
+        assert!(host.stop().await);
+    }
+}
