@@ -74,7 +74,12 @@ pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
         }
     }
     others.sort_by(|left, right| left.order().cmp(&right.order()));
-    others.dedup_by(|left, right| left.path == right.path);
+    // A folder with both the link and its target is listed twice.
+    others.dedup_by(|second, first| {
+        let is_same = second.path == first.path;
+        first.is_rotated |= is_same && second.is_rotated;
+        is_same
+    });
     Ok(others)
 }
 

@@ -352,7 +352,7 @@ async fn a_log_that_is_copied_and_truncated_before_its_first_row_was_read_loses_
 #[tokio::test]
 async fn every_dated_target_of_a_link_is_read() {
     let node = Node::new();
-    let link = node.folder.path().join("current");
+    let link = node.folder.path().join("0-current");
     std::os::unix::fs::symlink(node.write("2026-01-01.log", b"a\n"), &link).unwrap();
     assert!(follow(&node, &link, &["a"]).await.stop().await);
     postdate(&node.write("2026-01-02.log", b"b\n"), 60);
