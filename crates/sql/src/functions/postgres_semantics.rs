@@ -42,6 +42,7 @@ impl FunctionRewrite for PostgresSemantics {
                 .or_else(|| time_of_float(&expr, call, schema))
                 .or_else(|| with_pattern(&expr))
                 .or_else(|| fraction(call))
+                .or_else(|| round_places(call))
                 .or_else(|| modulo::operator(call))
                 .or_else(|| json_values::with_json(call, schema))
                 .or_else(|| age_today(call)),
@@ -144,6 +145,14 @@ fn has_inexact_default(call: &WindowFunction, schema: &DFSchema) -> bool {
     default.fract() != 0.0 && value.get_type(schema).is_ok_and(|of_value| of_value.is_integer())
 }
 
+/// Passes the places of `round` in the type that it expects. Behind a cast they are unknown until the optimizer has run, so
+/// the scale of a decimal result would change after its comparisons and sums were planned.
+fn round_places(call: &ScalarFunction) -> Option<Expr> {
+    let [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)] = call.args.as_slice() else { return None };
+    let places = i32::try_from(*places).ok().filter(|_| call.func.name() == "round")?;
+    Some(call.func.call(vec![number.clone(), lit(places)]))
+}
+
 /// `age(x)` is the age at the start of the current day.
 fn age_today(call: &ScalarFunction) -> Option<Expr> {
     let [time] = call.args.as_slice() else { return None };
@@ -210,7 +219,7 @@ fn rounded(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
         return match expr.get_type(schema).ok()? {
             // The optimizer removes a bare cast from a comparison with a constant, also one that rounds.
             DataType::Decimal128(_, finer) if finer > *scale && !expr.column_refs().is_empty() => {
-                Some(round().call(vec![expr.clone(), lit(i64::from(*scale))]))
+                Some(round().call(vec![expr.clone(), lit(i32::from(*scale))]))
             }
             DataType::Float64 => Some(decimal_text(expr.clone())),
             json if is_json(&json) => {

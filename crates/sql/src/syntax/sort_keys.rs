@@ -1,10 +1,9 @@
-//! Names inside an expression of ORDER BY are columns of the input. DataFusion prefers a result column of that name.
+//! Names inside an expression of ORDER BY are columns of the input. DataFusion prefers a result column of that name, so such
+//! an expression is refused unless the result has it.
 
 use super::{column_names, normalized};
 use crate::Error;
-use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, Select, SelectItem, TableFactor, Value, visit_expressions, visit_expressions_mut,
-};
+use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem, Value, visit_expressions};
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 
@@ -31,7 +30,7 @@ pub(super) fn rewrite(key: &mut Expr, select: &Select, hidden: &HashSet<String>)
     while let Expr::Nested(inner) = key {
         *key = std::mem::replace(inner.as_mut(), Expr::value(Value::Null));
     }
-    if matches!(key, Expr::Identifier(_) | Expr::Value(_)) || hidden.is_empty() || has_own_scope(key) {
+    if matches!(key, Expr::Identifier(_) | Expr::Value(_)) || hidden.is_empty() {
         return ControlFlow::Continue(());
     }
     let alias = select.projection.iter().find_map(|item| match item {
@@ -42,20 +41,18 @@ pub(super) fn rewrite(key: &mut Expr, select: &Select, hidden: &HashSet<String>)
         *key = Expr::Identifier(alias);
         return ControlFlow::Continue(());
     }
-    visit_expressions_mut(key, |expr| {
-        if let Expr::Identifier(column) = expr
-            && hidden.contains(&normalized(column))
-        {
-            let Some(table) = only_table(select) else {
-                let reason = format!(
-                    "{column} in ORDER BY is a column of both the input and the result; write its table before it, or choose another alias"
-                );
-                return ControlFlow::Break(Error::Invalid { reason });
-            };
-            *expr = Expr::CompoundIdentifier(vec![table, column.clone()]);
-        }
-        ControlFlow::Continue(())
-    })
+    let found = visit_expressions(&*key, |expr| match expr {
+        Expr::Identifier(column) if hidden.contains(&normalized(column)) => ControlFlow::Break(normalized(column)),
+        _ => ControlFlow::Continue(()),
+    });
+    match found.break_value().filter(|_| !has_own_scope(key)) {
+        Some(column) => ControlFlow::Break(Error::Invalid {
+            reason: format!(
+                "{column:?} in ORDER BY is a column of both the input and the result; choose another alias"
+            ),
+        }),
+        None => ControlFlow::Continue(()),
+    }
 }
 
 fn has_own_scope(key: &Expr) -> bool {
@@ -67,16 +64,4 @@ fn has_own_scope(key: &Expr) -> bool {
         _ => ControlFlow::Continue(()),
     });
     found.is_break()
-}
-
-fn only_table(select: &Select) -> Option<Ident> {
-    let [from] = select.from.as_slice() else { return None };
-    match &from.relation {
-        _ if !from.joins.is_empty() => None,
-        TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
-            Some(alias.name.clone())
-        }
-        TableFactor::Table { name, args: None, .. } => name.0.last()?.as_ident().cloned(),
-        _ => None,
-    }
 }
