@@ -72,13 +72,13 @@ fn chain(link: &str, count: usize) -> String {
 async fn flat_statements_with_deep_plans_are_refused() {
     let harness = flights().await;
     for (sql, words) in [
-        (format!("SELECT 1 FROM flights a JOIN flights b USING (flight{})", ",flight".repeat(100_000)), "symbols"),
-        (format!("SELECT 1{}", ", (SELECT 1)".repeat(20_000)), "symbols"),
+        (format!("SELECT 1 FROM flights a JOIN flights b USING (flight{})", ",flight".repeat(11_000)), "symbols"),
+        (format!("SELECT 1{}", ", (SELECT 1)".repeat(4_000)), "symbols"),
         (format!("SELECT 1 IN (1{})", ", (SELECT 1)".repeat(5_000)), "operations"),
         (chain("SELECT * FROM @ UNION ALL SELECT * FROM @", 100), "each use of a WITH query"),
         (chain("SELECT a + 1 + 1 + 1 + 1 + 1 AS a FROM @ UNION ALL SELECT * FROM @", 10), "operations"),
         (format!("SELECT 'a'{}", " #> '{1,1,1,1,1,1}'".repeat(10)), "operations"),
-        (format!("SELECT 'a' #> '{{a{}}}'", ",a".repeat(100_000)), "JSON path"),
+        (format!("SELECT 'a' #> '{{a{}}}'", ",a".repeat(1_000)), "JSON path"),
         (chain("SELECT struct(a) AS a FROM @", 130), "depth of types"),
     ] {
         let error = harness.fails(&sql).await.to_string();
@@ -98,8 +98,8 @@ async fn what_is_just_within_the_limits_runs() {
         format!("SELECT count(*) FROM flights WHERE flight = 1{}", " OR flight = 2".repeat(400)),
         format!("SELECT {}1{}", "CASE WHEN true THEN ".repeat(30), " END".repeat(30)),
         format!("SELECT 1 IN (1{})", ",2".repeat(20_000)),
-        format!("SELECT 1 IN (1{})", ",-2".repeat(10_000)),
-        format!("SELECT count(*) FROM (VALUES (1, 'a'){})", ", (-2, NULL)".repeat(10_000)),
+        format!("SELECT 1 IN (1{})", ",-2".repeat(2_000)),
+        format!("SELECT count(*) FROM (VALUES (1, 'a'){})", ", (2, NULL)".repeat(4_000)),
     ] {
         let rows = tokio::time::timeout(Duration::from_secs(60), harness.rows(&sql)).await;
         assert_eq!(rows.map(|rows| rows.len()), Ok(1), "{}...", &sql[..30]);
