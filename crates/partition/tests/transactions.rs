@@ -191,7 +191,6 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
 
 #[tokio::test]
 async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
-    let path = std::path::Path::new("data/t-0/00000000000000000000.txnindex");
     for (damage, is_killed) in (0..6).flat_map(|damage| [(damage, false), (damage, true)]) {
         let disk = Arc::new(SimDisk::new());
         let node = Node::start(&disk, image(&[])).await;
@@ -205,6 +204,9 @@ async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
         } else {
             node.stop().await;
         }
+        let mut files = disk.files().into_iter().map(|(path, _)| path);
+        let index = files.find(|path| path.extension().is_some_and(|kind| kind == "txnindex")).unwrap();
+        let path = index.as_path();
         let content = disk.read(path).await.unwrap();
         let checkpoint = path.with_file_name("millstream.checkpoint");
         match damage {
