@@ -96,4 +96,5 @@ db.fails("SELECT $1", "22000", "$1 has no value")
 
 db.run("CREATE TABLE typed (code text, n bigint, price numeric(30, 10), at timestamptz)")
 db.run("INSERT INTO typed VALUES ('007', 9007199254740993, 19999999.99, '2026-01-02 00:00:00'), (8, -1.0, 1 + 1, now())")
+db.fails("INSERT INTO typed (at) VALUES (1700000000000)", "22000", "a number is not a time")
 db.gives("SELECT code, n, price FROM typed ORDER BY code", [("007", 9007199254740993, Decimal("19999999.99")), ("8", -1, 2)])
