@@ -18,6 +18,13 @@ pub(super) fn rewrite(query: &str, columns: &[FieldRef]) -> Result<String, Error
         let mut row: Vec<String> = Vec::new();
         for (index, (start, tokens, end)) in cells.into_iter().enumerate() {
             let text = &query[start..end];
+            if let Some(column) = columns.get(index).filter(|column| column.data_type().is_temporal())
+                && matches!(&tokens[..], [Token::Number(..)] | [Token::Minus, Token::Number(..)])
+            {
+                let name = column.name();
+                let reason = format!("a number is not a time; for the column {name:?} write to_timestamp(seconds)");
+                return Err(Error::Invalid { reason });
+            }
             row.push(columns.get(index).map_or_else(|| text.to_owned(), |column| cell(text, &tokens, column)));
         }
         rows.push(format!("({})", row.join(",")));
