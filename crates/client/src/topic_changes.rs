@@ -27,8 +27,9 @@ impl Client {
     /// Creates a topic with the cluster's default replication factor, and describes it.
     ///
     /// # Errors
-    /// The cluster refuses the topic or does not answer.
+    /// The name is internal, or the cluster refuses the topic or does not answer.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<Value, Error> {
+        check_not_internal(&topic.name)?;
         let configs = topic.configs.iter();
         let configs = configs
             .map(|(name, value)| CreatableTopicConfig::default().with_name(wire(name)).with_value(Some(wire(value))));
