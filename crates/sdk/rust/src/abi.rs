@@ -5,7 +5,7 @@
 //! (0.63). The linker `wasm-component-ld` turns a core module with this custom section into a component.
 
 use crate::{Batch, Output, Transform};
-use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
+use std::alloc::{alloc, dealloc, handle_alloc_error, realloc, Layout};
 use std::cell::UnsafeCell;
 use std::ptr;
 
