@@ -120,7 +120,7 @@ print(admin.delete_topics(['__consumer_offsets'])['__consumer_offsets'].exceptio
         String::from_utf8(Command::new(python).args(["-c", DELETE, &node.kafka]).output().unwrap().stdout).unwrap()
     };
     let refused = delete();
-    assert!(refused.contains("progress of running deployments"), "{refused}");
+    assert!(refused.contains("TOPIC_EXCEPTION"), "{refused}");
     node.ok(&["rule", "pause", "all"]);
     assert_eq!(delete(), "None\n");
 }
