@@ -84,6 +84,8 @@ impl Handle {
         }
         // A killed predecessor counts as alive until its session expires, so wait longer than that.
         let patience = clock.elapsed() + shared.config.session_timeout * 2;
+        // A controller that has just regained its majority can need much longer to fence the predecessor of a new folder.
+        let fencing_patience = patience + shared.config.leader_wait;
         let limit = if waits { REPORT } else { shared.config.leader_wait };
         loop {
             match self.ask_within(request.clone(), limit).await {
@@ -96,9 +98,10 @@ impl Handle {
                 Err(Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown) if waits => {
                     self.report_waiting()
                 }
-                Err(Error::Refused(Refusal::DuplicateBroker { .. } | Refusal::DirectoryChanged { .. }))
-                    if clock.elapsed() < patience =>
-                {
+                Err(Error::Refused(Refusal::DirectoryChanged { .. })) if clock.elapsed() < fencing_patience => {
+                    clock.sleep(REGISTER_RETRY).await;
+                }
+                Err(Error::Refused(Refusal::DuplicateBroker { .. })) if clock.elapsed() < patience => {
                     clock.sleep(REGISTER_RETRY).await;
                 }
                 Err(error) => return Err(error),

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// Simulated time after which a node counts as waiting. It covers two rounds of questions that nobody answers.
+const WAITING: Duration = Duration::from_secs(15);
 
-/// Starts the quorum without its broker. Returns `None` if it still waits after a minute.
+/// Starts the quorum without its broker. Returns `None` if it keeps waiting.
 async fn try_open(runtime: &Runtime, config: Config, disk: &Arc<SimDisk>) -> Option<Result<(), Error>> {
     let own = Runtime { disk: disk.clone(), tasks: Tasks::new(), ..runtime.clone() };
-    let opened = tokio::time::timeout(MINUTE, Service::open(&own, config)).await;
+    let opened = tokio::time::timeout(WAITING, Service::open(&own, config)).await;
     own.tasks.stop();
     opened.ok().map(|opened| opened.map(drop))
 }
@@ -83,7 +85,7 @@ fn all_nodes_start_from_backups_once_a_majority_is_accepted() {
         }
         let starts = (1..).zip(&copies).map(|(node, disk)| start_node(&runtime, &net, settings(&net, node), disk));
         let mut starts = std::pin::pin!(futures::future::join_all(starts));
-        assert!(tokio::time::timeout(MINUTE, &mut starts).await.is_err());
+        assert!(tokio::time::timeout(WAITING, &mut starts).await.is_err());
         for copy in &copies[..2] {
             accept_copy(&**copy, Path::new(DATA)).await.unwrap();
         }
