@@ -8,7 +8,7 @@ use millstream_coordinator::Handle as Coordinator;
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
 use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Image, Topic};
-use millstream_partition::{AppendOptions, Error as PartitionError, Origin, PartitionHandle, Partitions, TimeQuery};
+use millstream_partition::{AppendOptions, Bounds as PartitionBounds, Error as PartitionError, Origin, PartitionHandle, Partitions, TimeQuery};
 use millstream_quorum::Handle as Quorum;
 use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_runtime::Runtime;
@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Longest wait for a new partition to open.
 const OPEN_LIMIT: Duration = Duration::from_secs(10);
+/// Longest wait for a new leader to learn its high watermark from its followers.
+const HIGH_WATERMARK_LIMIT: Duration = Duration::from_secs(2);
 
 /// Upper bound for the bytes of a batch with one record, apart from its key, value and headers.
 const BATCH_OVERHEAD_BYTES: usize = 128;
@@ -99,6 +101,21 @@ impl LogTopics {
             ));
         }
         self.partitions.ready(partition, OPEN_LIMIT).await.map_err(|error| failed(&error))
+    }
+
+    /// Returns the offsets of a partition. After a failover the high watermark is only a lower bound until the followers
+    /// have fetched (KIP-207), so a query or a restore that ended there would miss acknowledged records.
+    async fn settled_bounds(&self, handle: &PartitionHandle) -> Result<PartitionBounds, Error> {
+        if handle.check_high_watermark().is_err() {
+            let mut high_watermark = handle.high_watermark();
+            let known = async { while handle.check_high_watermark().is_err() && high_watermark.changed().await.is_ok() {} };
+            tokio::select! {
+                () = known => {}
+                () = self.runtime.clock.sleep(HIGH_WATERMARK_LIMIT) => {}
+            }
+            handle.check_high_watermark().map_err(|error| failed(&error))?;
+        }
+        Ok(handle.bounds())
     }
 
     /// Groups offsets by topic for the coordinator.
@@ -179,7 +196,7 @@ impl Topics for LogTopics {
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         let handle = self.partition(partition).await?;
-        let bounds = handle.bounds();
+        let bounds = self.settled_bounds(&handle).await?;
         if !bounds.is_leader {
             // This happens while the node starts: only the leader knows the high watermark.
             return Err(Error::new(
