@@ -269,6 +269,7 @@ async fn what_a_function_logs_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 async fn a_wrong_deploy_is_refused_in_words_and_not_stored() {
     let node = Node::start();
     let filter = node.upload("filter/filter.wasm").await;

@@ -8,7 +8,9 @@ use millstream_coordinator::Handle as Coordinator;
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
 use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Image, Topic};
-use millstream_partition::{AppendOptions, Bounds as PartitionBounds, Error as PartitionError, Origin, PartitionHandle, Partitions, TimeQuery};
+use millstream_partition::{
+    AppendOptions, Bounds as PartitionBounds, Error as PartitionError, Origin, PartitionHandle, Partitions, TimeQuery,
+};
 use millstream_quorum::Handle as Quorum;
 use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_runtime::Runtime;
@@ -108,7 +110,8 @@ impl LogTopics {
     async fn settled_bounds(&self, handle: &PartitionHandle) -> Result<PartitionBounds, Error> {
         if handle.check_high_watermark().is_err() {
             let mut high_watermark = handle.high_watermark();
-            let known = async { while handle.check_high_watermark().is_err() && high_watermark.changed().await.is_ok() {} };
+            let known =
+                async { while handle.check_high_watermark().is_err() && high_watermark.changed().await.is_ok() {} };
             tokio::select! {
                 () = known => {}
                 () = self.runtime.clock.sleep(HIGH_WATERMARK_LIMIT) => {}
