@@ -13,7 +13,7 @@ use std::time::Duration;
 const NODES: usize = 3;
 const STEPS: u32 = 25;
 /// 30 seeds take a minute.
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 8;
 
 /// A running node, or the disk of a stopped node.
 enum Node {
