@@ -80,7 +80,12 @@ impl NodeOptions {
         let variables = std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_")).collect();
         let kafka = self.kafka.as_ref().map(|address| with_port(address, 9092));
         let sources = Sources { kafka, set, variables, file: self.config.clone() };
-        Settings::load(&sources).map_err(|error| Error::Usage(error.to_string()))
+        let settings = Settings::load(&sources).map_err(|error| Error::Usage(error.to_string()))?;
+        if self.kafka.is_some() && self.set.iter().any(|option| option.starts_with("listeners=")) {
+            let message = "--kafka and --set listeners both name the Kafka listeners: use one of them";
+            return Err(Error::Usage(message.to_owned()));
+        }
+        Ok(settings)
     }
 }
 

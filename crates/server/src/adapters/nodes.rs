@@ -73,7 +73,7 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         risks.push(format!("{read_only} partitions refuse acks=all"));
     }
     if loses_majority {
-        risks.push("no majority, so no node takes over".to_owned());
+        risks.push("the others would have no majority, so none could take over".to_owned());
     }
     risks.join("; ")
 }
