@@ -57,6 +57,19 @@ pub async fn accept_copy(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> 
     disk.write_atomic(&accepted, Bytes::from_static(b"accepted\n")).await.while_at("write", &accepted)
 }
 
+/// Makes the next start treat the data folder as a copy, by replacing the file that reveals copies with a copy of itself.
+///
+/// # Errors
+/// The file can't be read or written.
+pub async fn mark_as_copy(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+    let state = data_dir.join(FOLDER).join(hard_state::FILE);
+    if !disk.exists(&state).await.while_at("look for", &state)? {
+        return Ok(());
+    }
+    let content = disk.read(&state).await.while_at("read", &state)?;
+    disk.write_atomic(&state, content).await.while_at("write", &state)
+}
+
 /// Role in which a node starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Returns {

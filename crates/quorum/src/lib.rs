@@ -51,7 +51,7 @@ mod tests;
 mod wire;
 
 pub use config::{Config, Unfence};
-pub use copied_folder::{EarlyCalls, accept_copy};
+pub use copied_folder::{EarlyCalls, accept_copy, mark_as_copy};
 pub use description::{MemberProgress, QuorumDescription};
 pub use error::Error;
 pub use handle::{Handle, QuorumState};

@@ -2,6 +2,7 @@
 
 mod address_quota;
 pub(crate) mod advertised;
+mod copied_folders;
 mod core;
 mod following;
 pub(crate) mod http;

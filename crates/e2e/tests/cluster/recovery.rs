@@ -82,6 +82,28 @@ fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
 }
 
 #[test]
+fn an_old_copy_of_a_second_data_folder_is_not_in_sync() {
+    let disk = tempfile::tempdir().unwrap();
+    let (second, backup) = (disk.path().join("second"), disk.path().join("backup"));
+    let mut cluster = node_with_a_record(&[&format!("log.dirs={}", second.display())]);
+    cluster.grow(3, &[]);
+    assert!(cluster.nodes[0].stop());
+    run_program(Command::new("cp").arg("-a").arg(&second).arg(&backup), "");
+    cluster.nodes[0].restart();
+    cluster.until_in_sync(3);
+    produce(&cluster.nodes[1], "2\n");
+    assert!(!cluster.nodes[0].log().contains("is a copy"));
+
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(&second).unwrap();
+    std::fs::rename(&backup, &second).unwrap();
+    cluster.nodes[0].restart();
+    assert!(cluster.nodes[0].log().contains("returns as a new member"), "{}", cluster.nodes[0].log());
+    cluster.until_in_sync(3);
+    until_records(&cluster.nodes[0], 2);
+}
+
+#[test]
 fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
     let mut cluster = node_with_a_record(&[]);
     back_up(&mut cluster.nodes[0]);

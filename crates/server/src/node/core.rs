@@ -7,8 +7,8 @@ use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{Links, cluster_ports};
 use crate::kinds::tier::Cold;
-use crate::node::advertised;
 use crate::node::following::DynamicListener;
+use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_admin::{Access, AccessConfig};
@@ -79,6 +79,7 @@ impl Core {
             identity: quorum.identity(),
         };
         let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?;
+        copied_folders::renew(&*runtime.disk, settings).await;
         let deps = PartitionDeps {
             runtime: runtime.clone(),
             metrics: metrics.clone(),
@@ -236,6 +237,7 @@ async fn enter(
     config.early_calls = links.services.early_calls.clone();
     config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
+    copied_folders::check(&*runtime.disk, settings).await?;
     let quorum = QuorumService::open(runtime, config).await?;
     // The quorum holds the lock of the data folder now.
     hide_metadata(&settings.data_dir);
