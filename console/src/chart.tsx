@@ -65,7 +65,7 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
         },
         scales: {
           x: { range: (_, min, max) => span(min, max) },
-          y: { range: (_, _min, max) => [0, (max || 10) * 1.08] },
+          y: { range: (_, min, max) => (min < 0 ? [min * 1.08, Math.max(max, 0) * 1.08] : [0, (max || 10) * 1.08]) },
         },
         axes: [
           { ...axis, size: 26, space: (_, _axis, min, max) => (max - min >= 86_400 ? 90 : 58), values: (_, times, _axis, _space, step) => times.map((time) => tick(time, step, times.at(-1)! - times[0]!)) },

@@ -31,9 +31,9 @@ function bounded(records: Record_[]): Record_[] {
 
 /**
  * The newest records that match, and with `live` every further one as it arrives. A tail that breaks, or gets more records than a page can
- * show, starts again at the newest records.
+ * show, starts again at the newest records. Nothing is read until `isReady` is set.
  */
-export function useRecords(topic: string, filter: Filter, amount: number, live: boolean) {
+export function useRecords(topic: string, filter: Filter, amount: number, live: boolean, isReady: boolean) {
   live &&= !filter.from
   const [records, setRecords] = useState<Record_[]>()
   const [error, setError] = useState<unknown>()
@@ -43,6 +43,11 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
   const reload = useCallback(() => setRound((now) => now + 1), [])
   const path = address(topic, filter, filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' })
   useEffect(() => {
+    if (!isReady) {
+      setRecords(undefined)
+      setError(undefined)
+      return
+    }
     const stop = new AbortController()
     let found: Record_[] = []
     let arrived = -amount
@@ -75,6 +80,10 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
       if (stop.signal.aborted) return
       const isRefused = failed instanceof ApiError && failed.status !== 0
       if (isRefused) setError(failed)
+      if (isRefused && failed.kind === 'invalid') {
+        setRecords(undefined)
+        setNotice(undefined)
+      }
       if (!isRefused || failed.status === 503 || (live && failed.status === 200)) retry()
     })
     return () => {
@@ -82,6 +91,6 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
       clearTimeout(retrying)
       stop.abort()
     }
-  }, [path, amount, live, filter.until, filter.from, round, reload])
+  }, [path, isReady, amount, live, filter.until, filter.from, round, reload])
   return { records, error, notice, sampled: sampledPath === path, reload }
 }

@@ -6,7 +6,7 @@ import { send, type Broker } from '../api'
 import { Block } from '../code'
 import { Card, attempt, succeeded } from '../components'
 import { loadDemo } from '../demo'
-import { go } from '../route'
+import { go, parse } from '../route'
 import { useSession } from '../session'
 
 const STOPPED = 'The demo is incomplete. Load it again to add the rest.'
@@ -45,6 +45,8 @@ export function FirstSteps({ brokers, step, setStep }: { brokers?: Broker[]; ste
   const demo = async () => {
     if (!(await attempt('load the demo', () => loadDemo((what) => setStep(`${what}…`)).then(() => true)))) return setStep(STOPPED)
     setStep(undefined)
+    // The user may have left the overview while the demo loaded.
+    if (parse(location.hash).path.length > 0) return succeeded('The demo is loaded. The Flow page shows its parts.')
     succeeded('The demo is loaded. Click a part to open it.')
     go('#/flow')
   }

@@ -20,6 +20,9 @@ interface Trial {
 const PREVIEW = 600
 const OUTPUTS_MAX = 5
 
+/** Error of a record for which the function wrote to an output that the deployment does not have. */
+const MISSING_OUTPUT = /wrote to output topic \d+; the deployment has/
+
 const POLICIES = [
   { value: 'fail', label: 'Stop its partition' },
   { value: 'skip', label: 'Skip the record' },
@@ -28,9 +31,12 @@ const POLICIES = [
 
 const Value = ({ value }: { value: unknown }) => <Text className="mono" lineClamp={3} style={{ overflowWrap: 'anywhere' }}><Coloured text={text(value).slice(0, PREVIEW)} /></Text>
 
-function Results({ trial: { records, untried, log } }: { trial: Trial }) {
+function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; outputs: number }) {
   if (records.length === 0) return <Alert color="gray">The function accepts its settings, but its input has no records to try.</Alert>
   const failed = records.filter((one) => one.error !== null)
+  if (outputs === 0 && failed.some((one) => MISSING_OUTPUT.test(one.error!))) {
+    return <Alert color="orange" title="Fill in “Writes”">The function writes records, so it needs an output topic. Enter a name for each of its outputs and try again. A trial does not create or write the topics.</Alert>
+  }
   const written = records.reduce((sum, one) => sum + one.outputs.length, 0)
   const dropped = records.filter((one) => one.error === null && one.outputs.length === 0).length
   return (
@@ -119,7 +125,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     <form ref={frame} onSubmit={(event) => { event.preventDefault(); run('deploy', deploy) }}>
       <Stack gap="sm">
         <SimpleGrid cols={{ base: 1, sm: 2 }} verticalSpacing="sm">
-          <FileInput label="Component" withAsterisk={!edited} description="The .wasm file that millstream function build writes." placeholder={edited ? 'Keep the deployed one' : 'Choose a file'} accept=".wasm" leftSection={<IconUpload size={15} />} value={file} onChange={choose} />
+          <FileInput data-autofocus label="Component" withAsterisk={!edited} description="The .wasm file that millstream function build writes." placeholder={edited ? 'Keep the deployed one' : 'Choose a file'} accept=".wasm" leftSection={<IconUpload size={15} />} value={file} onChange={choose} />
           <TextInput label="Name" required disabled={Boolean(edited)} description="The name of the deployment." value={form.name} onChange={(event) => change({ name: event.currentTarget.value })} />
           <TagsInput label="Reads" withAsterisk required={form.inputs.length === 0} description="The input topics." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
           <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
@@ -133,7 +139,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
           <Button type="submit" loading={busy === 'deploy'}>Deploy</Button>
         </Group>
         {error && <Problem {...error} />}
-        {trial && <Results trial={trial} />}
+        {trial && <Results trial={trial} outputs={form.outputs.length} />}
       </Stack>
     </form>
   )

@@ -2,7 +2,7 @@
 
 import { Button, Modal, Select, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
-import { send, useApi, type Group as ConsumerGroup, type GroupDetail } from '../api'
+import { send, useApi, type Group as ConsumerGroup, type GroupDetail, type Topic } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { count, exact, many } from '../format'
 import { go, link } from '../route'
@@ -16,6 +16,17 @@ interface Plan {
 /** An offset, as a link to the records that are read from there. */
 function Position({ topic, partition, offset, target }: { topic: string; partition: number; offset: number; target?: string }) {
   return <a className="name-link" title="Show the records from here" target={target} href={link(['topics', topic], { partition: String(partition), from: String(offset) })}>{exact(offset)}</a>
+}
+
+/** Names the partitions of the group's topics that have no committed offset, because the lag leaves them out. */
+function Uncommitted({ group }: { group: GroupDetail }) {
+  const topics = useApi<Topic[]>('/v1/topics', 10_000).data ?? []
+  const gaps = topics.filter(({ name }) => Object.hasOwn(group.topics, name)).flatMap(({ name, partitions }) => {
+    const missing = partitions - group.offsets.filter((one) => one.topic === name).length
+    return missing > 0 ? [`${missing} of ${many(partitions, 'partition')} of ${name}`] : []
+  })
+  if (gaps.length === 0) return null
+  return <Text size="sm" c="dimmed" px="md" pb="xs">The group has no committed offset in {gaps.join(', ')}. The lag does not count the records there.</Text>
 }
 
 function Reset({ group, close, done }: { group: GroupDetail; close: () => void; done: () => void }) {
@@ -35,11 +46,12 @@ function Reset({ group, close, done }: { group: GroupDetail; close: () => void; 
     done()
   }
   const sum = (of: 'read_again' | 'skipped') => (plan?.partitions ?? []).reduce((total, one) => total + one[of], 0)
+  const uncommitted = plan?.partitions.filter((one) => one.old_offset === null).length ?? 0
   return (
     <form onSubmit={(event) => { event.preventDefault(); void reset(!plan) }}>
       <Stack>
         {group.members > 0 && <Problem title="The group has members" error="Stop its consumers first. Otherwise they go on where they are and overwrite the new offsets." />}
-        <Select label="Topic" value={topic} onChange={(value) => { setTopic(value); setPlan(undefined) }} allowDeselect={false} data={[{ value: '', label: 'All topics that the group reads' }, ...topics]} />
+        <Select data-autofocus label="Topic" value={topic} onChange={(value) => { setTopic(value); setPlan(undefined) }} allowDeselect={false} data={[{ value: '', label: 'All topics that the group reads' }, ...topics]} />
         <Select label="Go on at" value={kind} onChange={(value) => { setKind(value); setPlan(undefined) }} allowDeselect={false} data={[
           { value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The end, skipping what is unread' }, { value: 'other', label: 'Another position' },
         ]} />
@@ -47,6 +59,7 @@ function Reset({ group, close, done }: { group: GroupDetail; close: () => void; 
         {plan && (
           <>
             <Text size="sm"><b>{count(sum('read_again'))}</b> records will be read again, <b>{count(sum('skipped'))}</b> will be skipped.</Text>
+            {uncommitted > 0 && <Text size="sm" c="orange">These numbers leave out {many(uncommitted, 'partition')} without a committed offset. There, the group will not read the records before the new offset.</Text>}
             <div className="scroll card" style={{ maxHeight: 220 }}>
               <table className="table">
                 <thead><tr><th>Partition</th><th className="right">Now</th><th className="right">Then</th></tr></thead>
@@ -99,6 +112,7 @@ function Detail({ name }: { name: string }) {
       </Heading>
       <Stack>
         <Card title="Offsets" p={0}>
+          {data && <Uncommitted group={data} />}
           <DataTable rows={data?.offsets} id={(one) => `${one.topic}-${one.partition}`} empty={<Empty title="No committed offsets" />} columns={[
             { title: 'Topic', cell: (one) => <a className="name-link" href={link(['topics', one.topic])}>{one.topic}</a>, by: (one) => one.topic },
             { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition, right: true },

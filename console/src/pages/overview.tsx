@@ -1,7 +1,7 @@
 // One sentence of health, then traffic, the groups that are furthest behind, failed work, disks and nodes.
 
 import { Alert, Anchor, Code, List, SimpleGrid, Skeleton, Stack, Text } from '@mantine/core'
-import { IconCircleCheck, IconCircleX } from '@tabler/icons-react'
+import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react'
 import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
 import { KINDS, errorText, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
@@ -33,9 +33,17 @@ export function useDeployments() {
   return { all, loaded: KINDS.every((kind) => lists[kind].data) }
 }
 
-function Health({ needs }: { needs: Need[] }) {
+/** `deadLetters` has the names of the dead-letter topics that hold records. */
+function Health({ needs, deadLetters }: { needs: Need[]; deadLetters: string[] }) {
+  if (needs.length === 0 && deadLetters.length > 0) {
+    return (
+      <Alert color="yellow" icon={<IconAlertTriangle />} title="Some records have failed" mb="md" styles={{ body: { gap: 2 } }}>
+        The node serves clients, and no deployment has failed. There are dead letters in {deadLetters.map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}.
+      </Alert>
+    )
+  }
   if (needs.length === 0) {
-    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md" styles={{ body: { gap: 2 } }}>The node serves clients, and nothing has failed.</Alert>
+    return <Alert color="teal" icon={<IconCircleCheck />} title="All is well" mb="md" styles={{ body: { gap: 2 } }}>The node serves clients, and no deployment has failed.</Alert>
   }
   return (
     <Alert color="red" icon={<IconCircleX />} title={needs.length === 1 ? 'One thing needs you' : `${needs.length} things need you`} mb="md">
@@ -96,12 +104,13 @@ export function Overview() {
   if (!topics.data || !loaded) return <Stack>{[70, 90, 220].map((height) => <Skeleton key={height} height={height} />)}</Stack>
   const own = topics.data.filter((topic) => !topic.internal)
   const behind = (groups.data ?? []).filter((group) => group.lag > 0).sort((a, b) => b.lag - a.lag).slice(0, 6)
+  const deadLetters = own.filter((topic) => topic.records > 0 && deployments.some((one) => one.dead_letter_topic === topic.name)).map((topic) => topic.name)
   const history = traffic.data?.history ?? []
   const now = (of: 'records_in' | 'bytes_in') => traffic.data && Object.values(traffic.data.topics).reduce((sum, rates) => sum + rates[of], 0)
   return (
     <>
       <Heading title="Overview"><ClientSettings brokers={brokers.data} /></Heading>
-      {!brokers.error && <Health needs={needs} />}
+      {!brokers.error && <Health needs={needs} deadLetters={deadLetters} />}
       {(own.length === 0 || step) && user.creates_topics && <FirstSteps brokers={brokers.data} step={step} setStep={setStep} />}
       <SimpleGrid cols={{ base: 2, md: 4 }} spacing="md" my="md">
         <Figure label="Records in" value={rate(now('records_in'))} note={`${bytes(now('bytes_in'))}/s written`} />

@@ -3,8 +3,9 @@
 import { Autocomplete, Button, Group, JsonInput, SegmentedControl, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { ApiError, lines, request, send, useApi, type Record_, type Topic } from '../api'
+import { Block } from '../code'
 import { attempt, succeeded } from '../components'
-import { many, text } from '../format'
+import { many, pretty, text } from '../format'
 import { parseObject } from '../json'
 import { address } from '../records'
 import { go, link } from '../route'
@@ -14,6 +15,8 @@ type Place = { topic?: string; bus?: string; http?: { url: string } }
 
 /** Number of the newest records on which a pattern is tried. */
 const SAMPLE = 20
+/** Characters of a sample record that are shown. */
+const SHOWN_MAX = 5000
 
 /** Tries a pattern on the newest records of a topic. */
 async function trial(topic: string, pattern: object) {
@@ -21,7 +24,7 @@ async function trial(topic: string, pattern: object) {
   await lines(await request('GET', address(topic, {}, { last: String(SAMPLE) })), (more) => values.push(...(more as Record_[]).map(({ value }) => text(value))))
   const spec = { input: { topic: 'in' }, pattern, target: { topic: 'out' } }
   const verdicts = await Promise.all(values.map(parseObject).map((event) => event && send<{ matches: boolean }[]>('POST', '/v1/rules/test', { event, spec })))
-  return { tried: values.length, matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
+  return { tried: values.length, sample: values.findLast((value) => parseObject(value)) ?? values.at(-1), matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
 }
 
 export default function RuleForm({ name: edited, spec, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
@@ -62,11 +65,17 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
           <SegmentedControl value={from} onChange={setFrom} data={[{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Event bus' }]} />
           <Autocomplete required limit={50} label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : (buses.data ?? []).map((one) => one.name)} />
         </Group>
-        <JsonInput required label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={(next) => { setPattern(next); setResult(undefined) }} />
+        <JsonInput required data-autofocus={edited ? true : undefined} label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={(next) => { setPattern(next); setResult(undefined) }} />
         <Group>
           <Button size="xs" variant="default" disabled={!source} onClick={test}>Try on the newest records</Button>
           {result && <Text size="sm">Matches {result.matches.length} of {many(result.tried, 'record')}.</Text>}
         </Group>
+        {result?.matches.length === 0 && result.sample !== undefined && (
+          <div>
+            <Text size="xs" c="dimmed" mb={4}>A recent record, to take field names from:</Text>
+            <Block framed height={180} text={pretty(result.sample).slice(0, SHOWN_MAX)} />
+          </div>
+        )}
         {result?.matches.slice(-3).map((value, at) => <Text key={at} size="xs" className="mono cut">{value.slice(0, 200)}</Text>)}
         <Group align="flex-end" grow preventGrowOverflow={false}>
           <SegmentedControl value={to} onChange={setTo} data={[{ value: 'topic', label: 'Topic' }, { value: 'url', label: 'URL', disabled: !user.is_admin }]} />

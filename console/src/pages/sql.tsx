@@ -79,13 +79,17 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
   if (!axis) {
     const [label, value] = [columns.find((column) => !numeric.includes(column)) ?? columns[0]!, lines[0]!]
     const top = [...rows].sort((a, b) => (approximate(b[value]) ?? 0) - (approximate(a[value]) ?? 0)).slice(0, 25)
-    const max = Math.max(...top.map((row) => Math.abs(approximate(row[value]) ?? 0)), 1)
+    const values = top.map((row) => approximate(row[value]) ?? 0)
+    const [low, high] = [Math.min(0, ...values), Math.max(0, ...values)]
+    const share = (length: number) => `${(100 * length) / (high - low || 1)}%`
+    // Every bar starts at zero, and a negative one extends to the left.
+    const bar = (size: number) => ({ marginLeft: share(Math.min(size, 0) - low), width: share(Math.abs(size)), background: size < 0 ? COLOURS[2] : undefined })
     return (
       <Stack p="md" gap={6}>
         {top.map((row, at) => (
           <Group key={at} wrap="nowrap" gap="sm">
             <Text size="sm" w="25%" maw={220} className="cut">{text(row[label])}</Text>
-            <div className="bar" style={{ flex: 1, height: 16 }}><div style={{ width: `${(100 * Math.abs(approximate(row[value]) ?? 0)) / max}%` }} /></div>
+            <div className="bar" style={{ flex: 1, height: 16 }}><div style={bar(values[at]!)} /></div>
             <Text size="sm" w={64} ta="right">{measure(approximate(row[value]) ?? 0)}</Text>
           </Group>
         ))}

@@ -4,12 +4,14 @@ import { ActionIcon, Badge, Box, Button, Code, Group, Menu, Modal, NativeSelect,
 import { useDebouncedCallback, useMediaQuery } from '@mantine/hooks'
 import { IconArrowBackUp, IconChartBar, IconDownload, IconFilter, IconHelp, IconPencil, IconPlayerPause, IconPlayerPlay, IconSend, IconX } from '@tabler/icons-react'
 import { Fragment, Suspense, lazy, useEffect, useState, type ComponentProps } from 'react'
-import { send, sql, type Record_ } from '../api'
+import { ApiError, send, sql, type Record_ } from '../api'
 import { Block, Coloured } from '../code'
 import { Card, Empty, Problem, attempt, succeeded } from '../components'
+import { useCondition } from '../condition'
 import { ago, compacted, exact, measure, moment, pretty, text } from '../format'
 import { SHOWN_MAX, address, useRecords } from '../records'
 import { link, useQuery } from '../route'
+import { markSentBack, wasSentBack } from '../sent-back'
 import { useRights } from '../session'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
@@ -18,6 +20,8 @@ const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Char
 const PREVIEW = 400
 /** Characters of an opened value. A larger one can be downloaded, but not edited. */
 const OPENED = 200_000
+/** Delays after which the list is read again when a dead letter was sent back, because it may fail again. */
+const RECHECKS_MS = [500, 2000, 5000, 15_000]
 
 const header = (record: Record_, name: string) => record.headers.find(([key]) => key === name)?.[1]
 
@@ -43,10 +47,10 @@ function Editor({ topic, from, close, sent }: { topic: string; from?: Record_; c
     sent()
   }
   return (
-    <form onSubmit={(event) => { event.preventDefault(); void write() }}>
+    <form onSubmit={(event) => { event.preventDefault(); void write() }} onKeyDown={(event) => event.key === 'Enter' && (event.ctrlKey || event.metaKey) && !event.repeat && (event.preventDefault(), event.currentTarget.requestSubmit())}>
       <Stack>
         <TextInput label="Key" description="Empty for none." value={key} onChange={(event) => setKey(event.currentTarget.value)} />
-        <Textarea label="Value" autosize minRows={6} maxRows={18} data-autofocus value={value} onChange={(event) => setValue(event.currentTarget.value)} styles={{ input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }} />
+        <Textarea label="Value" description="Ctrl+Enter writes the record." autosize minRows={6} maxRows={18} data-autofocus value={value} onChange={(event) => setValue(event.currentTarget.value)} styles={{ input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }} />
         <Textarea label="Headers" description="One a line, as name: value." autosize value={headers} onChange={(event) => setHeaders(event.currentTarget.value)} />
         <Button type="submit" leftSection={<IconSend size={16} />}>Write to {topic}</Button>
       </Stack>
@@ -61,11 +65,13 @@ function download(name: string, content: BlobPart, type: string) {
 }
 
 /** Writes a dead letter to the topic that it came from. */
-function SendBack({ topic, record }: { topic: string; record: Record_ }) {
+function SendBack({ topic, record, sent }: { topic: string; record: Record_; sent: () => void }) {
   const to = String(header(record, 'millstream.source.topic'))
   const may = useRights(to)
   const [state, setState] = useState<'sending' | 'sent'>()
   const back = async () => {
+    // Another tab may have sent it since this row was drawn.
+    if (wasSentBack(topic, record)) return setState('sent')
     setState('sending')
     const done = await attempt('send the record back', async () => {
       // The record is read again as it is stored, because the page shows it decoded.
@@ -75,11 +81,15 @@ function SendBack({ topic, record }: { topic: string; record: Record_ }) {
       return send('POST', `/v1/topics/${encodeURIComponent(to)}/records`, { records: [{ key: stored.key, value: stored.value, headers }] })
     })
     setState(done ? 'sent' : undefined)
-    if (done) succeeded(`Sent the record back to ${to}.`)
+    if (!done) return
+    markSentBack(topic, record)
+    succeeded(`Sent the record back to ${to}. If it fails again, it appears here as a new record.`)
+    sent()
   }
   if (!may.write || header(record, 'millstream.omitted') != null) return null
-  const label = `Send back to ${to}`
-  return <Button size="compact-xs" variant="light" title={label} aria-label={label} disabled={state !== undefined} leftSection={<IconArrowBackUp size={14} />} onClick={(event) => { event.stopPropagation(); void back() }}>{state === 'sent' ? 'Sent' : 'Send back'}</Button>
+  const isSent = state === 'sent' || wasSentBack(topic, record)
+  const label = isSent ? `Sent back to ${to} from this browser` : `Send back to ${to}`
+  return <Button size="compact-xs" variant="light" title={label} aria-label={label} disabled={isSent || state === 'sending'} leftSection={<IconArrowBackUp size={14} />} onClick={(event) => { event.stopPropagation(); void back() }}>{isSent ? 'Sent' : 'Send back'}</Button>
 }
 
 /** `edit` gets the topic to write to: that of the record, or the origin of a dead letter. */
@@ -143,15 +153,15 @@ function Histogram({ topic, where, onRange }: { topic: string; where: string; on
 }
 
 const EXAMPLES = [
+  ['ada', 'text in the key or the value'],
   ["amount > 100 AND country = 'DE'", 'fields of the schema'],
   ["_value->>'user' = 'ada'", 'a field, without a schema'],
-  ["_value LIKE '%ada%'", 'any text, without a schema'],
   ["_key LIKE 'order-%'", 'the key'],
   ["array_has(_headers, named_struct('name', 'source', 'value', 'web'))", 'a header'],
   ["_timestamp > now() - interval '1 hour'", 'the time'],
 ] as const
 
-/** Input for an SQL condition, which applies with Enter. */
+/** Input for text or an SQL condition, which applies with Enter. */
 function Condition({ where, setWhere }: { where: string; setWhere: (where: string) => void }) {
   const [typed, setTyped] = useState(where)
   useEffect(() => setTyped(where), [where])
@@ -159,14 +169,14 @@ function Condition({ where, setWhere }: { where: string; setWhere: (where: strin
     <Menu position="bottom-end">
       <Menu.Target><ActionIcon variant="subtle" color="gray" aria-label="Examples of filters"><IconHelp size={16} /></ActionIcon></Menu.Target>
       <Menu.Dropdown maw="94vw">
-        <Menu.Label>An SQL condition. Enter applies it.</Menu.Label>
+        <Menu.Label>Text to find, or an SQL condition. Enter applies it.</Menu.Label>
         {EXAMPLES.map(([example, about]) => <Menu.Item key={example} onClick={() => setTyped(example)}><Code>{example}</Code> <Text span size="xs" c="dimmed">{about}</Text></Menu.Item>)}
       </Menu.Dropdown>
     </Menu>
   )
   return (
     <form style={{ flex: '1 1 260px' }} onSubmit={(event) => { event.preventDefault(); setWhere(typed) }}>
-      <TextInput aria-label="Filter with an SQL condition" placeholder="WHERE amount > 100" leftSection={<IconFilter size={15} />} value={typed} onChange={(event) => setTyped(event.currentTarget.value)}
+      <TextInput aria-label="Filter with an SQL condition" placeholder="Text, or WHERE amount > 100" leftSection={<IconFilter size={15} />} value={typed} onChange={(event) => setTyped(event.currentTarget.value)}
         rightSection={typed ? <ActionIcon variant="subtle" color="gray" aria-label="Clear the filter" onClick={() => { setTyped(''); setWhere('') }}><IconX size={14} /></ActionIcon> : help} />
     </form>
   )
@@ -182,7 +192,7 @@ function Settling({ value, apply, ...rest }: { value: string; apply: (value: str
 
 const reveal = (row: HTMLElement | null) => row?.scrollIntoView({ block: 'nearest' })
 
-function Rows({ topic, records, edit }: { topic: string; records: Record_[]; edit: (to: string, from: Record_) => void }) {
+function Rows({ topic, records, edit, sentBack }: { topic: string; records: Record_[]; sentBack: () => void; edit: (to: string, from: Record_) => void }) {
   const [opened, setOpened] = useQuery('open')
   const isDeadLetter = (record: Record_) => header(record, 'millstream.source.topic') != null
   const hasDeadLetters = records.some(isDeadLetter)
@@ -214,7 +224,7 @@ function Rows({ topic, records, edit }: { topic: string; records: Record_[]; edi
                 {hasDeadLetters && (
                   <>
                     <td className="cut optional"><Text span size="xs" c="red">{isDeadLetter(record) && text(header(record, 'millstream.error')).slice(0, PREVIEW)}</Text></td>
-                    <td className="right">{isDeadLetter(record) && <SendBack topic={topic} record={record} />}</td>
+                    <td className="right">{isDeadLetter(record) && <SendBack topic={topic} record={record} sent={sentBack} />}</td>
                   </>
                 )}
               </tr>
@@ -228,7 +238,9 @@ function Rows({ topic, records, edit }: { topic: string; records: Record_[]; edi
 }
 
 export function Records({ topic, partitions }: { topic: string; partitions: number }) {
-  const [where, setWhere] = useQuery('where')
+  const [input, setInput] = useQuery('where')
+  const condition = useCondition(topic, input)
+  const [where, isReady] = [condition.where ?? '', condition.where !== undefined]
   const [key, setKey] = useQuery('key')
   const [since, setSince] = useQuery('since')
   const [until, setUntil] = useQuery('until')
@@ -239,14 +251,27 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   const [amount, setAmount] = useState(50)
   const [editing, setEditing] = useState<{ to: string; from?: Record_ }>()
   const filter = { where, key, since, until, partition, from }
-  const { records, error, notice, sampled, reload } = useRecords(topic, filter, amount, live === 'yes')
+  const { records, error: readError, notice, sampled, reload } = useRecords(topic, filter, amount, live === 'yes', isReady)
+  const error = condition.error ?? readError
+  const isFiltered = input !== '' || Object.values(filter).some(Boolean)
+  const isBadFilter = isFiltered && error instanceof ApiError && error.kind === 'invalid'
+  const [sentBackAt, setSentBackAt] = useState<number>()
+  useEffect(() => {
+    const timers = sentBackAt && !live ? RECHECKS_MS.map((delay) => setTimeout(reload, delay)) : []
+    return () => timers.forEach(clearTimeout)
+  }, [sentBackAt, live, reload])
+  const written = () => {
+    if (!editing?.from || editing.to === topic) return reload()
+    markSentBack(topic, editing.from)
+    setSentBackAt(Date.now())
+  }
   const may = useRights(topic)
   const choices = [{ value: '', label: 'All partitions' }, ...Array.from({ length: partitions }, (_, at) => ({ value: String(at), label: `Partition ${at}` }))]
   const time = (given: string) => (Number.isNaN(Date.parse(given)) ? given : moment(Date.parse(given)))
   return (
     <Card p={0}>
       <Group p="sm" gap="xs">
-        <Condition where={where} setWhere={setWhere} />
+        <Condition where={input} setWhere={setInput} />
         <Settling aria-label="Key" placeholder="Key" flex="0 1 100px" value={key} apply={setKey} />
         {partitions > 1 && <NativeSelect aria-label="Partition" data={choices} value={partition} onChange={(event) => setPartition(event.currentTarget.value)} />}
         <Settling aria-label="From offset" placeholder="Offset" inputMode="numeric" flex="0 1 84px" value={from} apply={(next) => { setFrom(next.trim()); setLive(''); setSince('') }} />
@@ -255,31 +280,33 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
           <Menu.Target><ActionIcon size={36} variant="default" aria-label="Export"><IconDownload size={17} /></ActionIcon></Menu.Target>
           <Menu.Dropdown>
             <Menu.Item onClick={() => download(`${topic}.jsonl`, (records ?? []).map((record) => JSON.stringify(record)).join('\n'), 'application/x-ndjson')}>These records as JSON lines</Menu.Item>
-            <Menu.Item component="a" href={address(topic, filter, {})} download={`${topic}.jsonl`}>All records that match</Menu.Item>
+            <Menu.Item component="a" disabled={!isReady} href={address(topic, filter, {})} download={`${topic}.jsonl`}>All records that match</Menu.Item>
           </Menu.Dropdown>
         </Menu>
         <Button px="sm" variant={live ? 'filled' : 'default'} leftSection={live ? <IconPlayerPause size={16} /> : <IconPlayerPlay size={16} />} onClick={() => { setLive(live ? '' : 'yes'); setFrom('') }}>{live ? 'Pause' : 'Live'}</Button>
         {may.write && <Button px="sm" leftSection={<IconPencil size={16} />} onClick={() => setEditing({ to: topic })}>Write</Button>}
       </Group>
-      {chart && <Histogram topic={topic} where={where} onRange={(start, end) => { setSince(start); setUntil(end); setFrom('') }} />}
+      {chart && isReady && !isBadFilter && <Histogram topic={topic} where={where} onRange={(start, end) => { setSince(start); setUntil(end); setFrom('') }} />}
       {(since || until) && (
         <Group px="sm" py="xs">
           <Badge variant="light" tt="none" rightSection={<ActionIcon size="xs" variant="transparent" aria-label="Clear the range of time" onClick={() => { setSince(''); setUntil('') }}><IconX size={12} /></ActionIcon>}>{since ? time(since) : 'the start'} to {until ? time(until) : 'now'}</Badge>
         </Group>
       )}
-      {error !== undefined && <Box px="sm"><Problem title="The records cannot be read" error={error} /></Box>}
+      {error !== undefined && <Box px="sm"><Problem title={isBadFilter ? 'The filter is not valid' : 'The records cannot be read'} error={error} /></Box>}
+      {isBadFilter && where && condition.text === undefined && <Text size="sm" c="dimmed" px="sm" pb="sm">Text in a condition takes single quotes: <Code>country = 'DE'</Code>. To search for the whole input as text, put it in single quotes.</Text>}
+      {condition.text !== undefined && !error && <Text size="xs" c="dimmed" px="sm" pb="xs">Records with “{condition.text}” in the key or the value. With a schema, the search leaves out bytes, maps and lists of objects.</Text>}
       {notice && <Text size="xs" c="orange" px="sm" pb="xs">{notice}</Text>}
       {sampled && <Text size="xs" c="dimmed" px="sm" pb="xs">More records arrive than a page can show, so some are left out. A filter shows those that you look for.</Text>}
-      {!records ? !error && <Text p="md" size="sm" c="dimmed">Reading…</Text> : records.length === 0 ? (
-        <Empty title={Object.values(filter).some(Boolean) ? 'No record matches' : 'This topic is empty'}>{live ? 'New records appear here as they arrive.' : may.write && 'Write one here, or let a client do it.'}</Empty>
+      {!records || (error && isFiltered) ? !error && <Text p="md" size="sm" c="dimmed">Reading…</Text> : records.length === 0 ? (
+        <Empty title={isFiltered ? 'No record matches' : 'This topic is empty'}>{live ? 'New records appear here as they arrive.' : may.write && 'Write one here, or let a client do it.'}</Empty>
       ) : (
         <div className="scroll" style={{ maxHeight: 'calc(100vh - 270px)', minHeight: 240 }}>
-          <Rows topic={topic} records={records} edit={(to, from) => setEditing({ to, from })} />
+          <Rows topic={topic} records={records} sentBack={() => setSentBackAt(Date.now())} edit={(to, from) => setEditing({ to, from })} />
           {records.length >= amount && amount < SHOWN_MAX && <Group justify="center" p="sm"><Button size="xs" variant="default" onClick={() => setAmount(Math.min(SHOWN_MAX, amount * 4))}>{from ? 'Newer records' : 'Older records'}</Button></Group>}
         </div>
       )}
       <Modal opened={editing !== undefined} onClose={() => setEditing(undefined)} closeOnClickOutside={false} size="lg" title={editing?.from ? 'Edit and write again' : 'Write a record'}>
-        {editing && <Editor topic={editing.to} from={editing.from} close={() => setEditing(undefined)} sent={reload} />}
+        {editing && <Editor topic={editing.to} from={editing.from} close={() => setEditing(undefined)} sent={written} />}
       </Modal>
     </Card>
   )

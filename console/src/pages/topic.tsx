@@ -109,7 +109,7 @@ export default function Topic({ name }: { name: string }) {
   const data = topic.data
   return (
     <>
-      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record')}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
+      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record')}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
         <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM "${name.replaceAll('"', '""')}" LIMIT 100` }))}>Query with SQL</Button>
         {may.delete && (
           <Menu position="bottom-end">
