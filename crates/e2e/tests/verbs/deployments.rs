@@ -1,6 +1,7 @@
 //! Commands for functions, connectors, streams and rules: create, watch, stop, move, change, roll back, delete.
 
-use crate::shell::Shell;
+use crate::shell::{PATIENCE, Shell};
+use millstream_e2e::eventually;
 use serde_json::{Value, json};
 
 const SAMPLES: &str = "{\"id\":1,\"amount\":120.5}\n{\"id\":2,\"amount\":900}\nnot json\n";
@@ -240,4 +241,68 @@ pub fn events(shell: &Shell<'_>) {
     deleted(shell, "rule", "large");
     assert_eq!(shell.ok(&["bus", "delete", "shop"]), "shop: deleted\n");
     assert!(shell.rows(&["bus", "list"]).is_empty());
+}
+
+/// Lets a deployment of each kind fail, and restarts its failed task. Uses the component that [`functions`] has built.
+pub fn failures(shell: &Shell<'_>) {
+    let restart = |kind: &str, repair: &dyn Fn()| {
+        let has_failed = || (shell.rows(&[kind, "describe", "stuck"])[0]["state"] == "failed").then_some(());
+        eventually(&format!("the {kind} has failed"), PATIENCE, has_failed);
+        repair();
+        assert!(shell.ok(&[kind, "restart", "stuck", "--failed"]).contains("accepted"));
+    };
+    shell.ok(&["topic", "create", "words"]);
+    shell.typed(&["topic", "produce", "words"], "x\n");
+    let component = shell.path("discount/discount.wasm");
+    shell.ok(&[
+        "function",
+        "deploy",
+        "stuck",
+        &component,
+        "--input",
+        "words",
+        "--to",
+        "none",
+        "--on-error",
+        "fail",
+        "--no-wait",
+    ]);
+    restart("function", &|| ());
+    let cast = "CREATE STREAM stuck WITH (on_error = 'fail') AS SELECT CAST(_value AS INT) AS n FROM words";
+    shell.ok(&["stream", "create", cast, "--no-wait"]);
+    restart("stream", &|| ());
+    let path = format!("path={}", shell.file("stuck.csv", "id,name\n\"3\n"));
+    shell.ok(&[
+        "connector",
+        "create",
+        "stuck",
+        "--type",
+        "file",
+        "--topic",
+        "rows",
+        "--set",
+        &path,
+        "--on-error",
+        "fail",
+        "--no-wait",
+    ]);
+    restart("connector", &|| ());
+
+    shell.ok(&["bus", "create", "alarms"]);
+    shell.ok(&[
+        "rule",
+        "create",
+        "stuck",
+        "--bus",
+        "alarms",
+        "--pattern",
+        r#"{"type":["fire"]}"#,
+        "--to-topic",
+        "gone",
+    ]);
+    assert!(shell.fails(&["rule", "restart", "stuck", "--failed"]).contains("has no failed task"));
+    shell.ok(&["topic", "delete", "gone"]);
+    shell.typed(&["bus", "put", "alarms"], r#"{"specversion":"1.0","id":"1","source":"/hall","type":"fire"}"#);
+    restart("rule", &|| drop(shell.ok(&["topic", "create", "gone"])));
+    assert!(shell.lines_of("gone", 1)[0].contains("fire"));
 }

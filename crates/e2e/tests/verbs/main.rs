@@ -50,6 +50,7 @@ fn every_verb_and_every_option_of_it_is_run() {
                 deployments::connectors(shell);
                 deployments::streams(shell);
                 deployments::events(shell);
+                deployments::failures(shell);
             });
             machine::logs(&line, &second);
         });

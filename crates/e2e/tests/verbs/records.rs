@@ -166,6 +166,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
         shell.ok(&["topic", "create", "kept", "--config", "remote.storage.enable=true"]);
         shell.typed(&["topic", "produce", "kept"], "one\ntwo\n");
         assert!(shell.ok(&["tier", "offload", "kept", "--drop-local"]).contains("segments copied"));
+        assert!(shell.ok(&["tier", "offload", "kept", "--accept-loss"]).contains("0 offsets given up"));
         let status = shell.rows(&["tier", "status", "kept"]);
         assert!(status[0]["bytes_cold"].as_u64().is_some_and(|bytes| bytes > 0), "{status:?}");
         assert_eq!(shell.lines_of("kept", 2), ["one", "two"]);
