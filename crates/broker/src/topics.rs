@@ -5,10 +5,11 @@ use crate::service::{Broker, Call};
 use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_metadata::access::Resource;
 use millstream_metadata::topics::{Create, Created, Layout};
-use millstream_metadata::{Command, Image, Topic};
+use millstream_metadata::{Command, DeploymentKey, Image, Topic};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
 use millstream_types::{PartitionIndex, TopicId, TopicPartition};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,15 @@ pub(crate) fn check_not_own(name: &str) -> Result<(), Failure> {
 /// view. A view is a stream with the name of its topic, whose spec has the member `view`.
 #[must_use]
 pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
-    let spec = image.deployment("stream", name)?.value.get("spec")?;
+    thread_local! {
+        /// Reused, because every produce request comes here.
+        static KEY: RefCell<DeploymentKey> = RefCell::new(DeploymentKey { kind: "stream".to_owned(), name: String::new() });
+    }
+    let stream = KEY.with_borrow_mut(|key| {
+        name.clone_into(&mut key.name);
+        image.deployments().get(key)
+    });
+    let spec = stream?.value.get("spec")?;
     spec.get("view")?.is_object().then(|| {
         format!("{name:?} is a materialized view; write to the topics that it reads, or use DROP MATERIALIZED VIEW")
     })

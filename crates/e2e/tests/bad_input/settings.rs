@@ -67,7 +67,7 @@ fn an_option_of_the_node_that_is_wrong_is_named_with_its_source() {
         let path = file(&node, name, content);
         serve(&["--config", &path], 2, words);
     };
-    config("broken.toml", "a = [", &["broken.toml", "TOML parse error at line 1, column 6"]);
+    config("broken.toml", "a = [", &["broken.toml", "line 1: unclosed array"]);
     config("unknown.toml", "nope = 1", &["unknown.toml", "unknown option \"nope\"", "millstream config"]);
     config(
         "wrong.toml",
