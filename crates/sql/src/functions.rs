@@ -104,3 +104,23 @@ impl TypePlanner for PostgresTypes {
         Ok(Some(Arc::new(Field::new("", data_type, true))))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use datafusion::execution::SessionStateBuilder;
+
+    /// Each query registers all functions again in random order, so an alias could bring back a replaced function.
+    #[test]
+    fn no_alias_leads_to_a_replaced_function() {
+        let mut state = SessionStateBuilder::new_with_default_features().build();
+        register(&mut state).unwrap();
+        let (scalars, aggregates) = (state.scalar_functions(), state.aggregate_functions());
+        for (alias, function) in scalars {
+            assert!(*function == scalars[function.name()], "{alias}");
+        }
+        for (alias, function) in aggregates {
+            assert!(*function == aggregates[function.name()], "{alias}");
+        }
+    }
+}

@@ -18,12 +18,16 @@ use std::sync::Arc;
 pub(super) struct Percentile {
     signature: Signature,
     interpolates: bool,
+    aliases: Vec<String>,
 }
 
 impl Percentile {
     pub(super) fn all() -> [Self; 2] {
-        [false, true]
-            .map(|interpolates| Self { signature: Signature::user_defined(Volatility::Immutable), interpolates })
+        [(false, "quantile_disc"), (true, "quantile_cont")].map(|(interpolates, alias)| Self {
+            signature: Signature::user_defined(Volatility::Immutable),
+            interpolates,
+            aliases: vec![alias.to_owned()],
+        })
     }
 }
 
@@ -35,6 +39,10 @@ fn invalid(reason: &str) -> datafusion::error::DataFusionError {
 impl AggregateUDFImpl for Percentile {
     fn name(&self) -> &'static str {
         if self.interpolates { "percentile_cont" } else { "percentile_disc" }
+    }
+
+    fn aliases(&self) -> &[String] {
+        &self.aliases
     }
 
     fn signature(&self) -> &Signature {
