@@ -171,6 +171,9 @@ async fn the_producer_checkpoint_matches_the_current_log() {
     fill(&log, 5, LeaderEpoch(0)).await;
     log.keep_producers(Offset(99), Bytes::from_static(b"of another log")).await.unwrap();
     assert!(node.file(KEPT).is_none(), "nothing is kept of what there is not");
+    // Without a checkpoint of the log, the producer state would be rebuilt together with the transaction indexes.
+    log.flush().await.unwrap();
+    log.checkpoint().await.unwrap();
     log.keep_producers(log.log_end(), Bytes::from_static(b"five")).await.unwrap();
     fill(&log, 5, LeaderEpoch(0)).await;
     node.background_ends().await;
