@@ -43,7 +43,6 @@ fn an_option_of_the_node_that_is_wrong_is_named_with_its_source() {
     set("auto.create.topics.enable=maybe", &["invalid value \"maybe\"", "auto.create.topics.enable", "true or false"]);
     set("listeners=foo", &["invalid value \"foo\" for listeners", "NAME://HOST:PORT", "PLAINTEXT://127.0.0.1:9092"]);
     set("listeners=PLAINTEXT://nowhere:1", &["invalid value \"nowhere:1\"", "an IP address and a port"]);
-    set("listeners=PLAINTEXT://127.0.0.1:0", &["--kafka and --set listeners", "use one of them"]);
     set("http.listener=1", &["invalid value \"1\" for http.listener", "an IP address and a port"]);
     set(
         "listeners=PLAINTEXT://0.0.0.0:0",
@@ -53,6 +52,7 @@ fn an_option_of_the_node_that_is_wrong_is_named_with_its_source() {
     let serve = |args: &[&str], code: i32, words: &[&str]| not_served(&node, args, none, code, words);
     serve(&["--set", "tier.url=ftp://x"], 1, &["ftp://x", "unknown scheme \"ftp\"", "s3://BUCKET/PREFIX"]);
     serve(&["--kafka", "127.0.0.1:70000"], 2, &["127.0.0.1:70000", "an IP address and a port"]);
+    serve(&["--kafka", "127.0.0.1:0", "--set", "listeners=PLAINTEXT://127.0.0.1:0"], 2, &["use one of them"]);
     serve(&["--log", "a=b=c"], 2, &["\"a=b=c\"", "level or target=level"]);
     serve(&["--frobnicate"], 2, &["--frobnicate", "--help"]);
     let variable = [("MILLSTREAM_NUM_PARTITIONS", "0")];
