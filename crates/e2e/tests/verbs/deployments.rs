@@ -245,12 +245,6 @@ pub fn events(shell: &Shell<'_>) {
 
 /// Lets a deployment of each kind fail, and restarts its failed task. Uses the component that [`functions`] has built.
 pub fn failures(shell: &Shell<'_>) {
-    let restart = |kind: &str, repair: &dyn Fn()| {
-        let has_failed = || (shell.rows(&[kind, "describe", "stuck"])[0]["state"] == "failed").then_some(());
-        eventually(&format!("the {kind} has failed"), PATIENCE, has_failed);
-        repair();
-        assert!(shell.ok(&[kind, "restart", "stuck", "--failed"]).contains("accepted"));
-    };
     shell.ok(&["topic", "create", "words"]);
     shell.typed(&["topic", "produce", "words"], "x\n");
     let component = shell.path("discount/discount.wasm");
@@ -267,10 +261,10 @@ pub fn failures(shell: &Shell<'_>) {
         "fail",
         "--no-wait",
     ]);
-    restart("function", &|| ());
+    restart_failed(shell, "function", || ());
     let cast = "CREATE STREAM stuck WITH (on_error = 'fail') AS SELECT CAST(_value AS INT) AS n FROM words";
     shell.ok(&["stream", "create", cast, "--no-wait"]);
-    restart("stream", &|| ());
+    restart_failed(shell, "stream", || ());
     let path = format!("path={}", shell.file("stuck.csv", "id,name\n\"3\n"));
     shell.ok(&[
         "connector",
@@ -286,7 +280,7 @@ pub fn failures(shell: &Shell<'_>) {
         "fail",
         "--no-wait",
     ]);
-    restart("connector", &|| ());
+    restart_failed(shell, "connector", || ());
 
     shell.ok(&["bus", "create", "alarms"]);
     shell.ok(&[
@@ -303,6 +297,14 @@ pub fn failures(shell: &Shell<'_>) {
     assert!(shell.fails(&["rule", "restart", "stuck", "--failed"]).contains("has no failed task"));
     shell.ok(&["topic", "delete", "gone"]);
     shell.typed(&["bus", "put", "alarms"], r#"{"specversion":"1.0","id":"1","source":"/hall","type":"fire"}"#);
-    restart("rule", &|| drop(shell.ok(&["topic", "create", "gone"])));
+    restart_failed(shell, "rule", || drop(shell.ok(&["topic", "create", "gone"])));
     assert!(shell.lines_of("gone", 1)[0].contains("fire"));
+}
+
+/// Waits until the deployment `stuck` has failed, calls `repair`, and restarts the failed task.
+fn restart_failed(shell: &Shell<'_>, kind: &str, repair: impl FnOnce()) {
+    let has_failed = || (shell.rows(&[kind, "describe", "stuck"])[0]["state"] == "failed").then_some(());
+    eventually(&format!("the {kind} has failed"), PATIENCE, has_failed);
+    repair();
+    assert!(shell.ok(&[kind, "restart", "stuck", "--failed"]).contains("accepted"));
 }
