@@ -11,8 +11,8 @@ pub fn run(root: &Path) -> Result<(), String> {
         eprintln!("skipped: cargo-deny is missing; install it with `cargo install cargo-deny`");
         return Ok(());
     };
-    // The build before this check has downloaded all dependencies.
-    passes(plain(program).args(["--offline", "check", "bans", "licenses", "sources"]).current_dir(root))
+    // The check also downloads the dependencies of other platforms, which a build leaves out.
+    passes(plain(program).args(["--locked", "check", "bans", "licenses", "sources"]).current_dir(root))
 }
 
 /// Returns cargo-deny from the PATH or from the project's cache folder, where micromamba installs it once.
