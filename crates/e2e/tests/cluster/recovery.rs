@@ -194,6 +194,10 @@ fn two_nodes_continue_after_all_three_were_killed() {
         cluster.nodes.push(Node::start(&[&join, &format!("cluster.listener={}", reserved_address())]));
     }
     cluster.until_in_sync(3);
+    // The third node counts as in sync before the topic has grown to it.
+    eventually("the topic has three in-sync replicas", PATIENCE, || {
+        cluster.nodes[0].ok(&["topic", "describe", "numbers"]).matches("[1,2,3]").nth(1).map(drop)
+    });
     // All nodes stop in one step, so that none of them notices the end of another.
     run_program(Command::new("kill").arg("-STOP").args(cluster.nodes.iter().map(|node| node.pid().to_string())), "");
     cluster.nodes.iter_mut().for_each(Node::kill);
