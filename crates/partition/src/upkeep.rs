@@ -346,6 +346,10 @@ pub(crate) async fn close_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_
         folder.unlock();
         return Ok(());
     }
+    if is_quiet {
+        // Kafka's snapshot has only the last batch of each producer, but a producer can retry five after the restart.
+        checkpoint_now(shared, folder).await;
+    }
     let closed = close(shared, folder, &handles).await;
     write_checkpoints(shared, folder).await?;
     closed?;

@@ -111,14 +111,16 @@ async fn after_an_orderly_end_nothing_is_checked_and_producers_are_remembered() 
     let disk = disk();
     let node = Node::start(&disk, image(&[])).await;
     node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
+    node.append(sequenced(9, 0, 1, &["b"])).await.unwrap();
     node.stop().await;
     assert!(file(&disk, "data/.kafka_cleanshutdown").is_some());
     let node = Node::start(&disk, image(&[])).await;
     assert!(file(&disk, "data/.kafka_cleanshutdown").is_none());
     assert_eq!(node.t0().log().opening().segments_checked, 0);
-    assert!(node.append(sequenced(9, 0, 0, &["a"])).await.unwrap().duplicate);
-    node.append(sequenced(9, 0, 1, &["b"])).await.unwrap();
-    assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b"]));
+    assert!(node.append(sequenced(9, 0, 0, &["a"])).await.unwrap().duplicate, "not only the last batch is known");
+    assert!(node.append(sequenced(9, 0, 1, &["b"])).await.unwrap().duplicate);
+    node.append(sequenced(9, 0, 2, &["c"])).await.unwrap();
+    assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b", "c"]));
 }
 
 #[tokio::test(start_paused = true)]

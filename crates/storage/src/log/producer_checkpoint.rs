@@ -42,7 +42,7 @@ impl Log {
         Ok(())
     }
 
-    /// Takes the producer state that was stored when the log was opened after a kill or power failure, with its offset.
+    /// Takes the producer state that was stored when the log was opened, with its offset.
     /// Returns `None` if there is none, if it is damaged, if its records were lost, or if it was already taken.
     #[must_use]
     pub fn kept_producers(&self) -> Option<(Offset, Bytes)> {
