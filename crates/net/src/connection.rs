@@ -125,6 +125,9 @@ impl Connection {
             while let Some(answers) = pipeline.answers().await {
                 self.send(stream, &mut sending, answers).await?;
             }
+            if let Some(since) = pipeline.stalled_since.filter(|_| self.handler.overlaps(&pipeline.frames[0])) {
+                reader.stalled(since.elapsed());
+            }
             pipeline.frames.into_iter().for_each(|frame| self.memory.give_back(frame));
         }
     }

@@ -75,6 +75,11 @@ impl FrameReader {
         self.frame_bytes_max = frame_bytes_max;
     }
 
+    /// Records that overlapping requests have waited this long for their responses.
+    pub fn stalled(&mut self, time: Duration) {
+        self.gather.stalled(time);
+    }
+
     /// Releases the buffer if it is empty. Called before a long pause between frames.
     pub fn rest(&mut self) {
         if self.shared.is_empty() {

@@ -7,10 +7,13 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
+use tokio::time::Instant;
 
 pub struct Pipeline<'a> {
     waiting: VecDeque<MaybeDone<BoxFuture<'a, Answer>>>,
     has_begun: bool,
+    /// Time at which the first response was not ready.
+    pub stalled_since: Option<Instant>,
     /// The frames, whose buffers can be reused after all responses.
     pub frames: Vec<Bytes>,
 }
@@ -18,7 +21,7 @@ pub struct Pipeline<'a> {
 impl<'a> Pipeline<'a> {
     /// Creates a pipeline from the futures that handle `frames`.
     pub fn new(work: Vec<BoxFuture<'a, Answer>>, frames: Vec<Bytes>) -> Self {
-        Self { waiting: work.into_iter().map(maybe_done).collect(), has_begun: false, frames }
+        Self { waiting: work.into_iter().map(maybe_done).collect(), has_begun: false, stalled_since: None, frames }
     }
 
     /// Returns the next responses, at least one, or `None` after the last.
@@ -47,7 +50,11 @@ impl<'a> Pipeline<'a> {
             self.waiting.pop_front();
             answers.push(answer);
         }
-        if answers.is_empty() { Poll::Pending } else { Poll::Ready(answers) }
+        if answers.is_empty() {
+            self.stalled_since.get_or_insert_with(Instant::now);
+            return Poll::Pending;
+        }
+        Poll::Ready(answers)
     }
 }
 

@@ -9,6 +9,9 @@
 //! data. If most waits end with a single frame, the peer sends one request at a time or too slowly. The connection then
 //! wakes up for every byte again and retries batching only occasionally. It still counts as busy and keeps its large
 //! read buffer.
+//!
+//! A connection whose batches wait for replicas is busy too. Its next requests queue up in the socket meanwhile, and
+//! each of them would need a round trip of its own if they were read one by one.
 
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -47,6 +50,8 @@ const BUSY_BYTES: u128 = 64 << 20;
 const BUSY_BATCHES: u128 = 1_000;
 /// Size from which a frame counts as a whole batch.
 const BATCH_BYTES: usize = 8 << 10;
+/// A connection with whole batches is busy if it waits for responses during one of this many parts of its time.
+const STALLED_SHARE: u128 = 4;
 
 /// Reusable timer for the short waits of a connection. Each wait only moves the deadline, which is cheap, and the timer
 /// rarely fires.
@@ -81,6 +86,8 @@ pub struct ReadCoalescer {
     since: Instant,
     frames: u32,
     bytes: u64,
+    /// Time in the window during which requests waited for replicas or for a disk.
+    stalled: Duration,
     /// Moving average of the frame size, with the length prefix.
     frame_bytes: usize,
     is_busy: bool,
@@ -105,6 +112,7 @@ impl ReadCoalescer {
             since: Instant::now(),
             frames: 0,
             bytes: 0,
+            stalled: Duration::ZERO,
             frame_bytes: 0,
             is_busy: false,
             is_bulk: false,
@@ -135,6 +143,11 @@ impl ReadCoalescer {
         if self.frames == WINDOW {
             self.look();
         }
+    }
+
+    /// Records that overlapping requests have waited this long for their responses.
+    pub fn stalled(&mut self, time: Duration) {
+        self.stalled += time;
     }
 
     /// Returns the maximum time that received requests wait for more.
@@ -187,6 +200,7 @@ impl ReadCoalescer {
         self.since = Instant::now();
         self.frames = 0;
         self.bytes = 0;
+        self.stalled = Duration::ZERO;
         self.alone = 0;
     }
 
@@ -195,7 +209,8 @@ impl ReadCoalescer {
         let second = Duration::from_secs(1).as_micros();
         let busy_frames = if self.frame_bytes < BATCH_BYTES { BUSY_FRAMES } else { BUSY_BATCHES };
         let brings_much = u128::from(self.bytes) * second >= BUSY_BYTES * took;
-        self.is_busy = brings_much || u128::from(self.frames) * second >= busy_frames * took;
+        let is_stalled = self.frame_bytes >= BATCH_BYTES && self.stalled.as_micros() * STALLED_SHARE >= took;
+        self.is_busy = brings_much || is_stalled || u128::from(self.frames) * second >= busy_frames * took;
         self.is_bulk = brings_much && self.frame_bytes >= BATCH_BYTES;
         self.calm += 1;
         if self.alone > ALONE_MAX {
@@ -296,6 +311,18 @@ mod tests {
             bring(&mut gather, 1, 200, 200).await;
         }
         assert_eq!((gather.low_water(), gather.is_busy), (1, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_that_wait_for_replicas_are_read_together() {
+        for (bytes, stalled_ms, is_busy) in [(90_000, 4, true), (90_000, 1, false), (200, 4, false)] {
+            let mut gather = ReadCoalescer::new();
+            for _ in 0..WINDOW {
+                gather.stalled(Duration::from_millis(stalled_ms));
+                bring(&mut gather, 1, bytes, 200).await;
+            }
+            assert_eq!((gather.low_water() > 1, gather.wants_room(16 << 10)), (is_busy, is_busy), "{bytes} bytes");
+        }
     }
 
     #[tokio::test(start_paused = true)]
