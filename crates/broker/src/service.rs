@@ -6,6 +6,7 @@ use crate::authorization::{self, Access};
 use crate::client_metrics::instances::Instances;
 use crate::config::{Config, Settings};
 use crate::fetch::answer::Assembly;
+use crate::fetch::append_gate::AppendGate;
 use crate::fetch::followers::FollowerSessions;
 use crate::fetch::session::Sessions;
 use crate::handlers::produce::Produced;
@@ -59,6 +60,7 @@ pub(crate) struct Broker {
     pub(crate) coordinator: Coordinator,
     pub(crate) sessions: Mutex<Sessions>,
     pub(crate) follower_sessions: FollowerSessions,
+    pub(crate) append_gate: AppendGate,
     pub(crate) share_sessions: Arc<Mutex<ShareSessions>>,
     pub(crate) shares: Arc<Registry>,
     pub(crate) quotas: Quotas,
@@ -170,6 +172,7 @@ impl Service {
             coordinator,
             sessions,
             follower_sessions: FollowerSessions::default(),
+            append_gate: AppendGate::default(),
             share_sessions,
             shares,
             quotas,
@@ -378,7 +381,7 @@ impl Broker {
             R::ConsumerGroupDescribe(request) => self.consumer_group_describe(call, request).into(),
             R::LeaveGroup(request) => self.leave_group(call, request).await.into(),
             R::OffsetCommit(request) => self.offset_commit(call, request).await.into(),
-            R::OffsetFetch(request) => self.offset_fetch(call, request).into(),
+            R::OffsetFetch(request) => self.offset_fetch(call, request).await.into(),
             R::OffsetDelete(request) => self.offset_delete(call, request).await.into(),
             R::DescribeGroups(request) => self.describe_groups(call, request).into(),
             R::ListGroups(request) => self.list_groups(call, &request).into(),

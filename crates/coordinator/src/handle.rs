@@ -67,6 +67,14 @@ impl Handle {
         self.inner.groups.partition_of(group).await
     }
 
+    /// Waits until this node has loaded the partition of `group`. Creates the offsets topic if it does not exist.
+    ///
+    /// # Errors
+    /// The group is still not served here after ten seconds.
+    pub async fn wait_until_loaded(&self, group: &str) -> Result<(), Error> {
+        self.inner.groups.wait_until_loaded(group).await
+    }
+
     /// JoinGroup. Returns at the end of the join phase. Sets the request's `random`.
     ///
     /// # Errors

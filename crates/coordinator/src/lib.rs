@@ -31,7 +31,7 @@ pub use config::Config;
 pub use error::{Error, JoinRefused};
 pub use handle::Handle;
 pub use millstream_group as group;
-pub use owner::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, java_string_hash};
+pub use owner::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, java_string_hash, partition_of};
 pub use port::{Controller, ControllerError, LogError, MarkError, OffsetsLog, Participants};
 pub use service::{Ports, Service};
 pub use transactions::Transactor;

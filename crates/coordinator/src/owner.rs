@@ -17,7 +17,8 @@ pub fn java_string_hash(text: &str) -> i32 {
 
 /// Partition of `group` among `partitions`: the absolute value of its hash modulo the number of partitions. Like
 /// Kafka's `Utils.abs`, the absolute value of the minimum integer is 0.
-pub(crate) fn partition_of(group: &str, partitions: i32) -> PartitionIndex {
+#[must_use]
+pub fn partition_of(group: &str, partitions: i32) -> PartitionIndex {
     PartitionIndex(java_string_hash(group).checked_abs().unwrap_or(0) % partitions.max(1))
 }
 

@@ -8,12 +8,14 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, TopicName};
+use millstream_coordinator::{OFFSETS_TOPIC, partition_of};
 use millstream_group::{ByTopic, FetchRequest, FetchedOffset};
 use millstream_metadata::Image;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::OffsetFetchRequest;
 use millstream_types::{LeaderEpoch, Offset, TopicId};
+use std::time::Duration;
 
 /// First version with several groups per request.
 const BATCHED: i16 = 8;
@@ -23,9 +25,46 @@ const TOPICS_BY_ID: i16 = 10;
 const TELLS_GROUP_ERROR: i16 = 2;
 /// An open transaction may still change the offset.
 const UNSTABLE: i16 = ResponseError::UnstableOffsetCommit.code();
+/// Time that a node waits for metadata that may make it the coordinator, before it answers NOT_COORDINATOR.
+const METADATA_LAG_MAX: Duration = Duration::from_millis(500);
 
 impl Broker {
-    pub(crate) fn offset_fetch(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    pub(crate) async fn offset_fetch(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+        let first = request.message.groups.first().map_or(&request.message.group_id, |group| &group.group_id);
+        let shutdown = self.runtime.tasks.shutdown();
+        tokio::select! {
+            biased;
+            () = self.wait_for_takeover(first) => {}
+            () = shutdown.requested() => {}
+        }
+        self.committed_offsets(call, request)
+    }
+
+    /// Waits while this node is about to coordinate `group`. Another node can name it as the coordinator before it has
+    /// applied that metadata and loaded the group, and librdkafka passes the error of an OffsetFetch to its application.
+    async fn wait_for_takeover(&self, group: &str) {
+        let is_named = |image: &Image| {
+            let topic = image.topic_named(OFFSETS_TOPIC);
+            let partition = topic.and_then(|topic| {
+                topic.partition(partition_of(group, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)))
+            });
+            partition.is_some_and(|partition| partition.leader == self.settings.node)
+        };
+        let mut images = self.quorum.watch();
+        tokio::select! {
+            biased;
+            _ = images.wait_for(|image| is_named(image) || image.brokers().nth(1).is_none()) => {}
+            () = self.runtime.clock.sleep(METADATA_LAG_MAX) => {}
+        }
+        tokio::select! {
+            biased;
+            () = async { drop(images.wait_for(|image| !is_named(image)).await) } => {}
+            // The fetch reports the same error.
+            _ = self.coordinator.wait_until_loaded(group) => {}
+        }
+    }
+
+    fn committed_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
         let OffsetFetchRequest { message: request, topic_ids } = request;
         if call.version >= BATCHED {
             let image = self.image();

@@ -102,6 +102,7 @@ impl Broker {
         let is_one = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() == 1;
         let write = if is_one { Appending::write_and_sync } else { Appending::write };
         let how = AppendParameters { options: options.as_ref(), joined: &joined, write };
+        let appends = self.append_gate.close();
         let mut begun: Vec<BegunTopic> =
             request.topic_data.into_iter().map(|topic| self.begin_topic(call, &image, topic, how)).collect();
         if call.more {
@@ -109,6 +110,7 @@ impl Broker {
             let partitions = begun.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.filter_map(|(_, found)| found.as_mut().ok()).for_each(write);
         }
+        drop(appends);
         let mut responses = Vec::with_capacity(begun.len());
         for topic in begun {
             responses.push(finish(topic).await);

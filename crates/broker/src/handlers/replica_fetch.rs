@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// First version that identifies topics by id.
 const TOPICS_BY_ID: i16 = 13;
+/// Longest time that a fetch with new records waits for Produce requests that are being written.
+const APPENDS_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// Result of one partition with its offsets, if they are known.
 struct Outcome {
@@ -69,6 +71,7 @@ impl Broker {
             if bytes >= min_bytes.max(1) || has_news || left.is_zero() || !self.has_changes(&session, left).await {
                 break;
             }
+            self.wait_for_appends().await;
         }
         let mut assembly =
             Assembly::new(FetchAnswer { session_id: session.id(), ..FetchAnswer::default() }, Isolation::LogEnd);
@@ -92,6 +95,15 @@ impl Broker {
             () = session.changes.woken() => true,
             () = self.runtime.clock.sleep(limit) => false,
             () = shutdown.requested() => false,
+        }
+    }
+
+    /// Waits until the Produce requests that have woken this fetch are written completely.
+    async fn wait_for_appends(&self) {
+        tokio::select! {
+            biased;
+            () = self.append_gate.opened() => {}
+            () = async { self.runtime.clock.sleep(APPENDS_WAIT_MAX).await } => {}
         }
     }
 

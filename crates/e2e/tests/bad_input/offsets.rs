@@ -177,3 +177,15 @@ fn input_that_was_deleted_before_it_was_read_stops_its_reader_with_that_cause() 
     );
     bystander.unharmed(&node);
 }
+
+#[test]
+fn the_coordinator_that_another_node_names_answers_the_first_offset_fetch() {
+    let first = Node::start(&[]);
+    let second = Node::start(&[&format!("cluster.join={}", first.cluster)]);
+    let (mut home, mut other) = (Connection::open(&first), Connection::open(&second));
+    // This request creates the offsets topic, whose logs the home node then has to open.
+    let mut found = other.ask(api::FIND_COORDINATOR, 0, &Body::default().text("first"));
+    assert_eq!((found.i16(), found.i32()), (0, 1), "error code and node");
+    let mut fetched = home.ask(api::OFFSET_FETCH, 2, &Body::default().text("first").i32(-1));
+    assert_eq!((fetched.i32(), fetched.i16()), (0, 0), "number of topics and error code");
+}
