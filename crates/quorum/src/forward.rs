@@ -226,6 +226,9 @@ impl Handle {
         }
         if let Request::Register(register) = &mut request {
             register.predecessor_alive = self.is_predecessor_alive(register);
+            if self.defers_registration(register) {
+                return Reply::NoController;
+            }
         }
         match self.decide(|image| request.decide(image)).await {
             Ok(answer) => {

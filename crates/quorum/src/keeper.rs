@@ -84,7 +84,7 @@ impl Handle {
         self.image().brokers().filter(|broker| broker.id != self.node_id() && !broker.fenced).cloned().collect()
     }
 
-    /// Delays the registration of a restarted controller until each other broker has sent a heartbeat or is fenced.
+    /// Delays the registration of a restarted controller until each other broker was heard or is fenced.
     /// A registration leaves the in-sync replicas. After all nodes were killed, a node that never returns would otherwise
     /// be the last in-sync replica, and its partitions would stay offline.
     pub(crate) async fn wait_for_fencing_before_registration(&self) {
@@ -93,13 +93,32 @@ impl Handle {
         if is_registered || shared.lost_writes || self.member_count() < 2 {
             return;
         }
-        let (clock, timeout) = (&shared.runtime.clock, shared.config.session_timeout);
-        let deadline = clock.elapsed() + timeout * 2;
-        let is_alive = |broker: &Arc<Broker>| shared.sessions.lock().is_alive(broker.id, clock.elapsed(), timeout);
-        let is_settled = || self.leading_now().is_some() && self.active_others().iter().all(is_alive);
-        while !is_settled() && clock.elapsed() < deadline {
+        let clock = &shared.runtime.clock;
+        let deadline = clock.elapsed() + shared.config.session_timeout * 2;
+        while !(self.leading_now().is_some() && self.has_heard_all_others()) && clock.elapsed() < deadline {
             clock.sleep(TICK).await;
         }
+    }
+
+    /// Returns whether another restarted broker has to repeat its registration later, for the reason given at
+    /// [`Self::wait_for_fencing_before_registration`]. The controller does not fence it meanwhile.
+    pub(crate) fn defers_registration(&self, request: &brokers::Register) -> bool {
+        let (image, shared) = (self.image(), self.shared());
+        let Some(previous) = image.broker(request.broker).filter(|previous| !previous.fenced) else { return false };
+        let has_all_records = previous.directory == request.directory && !request.lost_writes;
+        let is_restart = previous.incarnation != request.incarnation && !request.predecessor_alive;
+        let Some(term) = self.leading_now().filter(|_| has_all_records && is_restart) else { return false };
+        let mut sessions = shared.sessions.lock();
+        sessions.begin(term);
+        sessions.returning(request.broker, previous.epoch, shared.runtime.clock.elapsed());
+        drop(sessions);
+        !self.has_heard_all_others()
+    }
+
+    fn has_heard_all_others(&self) -> bool {
+        let shared = self.shared();
+        let (now, timeout) = (shared.runtime.clock.elapsed(), shared.config.session_timeout);
+        self.active_others().iter().all(|broker| shared.sessions.lock().is_heard(broker.id, now, timeout))
     }
 
     async fn fence_the_dead(&self) {
@@ -123,7 +142,11 @@ impl Handle {
             };
             Some((broker, reason))
         }));
-        for (broker, reason) in dead.await.into_iter().flatten() {
+        let mut dead: Vec<_> = dead.await.into_iter().flatten().collect();
+        // The last fenced replica stays in sync, so it should be one whose node runs and has only not registered again yet.
+        let members = self.describe_here().members;
+        dead.sort_by_key(|(broker, _)| members.iter().any(|one| one.node == broker.id && one.silence < timeout));
+        for (broker, reason) in dead {
             match self.decide(|image| brokers::fence(image, broker.id, broker.epoch)).await {
                 Ok(()) => tracing::warn!(broker = %broker.id, reason, "fenced a broker"),
                 // Either the broker has registered again and is alive, or this controller has no majority and its successor decides.

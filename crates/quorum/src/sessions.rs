@@ -22,6 +22,14 @@ struct Session {
     /// Time of the last heartbeat, or of the first check of the broker.
     last: Duration,
     has_beaten: bool,
+    /// Set if a new process of the broker waits for its registration.
+    is_returning: bool,
+}
+
+impl Session {
+    const fn silent(epoch: BrokerEpoch, now: Duration) -> Self {
+        Self { epoch, last: now, has_beaten: false, is_returning: false }
+    }
 }
 
 /// Judgement about a broker from its heartbeats alone.
@@ -45,15 +53,26 @@ impl Sessions {
     pub(crate) fn heartbeat(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration) {
         let known = self.brokers.get(&broker).is_some_and(|known| known.epoch > epoch);
         if !known {
-            self.brokers.insert(broker, Session { epoch, last: now, has_beaten: true });
+            self.brokers.insert(broker, Session { has_beaten: true, ..Session::silent(epoch, now) });
         }
+    }
+
+    /// Keeps the session of a restarted broker open while its registration waits for the fate of other brokers.
+    pub(crate) fn returning(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration) {
+        self.brokers.insert(broker, Session { is_returning: true, ..Session::silent(epoch, now) });
+    }
+
+    /// Returns whether a process of this broker, the registered one or a new one, was heard within the last `timeout`.
+    pub(crate) fn is_heard(&self, broker: BrokerId, now: Duration, timeout: Duration) -> bool {
+        let is_recent = |known: &Session| now.saturating_sub(known.last) < timeout;
+        self.brokers.get(&broker).is_some_and(|known| (known.has_beaten || known.is_returning) && is_recent(known))
     }
 
     /// Judges a registered broker.
     pub(crate) fn pulse(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration, timeout: Duration) -> Liveness {
-        let session = self.brokers.entry(broker).or_insert(Session { epoch, last: now, has_beaten: false });
+        let session = self.brokers.entry(broker).or_insert(Session::silent(epoch, now));
         if session.epoch < epoch {
-            *session = Session { epoch, last: now, has_beaten: false };
+            *session = Session::silent(epoch, now);
         }
         let silence = now.saturating_sub(session.last);
         match () {

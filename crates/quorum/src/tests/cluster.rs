@@ -452,6 +452,35 @@ fn members_restart_in_any_order() {
 }
 
 #[test]
+fn a_partition_with_two_replicas_continues_if_all_were_killed_and_one_stays_away() {
+    for (seed, away, is_silent) in (0..24).map(|seed: i32| (u64::from(seed.unsigned_abs()), seed % 3, seed >= 6)) {
+        let disks = disks();
+        life(seed, &disks[0], async |runtime| {
+            let Cluster { net, nodes } = three(&runtime, &disks).await;
+            let pairs = [[1, 2], [2, 3], [3, 1]].map(|pair| pair.map(BrokerId).to_vec());
+            let layout = topics::Layout::Assigned((0..).zip(pairs).collect());
+            nodes[0].ask(topics::Create { layout, ..topic("pairs", 1) }).await.unwrap();
+            for node in &nodes {
+                has(&runtime, node, &["pairs"]).await;
+            }
+            let killed = nodes.into_iter().zip(&disks).map(|(node, disk)| kill(&net, node, disk));
+            let killed = futures::future::join_all(killed).await;
+            if is_silent {
+                net.cut.lock().insert(address(away + 1));
+            }
+            let returning = (0..3).zip(&killed).filter(|(place, _)| *place != away);
+            let starts = returning.map(|(place, disk)| start_node(&runtime, &net, settings(&net, place + 1), disk));
+            let nodes = futures::future::join_all(starts).await;
+            until(&runtime, &nodes[0], |image| {
+                let mut partitions = image.topic_named("pairs").unwrap().partitions.iter();
+                partitions.all(|partition| ![BrokerId::NONE, BrokerId(away + 1)].contains(&partition.leader))
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
 fn a_controller_that_is_cut_off_decides_nothing_and_learns_what_was_decided() {
     for seed in 0..20 {
         let disks = disks();
