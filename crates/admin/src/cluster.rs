@@ -4,7 +4,7 @@ use crate::about::About;
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::authorization::Need;
-use crate::ports::{BrokerRow, Node};
+use crate::ports::{Node, NodeStatus};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 pub fn routes() -> Api {
     let row = json!({"node": 1, "address": "127.0.0.1:9092", "epoch": 1, "controller": true, "fenced": false,
-        "home": true, "voter": true, "topics": 4, "partitions": 12, "replicas": 12, "out_of_sync": 0, "at_risk": ""});
+        "home": true, "voter": true, "topics": 4, "partitions": 12, "replicas": 12, "out_of_sync": 0, "at_risk": "",
+        "cluster_address": "127.0.0.1:9093", "answers": true});
     let token = About::new(
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );
@@ -22,14 +23,14 @@ pub fn routes() -> Api {
         .get(
             "/v1/cluster",
             status,
-            About::new("List the nodes.").needs(Need::Login).gives::<Vec<BrokerRow>>(json!([row])),
+            About::new("List the nodes.").needs(Need::Login).gives::<Vec<NodeStatus>>(json!([row])),
         )
         .get("/v1/cluster/join-token", join_token, token.shows(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 
-async fn status(State(node): State<Arc<Node>>) -> Json<Vec<BrokerRow>> {
-    Json(node.cluster.brokers())
+async fn status(State(node): State<Arc<Node>>) -> Json<Vec<NodeStatus>> {
+    Json(node.cluster.node_statuses().await)
 }
 
 async fn join_token(State(node): State<Arc<Node>>) -> Answer<Json<Value>> {

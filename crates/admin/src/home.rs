@@ -6,15 +6,22 @@ use crate::answer::refuse;
 use crate::ports::Node;
 use crate::{authentication, session};
 use async_trait::async_trait;
+use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Paths that every node answers itself.
 const LOCAL: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/v1/cluster/join-token"];
+/// Path of the cluster's status, which an operator needs most when the home node is gone.
+const STATUS: &str = "/v1/cluster";
+/// Time after which a node answers [`STATUS`] from its own metadata.
+const STATUS_WAIT: Duration = Duration::from_secs(2);
 
 /// The node that answers requests, on this machine or another one.
 #[async_trait]
@@ -45,6 +52,14 @@ pub async fn pass_on(State(node): State<Arc<Node>>, caller: Caller, mut request:
     if node.home.is_here() || LOCAL.contains(&path) || path.starts_with(session::PATH) {
         return next.run(request).await;
     }
+    if path == STATUS && request.method() == Method::GET {
+        let mut copy = Request::new(Body::empty());
+        (*copy.uri_mut(), *copy.headers_mut()) = (request.uri().clone(), request.headers().clone());
+        return match status_at_home(&node, &caller, copy).await {
+            Some(response) => response,
+            None => next.run(request).await,
+        };
+    }
     let path = path.to_owned();
     let answered = match node.home.connect().await {
         Ok(None) => return next.run(request).await,
@@ -55,6 +70,17 @@ pub async fn pass_on(State(node): State<Arc<Node>>, caller: Caller, mut request:
         Err(error) => Err(error),
     };
     answered.unwrap_or_else(|error| refuse(&path, error))
+}
+
+/// Returns the response of the home node to a request for [`STATUS`], unless that node is unavailable or late.
+async fn status_at_home(node: &Node, caller: &Caller, mut request: Request) -> Option<Response> {
+    authentication::forward(caller, request.headers_mut());
+    let answered = async { node.home.connect().await.ok()??.send(request).await.ok() };
+    tokio::select! {
+        biased;
+        response = answered => response.filter(|response| !response.status().is_server_error()),
+        () = node.runtime.clock.sleep(STATUS_WAIT) => None,
+    }
 }
 
 /// Refuses a request of another node if this is not the home node any more.

@@ -48,8 +48,8 @@ pub use hosts::Hosts;
 pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use ports::{
     AlterTopic, BrokerRow, Buses, Cluster, Components, Condition, ConnectorTypes, DryRun, Format, GroupDetail,
-    GroupMember, GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, PartitionDetail,
-    QueryAnswer, Schemas, SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow,
+    GroupMember, GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, NodeStatus,
+    PartitionDetail, QueryAnswer, Schemas, SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow,
 };
 pub use records::{Appended, Consume, Decode, Headers, Produce, Reader, Records, RequestContent, exact, parse_time};
 pub use reset::{Done, Reset, refuse_members};

@@ -178,6 +178,17 @@ pub struct BrokerRow {
     pub at_risk: String,
 }
 
+/// A broker with the result of a call to it. The metadata alone are outdated while the voters have no majority.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct NodeStatus {
+    #[serde(flatten)]
+    pub row: BrokerRow,
+    /// Address for other nodes, as `serve --join` needs it.
+    pub cluster_address: String,
+    /// True if the node has answered just now.
+    pub answers: bool,
+}
+
 /// Topics and brokers of the cluster.
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
@@ -196,6 +207,8 @@ pub trait Cluster: Send + Sync + 'static {
     async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error>;
     async fn delete_topic(&self, name: &str) -> Result<(), Error>;
     fn brokers(&self) -> Vec<BrokerRow>;
+    /// Calls every broker, and describes it.
+    async fn node_statuses(&self) -> Vec<NodeStatus>;
     /// Removes a stopped node from the cluster.
     async fn remove_node(&self, node: i32) -> Result<(), Error>;
     /// Returns the token with which nodes on other machines join.

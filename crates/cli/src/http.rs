@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::profiles::Profile;
 use millstream_types::with_causes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response};
+use reqwest::{Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
 use std::path::Path;
 
@@ -57,16 +57,27 @@ impl Client {
 
     /// Sends a request. A response without a success status becomes an error with the node's message.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, Error> {
+        successful(self.exchange(request).await?).await
+    }
+
+    async fn exchange(&self, request: RequestBuilder) -> Result<Response, Error> {
         if let Some(problem) = &self.problem {
             return Err(Error::Local(problem.clone()));
         }
-        let response = request.send().await.map_err(|error| self.unreachable(&error))?;
-        if response.status().is_success() {
-            return Ok(response);
+        request.send().await.map_err(|error| self.unreachable(&error))
+    }
+
+    /// As [`Self::get`], but a node that does not listen or is unavailable gives the inner error, which may be temporary.
+    pub async fn poll(&self, path: &str) -> Result<Result<Value, Error>, Error> {
+        let response = match self.exchange(self.request(Method::GET, path)).await {
+            Err(error @ Error::Unreachable { .. }) => return Ok(Err(error)),
+            response => response?,
+        };
+        let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
+        match successful(response).await {
+            Err(error) if is_unavailable => Ok(Err(error)),
+            response => json(response?).await.map(Ok),
         }
-        let status = response.status();
-        let body = response.text().await.unwrap_or_default();
-        Err(Error::Node(message_of(&body).unwrap_or_else(|| format!("the node responded with {status}: {body}"))))
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
@@ -119,6 +130,15 @@ pub fn rows(value: Value) -> Vec<Value> {
         Value::Null => Vec::new(),
         row => vec![row],
     }
+}
+
+async fn successful(response: Response) -> Result<Response, Error> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    let body = response.text().await.unwrap_or_default();
+    Err(Error::Node(message_of(&body).unwrap_or_else(|| format!("the node responded with {status}: {}", body.trim()))))
 }
 
 async fn json(response: Response) -> Result<Value, Error> {

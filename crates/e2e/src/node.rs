@@ -32,6 +32,9 @@ fn serve(folder: &tempfile::TempDir, way: &StartOptions, kafka: &str, http: &str
     command.arg("serve").arg("--data-dir").arg(folder.path().join("data")).args(["--http", http]);
     if !way.settings.iter().any(|setting| setting.starts_with("listeners=")) {
         command.args(["--kafka", kafka]);
+    } else if !way.settings.iter().any(|setting| setting.starts_with("cluster.listener=")) {
+        // On the default port, the nodes of another test could take this one for a member that has lost its disk.
+        command.args(["--set", "cluster.listener=127.0.0.1:0"]);
     }
     command.args(["--set", "group.initial.rebalance.delay.ms=0"]).stdin(Stdio::null());
     for setting in &way.settings {

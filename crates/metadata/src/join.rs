@@ -91,7 +91,7 @@ fn check_address(image: &Image, request: &Join) -> Result<(), Error> {
     match other {
         Some(other) => Err(Error::InvalidRequest {
             reason: format!(
-                "node {} already has the cluster address {}; set cluster.listener to an address that only this node has and that the others can reach",
+                "node {} already has the cluster address {}; set cluster.listener to an address that only this node has and that the others can reach. If that node has just been stopped, start this one again in a few seconds",
                 other.id, request.cluster_address
             ),
         }),

@@ -50,4 +50,4 @@ pub use record::{
     EligibleLeaders, GroupConfigRecord, Listener, PartitionChange, PartitionRecord, Record, SchemaRecord,
     SchemaReference, SchemaType, ScramCredentialRecord, TopicConfigRecord, TopicRecord, decode, encode,
 };
-pub use replication::{AUTOMATIC, GrowReplicas};
+pub use replication::{AUTOMATIC, GrowReplicas, automatic_factor};

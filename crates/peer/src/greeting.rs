@@ -169,25 +169,33 @@ pub struct Conditions {
     pub needs_token: bool,
 }
 
-/// Reads the greeting of a client and responds. Returns the channel, or the reason for refusing the connection.
+/// Reason why a listener has not accepted a connection.
+#[derive(Debug)]
+pub enum Declined {
+    /// A regular step of connecting or of forming a cluster.
+    Expected(String),
+    Refused(String),
+}
+
+/// Reads the greeting of a client and responds. Returns the channel, or the reason for declining the connection.
 pub async fn receive(
     stream: &mut Stream,
     identity: &Identity,
     conditions: Conditions,
-) -> io::Result<Result<Channel, String>> {
+) -> io::Result<Result<Channel, Declined>> {
     let mut greeting = [0; GREETING_BYTES];
     // Kafka and HTTP clients send less than a greeting and wait, so the first bytes are checked alone.
     stream.read_exact(&mut greeting[..4]).await?;
     if &greeting[..4] != MAGIC {
-        return Ok(Err(
+        return Ok(Err(Declined::Refused(
             "the client does not speak the protocol between nodes; Kafka and HTTP clients have listeners of their own"
                 .to_owned(),
-        ));
+        )));
     }
     stream.read_exact(&mut greeting[4..]).await?;
     if conditions.needs_tls && matches!(stream, Stream::Plain(_)) {
         respond(stream, TLS_REQUIRED, &[]).await?;
-        return Ok(Err("the client will connect again with TLS".to_owned()));
+        return Ok(Err(Declined::Expected("the client will connect again with TLS".to_owned())));
     }
     let session = Session { exported: exported(stream)?, signed: greeting[..SIGNED_BYTES].to_vec() };
     match check(&greeting, &session, stream, identity, conditions) {
@@ -197,7 +205,7 @@ pub async fn receive(
         }
         Err((status, reason)) => {
             respond(stream, status, if status == REFUSED { reason.as_bytes() } else { &[] }).await?;
-            Ok(Err(reason))
+            Ok(Err(if status == REFUSED { Declined::Refused(reason) } else { Declined::Expected(reason) }))
         }
     }
 }
@@ -231,17 +239,14 @@ fn check(
     if instance == identity.instance() {
         return Err((ITSELF, "this node connected to itself".to_owned()));
     }
+    identity.note_caller(node, cluster);
     let Some(own) = identity.token().filter(|_| identity.node() != BrokerId::NONE) else {
         return Err((JOINING, "this node has not joined a cluster yet".to_owned()));
     };
     let credential = if cluster == ClusterId::ZERO {
         newcomer(&own, stream, conditions).map_err(refused)?
     } else if cluster != own.cluster {
-        let other = if node == BrokerId::NONE { "the token".to_owned() } else { format!("node {node}") };
-        return Err(refused(format!(
-            "it belongs to cluster {}, but {other} belongs to cluster {cluster}",
-            own.cluster
-        )));
+        return Err(refused(other_cluster(own.cluster, node, cluster)));
     } else if own.secret.verify(&session.message(b"client"), fields) {
         session.prove(&own.secret, b"server")
     } else {
@@ -255,6 +260,15 @@ fn check(
     content.put_i32(identity.node().0);
     content.put_slice(&credential);
     Ok((channel, content))
+}
+
+fn other_cluster(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
+    if node == BrokerId::NONE {
+        return format!("it belongs to cluster {own}, but the token belongs to cluster {cluster}");
+    }
+    format!(
+        "it belongs to cluster {own}, but node {node} belongs to cluster {cluster}. If it has lost its disk and was started without --join, stop it: the records that it accepts are not in that cluster"
+    )
 }
 
 /// Returns the secret for a node without a token. Only processes on this machine get it.

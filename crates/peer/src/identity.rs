@@ -3,7 +3,7 @@
 use crate::{Secret, Token};
 use millstream_types::{BrokerId, ClusterId};
 use parking_lot::RwLock;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
 /// Node id and credentials of this node. Clones refer to the same identity.
@@ -15,6 +15,8 @@ struct Inner {
     /// Random id of this process, by which a node notices that it has connected to itself.
     instance: Uuid,
     state: RwLock<State>,
+    /// Cluster of the first member that has connected to this node.
+    first_caller: OnceLock<ClusterId>,
 }
 
 #[derive(Debug, Clone)]
@@ -37,7 +39,7 @@ impl Identity {
     }
 
     fn new(state: State) -> Self {
-        Self(Arc::new(Inner { instance: Uuid::new_v4(), state: RwLock::new(state) }))
+        Self(Arc::new(Inner { instance: Uuid::new_v4(), state: RwLock::new(state), first_caller: OnceLock::new() }))
     }
 
     /// Sets the node id that the cluster has assigned.
@@ -60,6 +62,19 @@ impl Identity {
     #[must_use]
     pub fn token(&self) -> Option<Token> {
         self.0.state.read().token.clone()
+    }
+
+    /// Returns the cluster of the first member that has connected to this node. The caller may belong to
+    /// another cluster, so this is its unverified claim.
+    #[must_use]
+    pub fn first_caller(&self) -> Option<ClusterId> {
+        self.0.first_caller.get().copied()
+    }
+
+    pub(crate) fn note_caller(&self, node: BrokerId, cluster: ClusterId) {
+        if node != BrokerId::NONE {
+            self.0.first_caller.get_or_init(|| cluster);
+        }
     }
 
     pub(crate) fn learn(&self, cluster: ClusterId, secret: Secret) {

@@ -1,9 +1,11 @@
 //! Listener for other nodes.
 
+use crate::greeting::Declined;
 use crate::{Channel, Identity, Stream, greeting, serving, socket, tls};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_runtime::{Clock, Runtime, Tasks};
+use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,6 +20,10 @@ const GREETING_MAX: Duration = Duration::from_secs(10);
 const STRANGERS_MAX: usize = 64;
 /// Pause after a failed `accept`, for example without a free file descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Interval between two warnings about the same refusal.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of different warnings per interval.
+const WARNINGS_MAX: usize = 16;
 
 /// Receiver of calls and streams from other nodes.
 #[async_trait]
@@ -50,7 +56,11 @@ impl Listener {
     /// Returns the operating system's error.
     pub async fn bind(address: &str) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
-        Ok(Self { address: socket.local_addr()?, socket, needs_token: false })
+        let address = socket.local_addr()?;
+        if address.ip().is_loopback() {
+            socket::disable_pacing(&socket);
+        }
+        Ok(Self { address, socket, needs_token: false })
     }
 
     /// Refuses nodes without a token also on loopback.
@@ -70,9 +80,9 @@ impl Listener {
     pub fn serve(self, runtime: &Runtime, identity: Identity, services: Arc<dyn Services>) -> Result<(), String> {
         let tls = if self.address.ip().to_canonical().is_loopback() { None } else { Some(tls::acceptor()?) };
         let conditions = greeting::Conditions { needs_tls: tls.is_some(), needs_token: self.needs_token };
-        let host = Host { identity, services, tls, conditions, tasks: runtime.tasks.clone() };
-        let (clock, socket) = (runtime.clock.clone(), self.socket);
-        runtime.tasks.spawn_until_stopped("accept nodes", async move { Arc::new(host).accept(&socket, &*clock).await });
+        let (tasks, clock, socket) = (runtime.tasks.clone(), runtime.clock.clone(), self.socket);
+        let host = Host { identity, services, tls, conditions, tasks, clock, warned: Mutex::default() };
+        runtime.tasks.spawn_until_stopped("accept nodes", async move { Arc::new(host).accept(&socket).await });
         Ok(())
     }
 }
@@ -83,10 +93,13 @@ struct Host {
     tls: Option<TlsAcceptor>,
     conditions: greeting::Conditions,
     tasks: Tasks,
+    clock: Arc<dyn Clock>,
+    /// Reasons of the refusals that were logged within the last interval, with their times.
+    warned: Mutex<Vec<(String, Duration)>>,
 }
 
 impl Host {
-    async fn accept(self: Arc<Self>, socket: &TcpListener, clock: &dyn Clock) {
+    async fn accept(self: Arc<Self>, socket: &TcpListener) {
         let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
         loop {
             let Ok(permit) = strangers.clone().acquire_owned().await else { return };
@@ -98,22 +111,34 @@ impl Host {
                         drop(permit);
                         match greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                             Ok(Ok((channel, stream))) => host.serve(channel, stream, from).await,
-                            Ok(Err(reason)) => {
-                                tracing::warn!(%from, reason, "connection to the cluster listener refused")
-                            }
+                            Ok(Err(declined)) => host.report(&declined, from),
                             Err(error) => tracing::debug!(%from, %error, "connection to the cluster listener ended"),
                         }
                     });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the cluster listener could not accept a connection; trying again");
-                    clock.sleep(ACCEPT_RETRY).await;
+                    self.clock.sleep(ACCEPT_RETRY).await;
                 }
             }
         }
     }
 
-    async fn greet(&self, stream: TcpStream) -> io::Result<Result<(Channel, Stream), String>> {
+    /// Logs a declined connection. Nodes retry several times a second, so a repeated refusal is a warning only at intervals.
+    fn report(&self, declined: &Declined, from: SocketAddr) {
+        let (Declined::Expected(reason) | Declined::Refused(reason)) = declined;
+        let (now, mut warned) = (self.clock.elapsed(), self.warned.lock());
+        warned.retain(|(_, at)| now.saturating_sub(*at) < WARNING_INTERVAL);
+        let is_new = warned.len() < WARNINGS_MAX && warned.iter().all(|(known, _)| known != reason);
+        if is_new && matches!(declined, Declined::Refused(_)) {
+            warned.push((reason.clone(), now));
+            tracing::warn!(%from, reason, "connection to the cluster listener refused");
+        } else {
+            tracing::debug!(%from, reason, "connection to the cluster listener declined");
+        }
+    }
+
+    async fn greet(&self, stream: TcpStream) -> io::Result<Result<(Channel, Stream), Declined>> {
         socket::configure(&stream);
         let mut stream = match &self.tls {
             Some(tls) if is_tls(&stream).await? => Stream::Tls(Box::new(tls.accept(stream).await?.into())),

@@ -2,7 +2,7 @@
 
 use rustix::net::sockopt;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 /// Time after which the kernel gives up a connection whose peer acknowledges nothing. A stopped process still
 /// acknowledges, so this finds dead machines and cut links, not slow answers.
@@ -18,4 +18,10 @@ pub fn configure(stream: &TcpStream) {
     let _ = sockopt::set_tcp_keepintvl(stream, KEEPALIVE);
     let _ = sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES);
     let _ = sockopt::set_tcp_user_timeout(stream, UNREACHABLE_MS);
+}
+
+/// Gives the connections of a listener on loopback a congestion control without pacing timers, which cost more there than
+/// sending does. An error is ignored, because it only costs CPU time.
+pub fn disable_pacing(listener: &TcpListener) {
+    let _ = sockopt::set_tcp_congestion(listener, "reno");
 }

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// Time that the controller has to answer.
 const LIMIT: Duration = Duration::from_secs(5);
+/// Time that a node has to show that it runs.
+const PROBE_LIMIT: Duration = Duration::from_millis(500);
 /// Number of session timeouts within which the voters replace a controller that has become unreachable.
 const FAILOVER_SESSIONS: u32 = 2;
 
@@ -47,6 +49,18 @@ impl Handle {
         })
     }
 
+    /// Returns whether the node with this id answers a call within half a second.
+    pub async fn answers(&self, node: BrokerId) -> bool {
+        if node == self.node_id() {
+            return true;
+        }
+        let Some(address) = self.image().broker(node).and_then(|broker| cluster_address(broker)) else { return false };
+        let answer = self.shared().config.peers.call(&address, wire::DESCRIBE, Bytes::new(), PROBE_LIMIT).await;
+        let described = answer.ok().and_then(|answer| wire::from_json::<QuorumDescription>(&answer).ok());
+        // Another node may have taken over the address.
+        described.is_some_and(|one| one.members.first().is_some_and(|own| own.node == node))
+    }
+
     /// Returns whether this node is, or has recently reached, a controller that hears from a majority of the voters.
     /// Otherwise its image may be outdated, and dead brokers are not fenced.
     #[must_use]
@@ -65,7 +79,7 @@ impl Handle {
         }
         let voters: Vec<String> = self.state().voters.iter().map(ToString::to_string).collect();
         Err(format!(
-            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can still be read",
+            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can be read only while the home node runs",
             voters.join(", "),
             time.as_secs()
         ))

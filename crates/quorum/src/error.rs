@@ -39,7 +39,7 @@ pub enum Error {
     #[error("the data folder {path} has data, but the metadata in its folder `metadata` are missing; if the cluster has other nodes, start with --join HOST:PORT of one of them to copy the metadata; otherwise restore that folder from a backup, or start with an empty data folder", path = path.display())]
     MetadataMissing { path: PathBuf },
     /// The node ran alone on a copy of its data folder that was made before the other nodes joined.
-    #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data. Records that this node has accepted on the copy exist only in this folder, so keep it: to read them, run `millstream cluster accept-copy {path}` and start a node on it without --join and with another cluster.listener. To return to the cluster, stop this node, run `millstream cluster remove {node}` on another one, and start with an empty data folder and --join", path = path.display())]
+    #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data. Records that this node has accepted on the copy exist only in this folder, so keep it: to read them, run `millstream cluster accept-copy {path}` and start a node on it without --join and with another cluster.listener. To return to the cluster, stop this node, start it with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
     OldCopy { path: PathBuf, node: BrokerId },
     /// No address leads to a cluster that this node may join.
     #[error("can't join the cluster: {reason}")]

@@ -9,12 +9,27 @@ use millstream_runtime::RealDisk;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval at which `--wait` polls the cluster status.
 const LOOK: Duration = Duration::from_millis(100);
+/// Interval at which `--wait` says what it waits for.
+const REPORT: Duration = Duration::from_secs(5);
 /// Columns of the nodes in a table.
-const COLUMNS: [&str; 10] =
-    ["node", "address", "home", "controller", "voter", "fenced", "partitions", "replicas", "out_of_sync", "at_risk"];
+const COLUMNS: [&str; 12] = [
+    "node",
+    "address",
+    "cluster_address",
+    "answers",
+    "home",
+    "controller",
+    "voter",
+    "fenced",
+    "partitions",
+    "replicas",
+    "out_of_sync",
+    "at_risk",
+];
 
 /// The cluster: status, join-token, remove, accept-copy.
 #[derive(Args)]
@@ -30,7 +45,7 @@ enum Verb {
     /// Show the nodes: the home node, which leads the partitions and runs tasks and queries; the controller; replicas that are not in sync;
     /// and what would be at risk if a node died now.
     Status {
-        /// Wait until this many nodes run with all replicas in sync, 3 by default. With three or more, also wait until any single one
+        /// Wait until this many nodes run with all replicas in sync, 3 by default. If NODES is 3 or more, also wait until any single one
         /// could die without a loss.
         #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3")]
         wait: Option<usize>,
@@ -62,15 +77,25 @@ enum Verb {
 /// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes, until the cluster
 /// would survive the loss of any one. A node that does not answer yet may be starting.
 pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>, Error> {
-    let is_in_sync = |node: &Value| node["fenced"] == false && node["out_of_sync"] == 0;
+    let is_in_sync = |node: &&Value| node["answers"] != false && node["fenced"] == false && node["out_of_sync"] == 0;
     let is_safe = |nodes: &[Value]| count < 3 || nodes.iter().all(|node| node["at_risk"] == "");
-    let is_complete = |nodes: &[Value]| nodes.len() >= count && nodes.iter().all(is_in_sync) && is_safe(nodes);
+    let is_complete = |nodes: &[Value]| nodes.iter().filter(is_in_sync).count() >= count && is_safe(nodes);
+    let mut reported = Instant::now();
     loop {
-        match client.get("/v1/cluster").await.map(rows) {
+        let reason = match client.poll("/v1/cluster").await?.map(rows) {
             Ok(nodes) if is_complete(&nodes) => return Ok(nodes),
-            Ok(_) | Err(Error::Unreachable { .. }) => tokio::time::sleep(LOOK).await,
-            Err(error) => return Err(error),
+            Ok(nodes) => {
+                let (ready, all) = (nodes.iter().filter(is_in_sync).count(), nodes.len().max(count));
+                let risk = nodes.iter().find_map(|node| node["at_risk"].as_str().filter(|risk| !risk.is_empty()));
+                format!("{ready} of {all} nodes run and are in sync; at risk: {}", risk.unwrap_or("nothing"))
+            }
+            Err(error) => error.to_string(),
+        };
+        if reported.elapsed() >= REPORT {
+            eprintln!("waiting: {reason}");
+            reported = Instant::now();
         }
+        tokio::time::sleep(LOOK).await;
     }
 }
 
@@ -100,6 +125,9 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
+            eprintln!(
+                "note: start its machine again only with --join; on an empty folder without it, a node forms a new cluster"
+            );
             say(node.output, &format!("node {id}: removed"), &json!({"node": id}))
         }
     }

@@ -82,6 +82,31 @@ fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
 }
 
 #[test]
+fn a_wiped_first_node_forms_no_second_cluster() {
+    let mut cluster = node_with_a_record(&[]);
+    cluster.grow(3, &[]);
+    let (data, listener) = (cluster.nodes[0].data(), format!("cluster.listener={}", cluster.nodes[0].cluster));
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(&data).unwrap();
+    until_first_is_replaced(&cluster);
+    let is_refused = || {
+        let error = refusal(&["--data-dir", data.to_str().unwrap(), "--set", &listener]);
+        assert!(error.contains("has expected a member at") && error.contains("--join"), "{error}");
+    };
+    is_refused();
+    cluster.nodes[1..].iter().for_each(|node| node.signal("STOP"));
+    is_refused();
+    cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
+    let status = || json_lines(&cluster.nodes[1].ok(&["cluster", "status", "-o", "json"]));
+    let join = format!("cluster.join={}", status()[2]["cluster_address"].as_str().unwrap());
+    cluster.nodes[0].restart_with(&join);
+    let rows = json_lines(&cluster.nodes[1].ok(&["cluster", "status", "-o", "json"]));
+    assert_eq!((rows.len(), &rows[0]["answers"]), (4, &json!(false)), "node 4 has the address of node 1");
+    cluster.nodes[1].ok(&["cluster", "remove", "1"]);
+    until_copied(&cluster);
+}
+
+#[test]
 fn an_old_copy_of_a_second_data_folder_is_not_in_sync() {
     let disk = tempfile::tempdir().unwrap();
     let (second, backup) = (disk.path().join("second"), disk.path().join("backup"));
@@ -121,7 +146,9 @@ fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
         let asks = || std::fs::read_to_string(&log).unwrap().contains("may have joined its cluster").then_some(());
         eventually("the node asks for acceptance", PATIENCE, asks);
         let probes = [probe(&http, "/healthz"), probe(&http, "/readyz")];
+        let status = Command::new(binary()).args(["cluster", "--http", &http, "status"]).output().unwrap();
         run_program(Command::new(binary()).args(["cluster", "accept-copy"]).arg(&data), "");
+        assert!(String::from_utf8_lossy(&status.stderr).contains("the node is starting"), "{status:?}");
         assert!(probes[0].contains(" 200 ") && probes[1].contains(" 503 "), "{probes:?}");
     });
     cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
@@ -184,6 +211,16 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     assert!(home.fails(&["cluster", "remove", "9"]).contains("has no node 9"));
     assert!(probe(&home.http, "/healthz").contains(" 200 "));
     until_records(home, 3);
+
+    // The last node describes the cluster although the home node is gone.
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    cluster.nodes[2].signal("CONT");
+    eventually("the last node names the missing majority", PATIENCE, || {
+        let status = cluster.nodes[2].ok(&["cluster", "status", "-o", "json"]);
+        let answers: Vec<_> = json_lines(&status).iter().map(|row| row["answers"].clone()).collect();
+        assert_eq!(answers, [false, false, true]);
+        status.contains("less than a majority of the voters").then_some(())
+    });
 }
 
 #[test]
@@ -194,10 +231,6 @@ fn two_nodes_continue_after_all_three_were_killed() {
         cluster.nodes.push(Node::start(&[&join, &format!("cluster.listener={}", reserved_address())]));
     }
     cluster.until_in_sync(3);
-    // The third node counts as in sync before the topic has grown to it.
-    eventually("the topic has three in-sync replicas", PATIENCE, || {
-        cluster.nodes[0].ok(&["topic", "describe", "numbers"]).matches("[1,2,3]").nth(1).map(drop)
-    });
     // All nodes stop in one step, so that none of them notices the end of another.
     run_program(Command::new("kill").arg("-STOP").args(cluster.nodes.iter().map(|node| node.pid().to_string())), "");
     cluster.nodes.iter_mut().for_each(Node::kill);

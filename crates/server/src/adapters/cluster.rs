@@ -5,7 +5,7 @@ use super::readiness::Startup;
 use super::topics::{LogTopics, is_internal};
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
-use millstream_admin::{AlterTopic, BrokerRow, Cluster, NewTopic, PartitionDetail, TopicDetail, TopicRow};
+use millstream_admin::{AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow};
 use millstream_metadata::Topic;
 use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
@@ -194,6 +194,10 @@ impl Cluster for QuorumCluster {
 
     fn brokers(&self) -> Vec<BrokerRow> {
         nodes::rows(&self.log.quorum)
+    }
+
+    async fn node_statuses(&self) -> Vec<NodeStatus> {
+        nodes::statuses(&self.log.quorum).await
     }
 
     async fn remove_node(&self, node: i32) -> Result<(), Error> {

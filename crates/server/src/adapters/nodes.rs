@@ -1,7 +1,9 @@
 //! State of the cluster's nodes, and what depends on each of them.
 
-use millstream_admin::BrokerRow;
-use millstream_metadata::{CLUSTER_LISTENER, Image, Partition};
+use crate::cluster::cluster_address;
+use futures::future::join_all;
+use millstream_admin::{BrokerRow, NodeStatus};
+use millstream_metadata::{CLUSTER_LISTENER, Image, Partition, automatic_factor};
 use millstream_quorum::{Handle as Quorum, QuorumState};
 use millstream_types::{BrokerId, TopicConfig};
 
@@ -15,6 +17,19 @@ pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
         rows.iter_mut().for_each(|row| NO_MAJORITY.clone_into(&mut row.at_risk));
     }
     rows
+}
+
+/// Calls and describes every registered node.
+pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
+    let status = async |mut row: BrokerRow| {
+        let answers = quorum.answers(BrokerId(row.node)).await;
+        if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
+            "some partitions are offline until this node has finished its start".clone_into(&mut row.at_risk);
+        }
+        let cluster_address = cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
+        NodeStatus { row, cluster_address, answers }
+    };
+    join_all(rows(quorum).into_iter().map(status)).await
 }
 
 fn row(image: &Image, quorum: &QuorumState, broker: &millstream_metadata::Broker) -> BrokerRow {
@@ -33,9 +48,18 @@ fn row(image: &Image, quorum: &QuorumState, broker: &millstream_metadata::Broker
         topics: image.topics().count(),
         partitions: partitions().filter(|one| one.leader == id).count(),
         replicas: replicas().count(),
-        out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count(),
+        out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count() + unassigned(image, id),
         at_risk: if broker.fenced { awaited(image, id) } else { at_risk(image, quorum, id) },
     }
+}
+
+/// Counts the replicas that the controller is about to add to a new node, if every node gets a replica of each partition.
+fn unassigned(image: &Image, node: BrokerId) -> usize {
+    if automatic_factor(image) < image.brokers().count() {
+        return 0;
+    }
+    let partitions = image.topics().filter(|topic| !topic.fixed_replication).flat_map(|topic| topic.partitions.iter());
+    partitions.filter(|one| !one.replicas.contains(&node)).count()
 }
 
 /// Describes the partitions that have no leader until this fenced node returns.
@@ -73,7 +97,9 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         risks.push(format!("{read_only} partitions refuse acks=all"));
     }
     if loses_majority {
-        risks.push("the others would have no majority, so none could take over".to_owned());
+        let is_alone = image.brokers().nth(1).is_none();
+        let risk = if is_alone { "there is no other node" } else { "the others would have no majority" };
+        risks.push(format!("{risk}, so none could take over"));
     }
     risks.join("; ")
 }

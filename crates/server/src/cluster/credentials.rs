@@ -5,6 +5,7 @@
 //! token=fMCL8kv1SWm87L_Md-I2hg.…         credentials of the cluster, as for --join-token
 //! listener=127.0.0.1:41234                bound address, so that the other nodes find a restarted node
 //! directory.id=KIi5gVZMTOuxI9qTbIoNWA     id of the data folder, announced when the node joined
+//! former.cluster=fMCL8kv1SWm87L_Md-I2hg   cluster that has called this address while the folder was empty
 //! ```
 
 use crate::Error;
@@ -30,6 +31,7 @@ pub struct Credentials {
     pub token: Option<Token>,
     pub listener: Option<SocketAddr>,
     pub directory: Option<DirectoryId>,
+    pub former_cluster: Option<ClusterId>,
 }
 
 impl Credentials {
@@ -74,6 +76,7 @@ impl Credentials {
         line("token", self.token.as_ref().map(Token::text));
         line("listener", self.listener.map(|address| address.to_string()));
         line("directory.id", self.directory.map(|directory| directory.to_string()));
+        line("former.cluster", self.former_cluster.map(|cluster| cluster.to_string()));
         text
     }
 
@@ -88,6 +91,7 @@ impl Credentials {
             token: value(&values, "token")?,
             listener: value(&values, "listener")?,
             directory: value(&values, "directory.id")?,
+            former_cluster: value(&values, "former.cluster")?,
         })
     }
 }
@@ -134,6 +138,7 @@ mod tests {
             token: Some(token.clone()),
             listener: Some("127.0.0.1:9093".parse().unwrap()),
             directory: Some(DirectoryId(Uuid::from_u128(8))),
+            former_cluster: Some(ClusterId(Uuid::from_u128(9))),
         };
         credentials.write(&RealDisk::new(), &data).await.unwrap();
         assert_eq!(Credentials::read(&RealDisk::new(), &data).await.unwrap(), credentials);

@@ -35,6 +35,8 @@ const PROBE_CONNECTIONS_MAX: usize = 32;
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, for example because no file descriptor is free.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Time that a request for the status of the cluster waits for a starting node.
+const STATUS_WAIT: Duration = Duration::from_secs(3);
 
 const STARTING: &str =
     "not ready: the node is starting, or waits for other nodes of its cluster; its log says what it waits for\n";
@@ -51,17 +53,20 @@ impl Current {
     }
 
     /// Creates the router of a starting node, which can wait for other nodes for any length of time. It answers probes. Other
-    /// requests wait until `replaced` announces the real router.
+    /// requests wait until `replaced` announces the real router, the status of the cluster only for a short time.
     fn starting(replaced: watch::Receiver<bool>) -> Self {
         let current = Self::new(Router::new());
         let slot = current.0.clone();
         let later = move |request: axum::extract::Request| {
             let (mut replaced, slot) = (replaced.clone(), slot.clone());
             async move {
-                if replaced.wait_for(|is_replaced| *is_replaced).await.is_err() {
-                    return (StatusCode::SERVICE_UNAVAILABLE, "the node did not start\n").into_response();
+                let limit = if request.uri().path() == "/v1/cluster" { STATUS_WAIT } else { Duration::MAX };
+                let started = async { replaced.wait_for(|is_replaced| *is_replaced).await.is_ok() };
+                match tokio::time::timeout(limit, started).await {
+                    Ok(true) => slot.load_full().call(request).await.into_response(),
+                    Ok(false) => (StatusCode::SERVICE_UNAVAILABLE, "the node did not start\n").into_response(),
+                    Err(_) => (StatusCode::SERVICE_UNAVAILABLE, STARTING).into_response(),
                 }
-                slot.load_full().call(request).await.into_response()
             }
         };
         let router = Router::new()
