@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpSocket;
 
 /// Returns the binary under test: `MILLSTREAM_BINARY`, or the one that cargo has built next to this test. Panics if
 /// there is none, so run `cargo build` first.
@@ -63,6 +64,8 @@ pub struct Node {
     process: Child,
     folder: Arc<tempfile::TempDir>,
     way: StartOptions,
+    /// Sockets that keep the ports of an ended process from being given to other tests.
+    reserved: Vec<TcpSocket>,
     /// Address of the Kafka listener.
     pub kafka: String,
     /// Addresses of all listeners, in the order of the `listeners` setting.
@@ -116,7 +119,17 @@ impl Node {
                 }
             }
         };
-        Self { process, folder, way, kafka: listeners[0].clone(), listeners, http, cluster, postgres }
+        Self {
+            process,
+            folder,
+            way,
+            reserved: Vec::new(),
+            kafka: listeners[0].clone(),
+            listeners,
+            http,
+            cluster,
+            postgres,
+        }
     }
 
     /// Kills the process with SIGKILL and starts it again with the same folder and ports.
@@ -129,6 +142,17 @@ impl Node {
     pub fn kill(&mut self) {
         self.process.kill().expect("a child can be killed");
         self.process.wait().expect("a killed child ends");
+        self.reserve_ports();
+    }
+
+    /// Binds the node's ports without listening: connections are refused, and a restarted node can bind them again.
+    fn reserve_ports(&mut self) {
+        let reserve = |address: &String| {
+            let socket = TcpSocket::new_v4().ok()?;
+            socket.set_reuseaddr(true).ok()?;
+            socket.bind(address.parse().ok()?).ok().map(|()| socket)
+        };
+        self.reserved = self.listeners.iter().chain([&self.http, &self.cluster]).filter_map(reserve).collect();
     }
 
     /// Starts the node again after it was killed or stopped, with the same settings, folder and ports.
@@ -168,7 +192,9 @@ impl Node {
     /// Waits for the end of a process that the test has shut down in another way. Returns whether it exited
     /// successfully.
     pub fn ended_well(&mut self) -> bool {
-        self.process.wait().expect("a stopped child ends").success()
+        let status = self.process.wait().expect("a stopped child ends");
+        self.reserve_ports();
+        status.success()
     }
 
     #[must_use]
