@@ -50,7 +50,7 @@ const BUSY_BYTES: u128 = 64 << 20;
 const BUSY_BATCHES: u128 = 1_000;
 /// Size from which a frame counts as a whole batch.
 const BATCH_BYTES: usize = 8 << 10;
-/// A connection with whole batches is busy if it waits for responses during one of this many parts of its time.
+/// A connection with whole batches is busy if it waits for responses for at least `1 / STALLED_SHARE` of its time.
 const STALLED_SHARE: u128 = 4;
 
 /// Reusable timer for the short waits of a connection. Each wait only moves the deadline, which is cheap, and the timer

@@ -267,7 +267,7 @@ fn other_cluster(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
         return format!("it belongs to cluster {own}, but the token belongs to cluster {cluster}");
     }
     format!(
-        "it belongs to cluster {own}, but node {node} belongs to cluster {cluster}. If it has lost its disk and was started without --join, stop it: the records that it accepts are not in that cluster"
+        "it belongs to cluster {own}, but node {node} belongs to cluster {cluster}. If the node at this address has lost its disk and was started without --join, stop it: cluster {cluster} does not get its records"
     )
 }
 

@@ -39,26 +39,25 @@ impl Handle {
     /// no other members.
     pub async fn describe(&self) -> QuorumDescription {
         let controller = self.controller().filter(|controller| *controller != self.node_id());
-        let address = controller.and_then(|controller| cluster_address(self.image().broker(controller)?));
-        let Some(address) = address else { return self.describe_here() };
-        let answer = self.shared().config.peers.call(&address, wire::DESCRIBE, Bytes::new(), LIMIT).await;
-        let described = answer.map_err(|error| error.to_string()).and_then(|answer| wire::from_json(&answer));
-        described.unwrap_or_else(|error| {
-            tracing::debug!(address, error, "the controller did not describe the quorum");
+        let Some(controller) = controller else { return self.describe_here() };
+        self.describe_at(controller, LIMIT).await.unwrap_or_else(|error| {
+            tracing::debug!(%controller, error, "the controller did not describe the quorum");
             self.describe_here()
         })
     }
 
     /// Returns whether the node with this id answers a call within half a second.
     pub async fn answers(&self, node: BrokerId) -> bool {
-        if node == self.node_id() {
-            return true;
-        }
-        let Some(address) = self.image().broker(node).and_then(|broker| cluster_address(broker)) else { return false };
-        let answer = self.shared().config.peers.call(&address, wire::DESCRIBE, Bytes::new(), PROBE_LIMIT).await;
-        let described = answer.ok().and_then(|answer| wire::from_json::<QuorumDescription>(&answer).ok());
-        // Another node may have taken over the address.
-        described.is_some_and(|one| one.members.first().is_some_and(|own| own.node == node))
+        // A node lists itself first. Another node may have taken over the address.
+        let is_from_node = |answer: QuorumDescription| answer.members.first().is_some_and(|own| own.node == node);
+        node == self.node_id() || self.describe_at(node, PROBE_LIMIT).await.is_ok_and(is_from_node)
+    }
+
+    async fn describe_at(&self, node: BrokerId, limit: Duration) -> Result<QuorumDescription, String> {
+        let address = self.image().broker(node).and_then(|broker| cluster_address(broker));
+        let address = address.ok_or("its address is unknown")?;
+        let answer = self.shared().config.peers.call(&address, wire::DESCRIBE, Bytes::new(), limit).await;
+        wire::from_json(&answer.map_err(|error| error.to_string())?)
     }
 
     /// Returns whether this node is, or has recently reached, a controller that hears from a majority of the voters.

@@ -143,9 +143,10 @@ impl Handle {
             Some((broker, reason))
         }));
         let mut dead: Vec<_> = dead.await.into_iter().flatten().collect();
-        // The last fenced replica stays in sync, so it should be one whose node runs and has only not registered again yet.
-        let members = self.describe_here().members;
-        dead.sort_by_key(|(broker, _)| members.iter().any(|one| one.node == broker.id && one.silence < timeout));
+        // The replica that is fenced last stays in sync. Nodes that still answer Raft's calls are therefore fenced last.
+        dead.sort_by_key(|(broker, _)| {
+            self.describe_here().members.iter().any(|one| one.node == broker.id && one.silence < timeout)
+        });
         for (broker, reason) in dead {
             match self.decide(|image| brokers::fence(image, broker.id, broker.epoch)).await {
                 Ok(()) => tracing::warn!(broker = %broker.id, reason, "fenced a broker"),

@@ -57,7 +57,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps the session of a restarted broker open while its registration waits for the fate of other brokers.
+    /// Keeps the session of a restarted broker open while the controller defers its registration.
     pub(crate) fn returning(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration) {
         self.brokers.insert(broker, Session { is_returning: true, ..Session::silent(epoch, now) });
     }

@@ -13,7 +13,7 @@ import os
 import sys
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_STORED, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from lines import write
 
@@ -26,10 +26,10 @@ def begin(bootstrap, name):
     return producer
 
 
-def reader(bootstrap, group, topic, isolation, partitions=1, offset=OFFSET_STORED):
+def reader(bootstrap, group, topic, isolation, partitions=1):
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False,
                          "auto.offset.reset": "earliest", "isolation.level": isolation, "enable.partition.eof": True})
-    consumer.assign([TopicPartition(topic, partition, offset) for partition in range(partitions)])
+    consumer.assign([TopicPartition(topic, partition) for partition in range(partitions)])
     return consumer
 
 
@@ -100,7 +100,7 @@ def leave(bootstrap, target, name):
 
 
 def read(bootstrap, topic, isolation, partitions="1"):
-    consumer = reader(bootstrap, "unused", topic, isolation, int(partitions), OFFSET_BEGINNING)
+    consumer = reader(bootstrap, "unused", topic, isolation, int(partitions))
     ended = set()
     while len(ended) < int(partitions):
         message = consumer.poll(30)

@@ -53,7 +53,7 @@ impl Current {
     }
 
     /// Creates the router of a starting node, which can wait for other nodes for any length of time. It answers probes. Other
-    /// requests wait until `replaced` announces the real router, the status of the cluster only for a short time.
+    /// requests wait until `replaced` announces the real router. A request for the cluster's status waits at most [`STATUS_WAIT`].
     fn starting(replaced: watch::Receiver<bool>) -> Self {
         let current = Self::new(Router::new());
         let slot = current.0.clone();
