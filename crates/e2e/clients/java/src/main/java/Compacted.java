@@ -4,6 +4,8 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -12,6 +14,7 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
@@ -65,7 +68,8 @@ public final class Compacted {
         Random random = new Random(seed);
         long next = 0;
         try (Admin admin = Admin.create(Client.properties("bootstrap.servers", bootstrap))) {
-            Map<String, String> configs = Map.of("cleanup.policy", "compact", "segment.ms", "5000", "min.cleanable.dirty.ratio", "0.01",
+            // Compaction starts after the last write. An earlier run would give a delete horizon to batches whose tombstones are replaced later.
+            Map<String, String> configs = Map.of("retention.ms", "-1", "segment.ms", "5000", "min.cleanable.dirty.ratio", "0.01",
                 "index.interval.bytes", "2000");
             admin.createTopics(List.of(new NewTopic(topic, 1, (short) 1).configs(configs))).all().get();
             for (String codec : CODECS) {
@@ -89,6 +93,8 @@ public final class Compacted {
                 last.send(new ProducerRecord<>(topic, 0, Long.valueOf(System.currentTimeMillis() + 1_800_000), "last".getBytes(), (byte[]) null)).get();
             }
             if (end(admin, partition) != next + 1) throw new IllegalStateException("the topic ends at " + end(admin, partition));
+            var compact = new AlterConfigOp(new ConfigEntry("cleanup.policy", "compact"), AlterConfigOp.OpType.SET);
+            admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, topic), List.of(compact))).all().get();
         }
         try (var consumer = consumer(bootstrap, "read_committed")) {
             consumer.commitSync(Map.of(partition, new OffsetAndMetadata(next)));
