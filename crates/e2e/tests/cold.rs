@@ -2,14 +2,15 @@
 //! results after the local segments are deleted, and from an empty data folder that only has the store. Reading a
 //! single record transfers little data.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millstream_e2e::{Family, Meter, Moto, Node, Record, batches, clients_folder, run_script};
+use millstream_e2e::{Family, Meter, Moto, Node, Record, batches, clients_folder, eventually, run_script};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 /// Codecs, used in turn, so that the offloaded segments contain all of them.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -189,9 +190,20 @@ fn one_record(library: &str, node: &Node, offset: u64) -> Value {
 
 /// Returns the bytes transferred by a read: by the node's metric for the topic, and on the connection to the store.
 fn moved(node: &Node, store: &Meter, read: impl FnOnce()) -> (u64, u64) {
-    let before = (node.metric(FETCHED), store.sent());
+    let before = settled(node, store);
     read();
-    (node.metric(FETCHED) - before.0, store.sent() - before.1)
+    let after = settled(node, store);
+    (after.0 - before.0, after.1 - before.1)
+}
+
+/// Returns both counts once they stand still. A client's prefetch can outlast it, and the node counts a response only at its end.
+fn settled(node: &Node, store: &Meter) -> (u64, u64) {
+    let counts = || (node.metric(FETCHED), store.sent());
+    eventually("the node reads nothing from the store", Duration::from_secs(60), || {
+        let first = counts();
+        std::thread::sleep(Duration::from_millis(250));
+        (counts() == first).then_some(first)
+    })
 }
 
 #[test]
