@@ -2,7 +2,7 @@
 
 use crate::election::Lost;
 use crate::record::{BrokerRecord, Listener};
-use crate::{Broker, Decision, Error, Image, Record, join, leaders, replication};
+use crate::{Broker, Decision, Error, Image, Record, join, leaders, log_reports, replication};
 use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -105,6 +105,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
         rack: request.rack.clone(),
         fenced: true,
     }));
+    records.extend(log_reports::forget(image, request.broker));
     let lost = match previous {
         Some(previous) if previous.directory != request.directory => Lost::All(request.broker),
         _ if request.lost_writes => Lost::Newest(request.broker),
@@ -137,8 +138,8 @@ pub fn fence(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Deci
     if check_epoch(image, broker, epoch)?.fenced {
         return Ok(Decision::unchanged(()));
     }
-    let fence = Record::FenceBroker { broker, epoch };
-    Ok(Decision::new(settled(image, vec![fence], Lost::None)?, ()))
+    let records = std::iter::once(Record::FenceBroker { broker, epoch }).chain(log_reports::forget(image, broker));
+    Ok(Decision::new(settled(image, records.collect(), Lost::None)?, ()))
 }
 
 /// Adds the changes of leaders and in-sync replicas that follow from records about brokers.

@@ -75,7 +75,7 @@ impl<'a> Election<'a> {
         if next.leader != now.leader {
             next.leader_epoch = now.leader_epoch.next();
         }
-        if !next.isr.is_empty() {
+        if next.leader != BrokerId::NONE {
             next.log_reports.clear();
         }
         if next != *now {
@@ -91,7 +91,7 @@ impl<'a> Election<'a> {
         } else if let Some(complete) = log_reports::most_complete(next) {
             next.isr = vec![complete];
         } else if !matches!(self.lost, Lost::All(_)) || next.replicas.len() == 1 {
-            // No replica is known to be better, so the one that lost its newest records is the best candidate.
+            // The replica that lost its newest records stays the candidate until another one reports a longer log.
             next.isr = now.isr.iter().copied().filter(|one| next.replicas.contains(one)).take(1).collect();
         }
     }

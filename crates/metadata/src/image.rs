@@ -147,8 +147,24 @@ pub struct Partition {
     /// Eligible leader replicas (KIP-966). They are not in sync but have all committed records, because the leader must
     /// not move the high watermark while this list is not empty.
     pub elr: Vec<BrokerId>,
-    /// Logs of the replicas, collected for an election after the last eligible replica has lost records.
+    /// Logs of the replicas, collected while the partition has no leader.
     pub log_reports: Vec<LogReport>,
+}
+
+impl Partition {
+    /// Returns whether `broker` is an in-sync or an eligible leader replica.
+    #[must_use]
+    pub fn is_eligible(&self, broker: BrokerId) -> bool {
+        self.isr.contains(&broker) || self.elr.contains(&broker)
+    }
+
+    /// Returns whether the next election compares the logs of the replicas. If the last eligible replica has returned with a new
+    /// disk, nothing shows which records were committed, so only an unclean election can follow.
+    #[must_use]
+    pub fn needs_log_reports(&self) -> bool {
+        let has_candidate = self.replicas.len() > 1 && !self.isr.is_empty();
+        self.leader == BrokerId::NONE && (has_candidate || !self.log_reports.is_empty())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -40,7 +40,7 @@ fn next_home(image: &Image) -> BrokerId {
     }
     let eligible = |broker: BrokerId| {
         let partitions = image.topics().flat_map(|topic| &topic.partitions);
-        partitions.filter(|partition| partition.isr.contains(&broker) || partition.elr.contains(&broker)).count()
+        partitions.filter(|partition| partition.is_eligible(broker)).count()
     };
     let running = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
     running.max_by_key(|broker| (eligible(*broker), std::cmp::Reverse(*broker))).unwrap_or(home)

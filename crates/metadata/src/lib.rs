@@ -41,7 +41,7 @@ pub use error::Error;
 pub use image::{Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic};
 pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
-pub use log_reports::ReportLogs;
+pub use log_reports::{AwaitedBrokers, ReportLogs};
 pub use map::Map;
 pub use pages::Pages;
 pub use record::LogReport;

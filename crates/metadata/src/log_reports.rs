@@ -1,8 +1,10 @@
-//! Reports of replicas that have lost records, and the election that follows if the last eligible replica is one of them.
+//! Reports of the replicas' logs, which keep a replica that has lost records from leading (KIP-966, unclean recovery).
 //!
-//! A replica that finds records missing when it opens its log reports that before it takes a role, and is not eligible any
-//! more. If it was the last eligible one, the partition has no leader until every replica has reported its log. The longest
-//! intact log then leads, as in the unclean recovery of KIP-966, but only if it reaches every reported high watermark.
+//! - A replica that finds records missing when it opens its log reports that before it takes a role, and is not eligible any
+//!   more. If it was the last eligible one, the partition has no leader until every replica has reported its log. The longest
+//!   intact log then leads, but only if it reaches every reported high watermark.
+//! - A replica cannot see the loss after a power failure, or on a restored disk snapshot. All running replicas therefore report
+//!   their logs while a partition has no leader, and a log that continues that of an eligible replica takes its place.
 
 use crate::election::{Election, Lost, changes};
 use crate::record::LogReport;
@@ -19,6 +21,32 @@ pub struct ReportLogs {
     pub broker_epoch: BrokerEpoch,
     /// Each report counts only in its leader epoch, because the log can change under the next leader.
     pub logs: Vec<(TopicPartition, LeaderEpoch, LogReport)>,
+}
+
+/// Brokers that a starting broker waits for, if they run, before it leads the partitions that it is eligible for.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct AwaitedBrokers {
+    /// Replicas of partitions without a leader that have not reported their logs. The starting broker can be one of them.
+    pub reporters: BTreeSet<BrokerId>,
+    /// Leaders of the other partitions. If one of them has restarted, its registration will end its leadership.
+    pub leaders: BTreeSet<BrokerId>,
+}
+
+impl AwaitedBrokers {
+    /// Returns the brokers that the fenced `broker` waits for.
+    #[must_use]
+    pub fn of(image: &Image, broker: BrokerId) -> Self {
+        let mut awaited = Self::default();
+        for state in image.topics().flat_map(|topic| &topic.partitions).filter(|state| state.is_eligible(broker)) {
+            if state.needs_log_reports() {
+                let is_missing = |replica: &&BrokerId| state.log_reports.iter().all(|log| log.broker != **replica);
+                awaited.reporters.extend(state.replicas.iter().filter(is_missing));
+            } else if ![BrokerId::NONE, broker].contains(&state.leader) {
+                awaited.leaders.insert(state.leader);
+            }
+        }
+        awaited
+    }
 }
 
 /// Applies reports of logs. Returns whether all of them were of the current leader epochs.
@@ -40,17 +68,57 @@ pub fn report_logs(image: &Image, request: &ReportLogs) -> Result<Decision<bool>
 }
 
 fn next(image: &Image, topic: &Topic, now: &Partition, report: LogReport) -> Partition {
-    let broker = report.broker;
-    let leaves = report.has_lost_records && (now.isr.contains(&broker) || now.elr.contains(&broker));
-    if !leaves && now.log_reports.is_empty() {
+    let (broker, election) = (report.broker, Election::new(image, image.home()));
+    let leaves = report.has_lost_records && now.is_eligible(broker);
+    if !leaves && !now.needs_log_reports() {
         return now.clone();
     }
     let mut reported = now.clone();
     reported.log_reports.retain(|known| known.broker != broker);
     reported.log_reports.push(report);
     let lost = if leaves { Lost::All(broker) } else { Lost::None };
-    let isr = now.isr.iter().copied().filter(|one| *one != broker).collect();
-    Election { lost, ..Election::new(image, image.home()) }.next(topic, &reported, lost.replicas(now), isr)
+    let isr = now.isr.iter().copied().filter(|one| !leaves || *one != broker).collect();
+    let mut next = Election { lost, ..election }.next(topic, &reported, lost.replicas(now), isr);
+    while let Some((short, long)) = shorter_eligible(&next) {
+        // If committed records are missing, the longer log may lack some too. Another eligible replica has all of them.
+        let has_better = long.high_watermark > short.log_end && next.isr.len() + next.elr.len() > 1;
+        let isr = if has_better && !next.is_eligible(long.broker) { Vec::new() } else { vec![long.broker] };
+        next = Election { lost: Lost::Newest(short.broker), ..election }.next(topic, &next, next.replicas.clone(), isr);
+    }
+    next
+}
+
+/// Returns the report of an eligible replica whose log another one continues, and the report of the longest such log.
+fn shorter_eligible(partition: &Partition) -> Option<(LogReport, LogReport)> {
+    let is_usable = |log: &&LogReport| {
+        // A log with an epoch from the future is newer than restored metadata.
+        !log.has_lost_records && partition.replicas.contains(&log.broker) && log.last_epoch <= partition.leader_epoch
+    };
+    partition.log_reports.iter().filter(|log| partition.is_eligible(log.broker)).find_map(|short| {
+        let longer = partition.log_reports.iter().filter(is_usable).filter(|long| continues(long, short));
+        Some((*short, *longer.max_by_key(|long| (long.last_epoch, long.log_end))?))
+    })
+}
+
+/// Returns whether `long` has every committed record of `short`, and more records.
+///
+/// Logs that end in the same epoch are copies of one leader's log. A later epoch alone proves nothing, because its leader may
+/// have failed before it committed a record (Raft, figure 8). An earlier epoch is from before an unclean election.
+fn continues(long: &LogReport, short: &LogReport) -> bool {
+    let end = if long.last_epoch == short.last_epoch { long.log_end } else { long.high_watermark };
+    long.last_epoch >= short.last_epoch && end > short.log_end
+}
+
+/// Records that drop the reports of a broker's partitions, because it has stopped or restarted. Running replicas report again.
+pub(crate) fn forget(image: &Image, broker: BrokerId) -> impl Iterator<Item = Record> {
+    // Without an eligible replica, the reported high watermarks are the only trace of the lost records.
+    let is_outdated = move |state: &Partition| {
+        !state.log_reports.is_empty() && !state.isr.is_empty() && state.replicas.contains(&broker)
+    };
+    image.topics().flat_map(move |topic| {
+        let outdated = topic.partitions().filter(move |(_, state)| is_outdated(state));
+        outdated.map(|(partition, _)| Record::LogReports { topic: topic.id, partition, reports: Vec::new() })
+    })
 }
 
 /// Returns the replica that may lead according to the reports, once all replicas have sent theirs.

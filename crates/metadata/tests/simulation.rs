@@ -60,3 +60,14 @@ fn all_histories_after_a_power_failure_of_a_joining_replica_keep_a_record() {
     let prefix = [&committed[..], &[Fetch(2), Fetch(2), AskIsr(0), PowerFailure(2)]].concat();
     explore((2, 2), Faults { records: 1, crashes: 1, power_failures: 1, ..Faults::default() }, &prefix);
 }
+
+/// Broker 2 has a record of a later epoch that it never committed. Broker 3 has a committed record that broker 2 lacks.
+#[test]
+fn a_longer_log_of_a_later_epoch_does_not_replace_committed_records() {
+    use Event::{Apply, Fence, Fetch, Produce};
+    let first_writes = [Produce(0), Fetch(2), Fence(0)];
+    let second_writes = [Apply(1), Produce(1), Produce(1), Fence(1)];
+    let third_commits = [Apply(2), Fence(2)];
+    let faults = Faults { records: 3, crashes: 3, reports: 3, ..Faults::default() };
+    explore((1, 1), faults, &[&first_writes[..], &second_writes, &third_commits].concat());
+}

@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!   open log --records are missing--> no role --report--> not eligible any more --> role: copies the records again
-//!   image: the last eligible replica has lost records --> every replica reports its log --> election
+//!   image: the partition has no leader --> every replica reports its log --> election
 //! ```
 
-use crate::roles;
+use crate::partition::Partition;
 use crate::service::{Shared, Slot};
+use crate::{roles, writer};
 use millstream_metadata::{Image, LogReport, ReportLogs, Topic};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::sync::Arc;
@@ -64,27 +65,40 @@ async fn report_for_elections(shared: Arc<Shared>) {
     let (mut images, mut opened) = (shared.image.clone(), shared.changes.subscribe());
     loop {
         let image = images.borrow_and_update().clone();
-        if !send(&shared, awaited(&shared, &image)).await {
+        let (reports, is_complete) = awaited(&shared, &image);
+        if !send(&shared, reports).await {
             continue;
         }
         tokio::select! {
             biased;
+            () = shared.runtime.clock.sleep(RETRY_PAUSE), if !is_complete => {}
             changed = images.changed() => if changed.is_err() { return },
             changed = opened.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// Reports that the controller needs for an election and does not have.
-fn awaited(shared: &Shared, image: &Image) -> Vec<Report> {
-    let mut reports = Vec::new();
+/// Returns the reports that the controller needs for an election and does not have, and whether no log had to be left out
+/// because it can still change.
+fn awaited(shared: &Shared, image: &Image) -> (Vec<Report>, bool) {
+    let (mut reports, mut is_complete) = (Vec::new(), true);
     for topic in image.topics() {
-        for (index, state) in topic.partitions().filter(|(_, state)| !state.log_reports.is_empty()) {
-            let own = report(shared, image, TopicPartition::new(topic.id, index));
-            reports.extend(own.filter(|(_, _, log)| !state.log_reports.contains(log)));
+        for (index, state) in topic.partitions().filter(|(_, state)| state.needs_log_reports()) {
+            let id = TopicPartition::new(topic.id, index);
+            if roles::open(shared, id).is_none_or(|replica| is_at_rest(&replica.0, state.leader_epoch)) {
+                reports.extend(report(shared, image, id).filter(|(_, _, log)| !state.log_reports.contains(log)));
+            } else {
+                is_complete = false;
+            }
         }
     }
-    reports
+    (reports, is_complete)
+}
+
+/// Returns whether a replica has left its role from before `epoch`, in which it could still acknowledge or truncate records.
+fn is_at_rest(partition: &Partition, epoch: LeaderEpoch) -> bool {
+    let has_role = partition.replica.lock().leader_epoch() == epoch;
+    has_role && !writer::is_busy(partition)
 }
 
 /// Returns whether the controller has accepted all reports. Pauses after a failure.

@@ -160,6 +160,11 @@ pub(crate) async fn pause(partition: &Arc<Partition>) -> Turn {
     }
 }
 
+/// Returns whether a write or another change of the log is in progress.
+pub(crate) fn is_busy(partition: &Partition) -> bool {
+    partition.queue.lock().draining
+}
+
 /// Exclusive right and duty to drain the queue. If a caller drops it, a task drains the queue.
 pub(crate) struct Turn(Option<Arc<Partition>>);
 

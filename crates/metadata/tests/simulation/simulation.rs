@@ -3,7 +3,7 @@
 use crate::node::{Brokers, Fetch, Log, Node, Process, assignment};
 use millstream_metadata::brokers::{self, Fence, Heartbeat, Register};
 use millstream_metadata::topics::{Create, Layout};
-use millstream_metadata::{AlterIsr, Command, Image, IsrChange, Listener, Partition};
+use millstream_metadata::{AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReportLogs};
 use millstream_replica::{Acks, Change, Fetched, SyncRules};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
@@ -27,6 +27,8 @@ pub struct Faults {
     pub lags: u8,
     /// Requests that the network delivers late.
     pub delays: u8,
+    /// Reports of logs while the partition has no leader.
+    pub reports: u8,
 }
 
 /// An event at a node, by index.
@@ -52,6 +54,8 @@ pub enum Event {
     DeliverIsr(usize),
     /// The node applies the current metadata.
     Apply(usize),
+    /// The node reports its log, because the partition has no leader.
+    Report(usize),
     Crash(usize),
     /// The node crashes and loses its newest record.
     PowerFailure(usize),
@@ -170,6 +174,7 @@ impl Simulation {
                 (process.asked.is_some(), Event::DecideIsr(place)),
                 (self.left.delays > 0 && process.asked.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
                 (!is_current, Event::Apply(place)),
+                (self.left.reports > 0 && is_current && state.needs_log_reports(), Event::Report(place)),
                 (self.left.crashes > 0, Event::Crash(place)),
                 (self.left.power_failures > 0 && self.has_other_copy(place), Event::PowerFailure(place)),
                 (self.left.crashes > 0 && !fenced, Event::Fence(place)),
@@ -215,6 +220,7 @@ impl Simulation {
                 self.decide(&request);
             }
             Event::Apply(node) => self.apply(node),
+            Event::Report(node) => return self.report(node),
             Event::Crash(node) => {
                 self.left.crashes -= 1;
                 self.crash(node);
@@ -383,6 +389,19 @@ impl Simulation {
             self.check_followers(node);
         }
         self.check(node);
+    }
+
+    fn report(&mut self, node: usize) -> bool {
+        let (Node { log, process, .. }, broker) = (&self.nodes[node], id(node));
+        let Process { epoch: broker_epoch, replica, .. } = process.as_ref().unwrap();
+        let (last_epoch, log_end, high_watermark) = (log.last_epoch(), log.end(), replica.high_watermark());
+        let report = LogReport { broker, last_epoch, log_end, high_watermark, has_lost_records: false };
+        if self.state().log_reports.contains(&report) {
+            return false;
+        }
+        self.left.reports -= 1;
+        let logs = vec![(partition(), replica.leader_epoch(), report)];
+        commit(&mut self.image, &ReportLogs { broker, broker_epoch: *broker_epoch, logs })
     }
 
     fn crash(&mut self, node: usize) {
