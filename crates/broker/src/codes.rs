@@ -314,6 +314,7 @@ impl From<millstream_quorum::Error> for Failure {
             | E::Beyond { .. }
             | E::MetadataMissing { .. }
             | E::OldCopy { .. }
+            | E::Outdated { .. }
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }

@@ -10,12 +10,12 @@
 //! `hard_state.rs` detects copied files. `restored_folder.rs` detects an old folder by what the other members remember.
 
 use crate::error::DiskContext;
-use crate::hard_state::{self, Copied, Stored};
+use crate::hard_state::{self, Copied, HardState, Stored};
 use crate::log_store::LogStore;
 use crate::raft_types::ReplicaId;
 use crate::restored_folder::{Answers, Past};
 use crate::service::FOLDER;
-use crate::{Config, Error, wire};
+use crate::{Config, Error, identity, wire};
 use bytes::Bytes;
 use millstream_metadata::Image;
 use millstream_runtime::{Disk, Runtime};
@@ -28,6 +28,8 @@ use std::time::Duration;
 const ACCEPTED: &str = "copy-accepted";
 /// Time that the copy of a single node waits for the call of a member. Controllers and candidates call more often.
 const CALL_WAIT: Duration = Duration::from_secs(3);
+/// Time that a node which expects members, but knows of none, waits for a call although its folder does not look like a copy.
+const SNAPSHOT_WAIT: Duration = Duration::from_millis(1_500);
 /// Pause between two rounds of questions to the other members.
 const RETRY: Duration = Duration::from_millis(250);
 /// Interval between log messages while the node waits.
@@ -38,9 +40,9 @@ const REPORT: Duration = Duration::from_secs(5);
 pub struct EarlyCalls(Arc<AtomicBool>);
 
 impl EarlyCalls {
-    /// Notes a call of another node. Only calls of the Raft library count: their sender regards this node as a member.
+    /// Notes a call of another node. Only calls count whose sender regards this node as a member of its quorum.
     pub fn note(&self, api: u16) {
-        self.0.fetch_or(api < wire::FORWARD, Ordering::AcqRel);
+        self.0.fetch_or(api < wire::FORWARD || api == wire::RECALL, Ordering::AcqRel);
     }
 }
 
@@ -49,25 +51,41 @@ impl EarlyCalls {
 /// # Errors
 /// The folder has no metadata, or can't be written.
 pub async fn accept_copy(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
-    let (state, accepted) = (data_dir.join(FOLDER).join(hard_state::FILE), data_dir.join(FOLDER).join(ACCEPTED));
-    if !disk.exists(&state).await.while_at("look for", &state)? {
-        let source = std::io::Error::other("it does not exist; name the first data folder of a node");
-        return Err(Error::Disk { action: "look for", path: state, source });
-    }
+    check_has_metadata(disk, data_dir).await?;
+    let accepted = data_dir.join(FOLDER).join(ACCEPTED);
     disk.write_atomic(&accepted, Bytes::from_static(b"accepted\n")).await.while_at("write", &accepted)
 }
 
-/// Makes the next start treat the data folder as a copy, by replacing the file that reveals copies with a copy of itself.
+/// Declares that the data folder of a stopped node is a restored disk snapshot, which does not look like a copy.
 ///
 /// # Errors
-/// The file can't be read or written.
-pub async fn mark_as_copy(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+/// The folder has no metadata, is in use, or can't be written.
+pub async fn mark_restored(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
+    check_has_metadata(&*disk, data_dir).await?;
+    let _lock = identity::lock(&*disk, data_dir).await?;
+    mark_as_copy(disk, data_dir).await
+}
+
+async fn check_has_metadata(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
     let state = data_dir.join(FOLDER).join(hard_state::FILE);
-    if !disk.exists(&state).await.while_at("look for", &state)? {
+    if disk.exists(&state).await.while_at("look for", &state)? {
         return Ok(());
     }
-    let content = disk.read(&state).await.while_at("read", &state)?;
-    disk.write_atomic(&state, content).await.while_at("write", &state)
+    let source = std::io::Error::other("it does not exist; name the first data folder of a node");
+    Err(Error::Disk { action: "look for", path: state, source })
+}
+
+/// Makes the next start treat the data folder as a copy.
+///
+/// # Errors
+/// The state file can't be read or written.
+pub async fn mark_as_copy(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
+    let (dir, path) = (data_dir.join(FOLDER), data_dir.join(FOLDER).join(hard_state::FILE));
+    if !disk.exists(&path).await.while_at("look for", &path)? {
+        return Ok(());
+    }
+    let state = HardState::open(disk, &dir).await?;
+    state.update(|stored| stored.copied = stored.copied.or(Some(Copied::Unconfirmed))).await.while_at("write", &path)
 }
 
 /// Role in which a node starts.
@@ -85,6 +103,8 @@ enum Verdict {
     /// The logs may have records that the cluster does not have.
     Diverged,
     Wait(&'static str),
+    /// The folder does not look like a copy, but may be a disk snapshot from before other nodes joined.
+    Listen,
 }
 
 /// Knowledge of a starting node about its data folder.
@@ -94,6 +114,8 @@ struct Evidence {
     is_accepted: bool,
     /// Set if the folder knows no other broker.
     is_alone: bool,
+    /// Set if no node has ever joined, according to the folder.
+    was_always_alone: bool,
     /// Set if the folder, or the one that it was copied from, has served as a copy.
     has_served_as_copy: bool,
     /// Set if the settings prepare the node for other nodes.
@@ -114,7 +136,9 @@ impl Evidence {
             return Verdict::Start(Returns::AsNewMember);
         }
         if self.is_accepted || self.copied.is_none() && !has_forgotten {
-            return Verdict::Start(Returns::AsItself);
+            let listens =
+                !self.is_accepted && self.was_always_alone && self.expects_members && self.waited < SNAPSHOT_WAIT;
+            return if listens { Verdict::Listen } else { Verdict::Start(Returns::AsItself) };
         }
         match (has_controller, is_last_in_sync) {
             (true, false) => Verdict::Start(Returns::AsNewMember),
@@ -156,14 +180,13 @@ impl FolderCheck<'_> {
                     return Err(self.old_copy());
                 }
                 Verdict::Wait(reason) => reason,
+                Verdict::Listen => {
+                    clock.sleep(RETRY).await;
+                    continue;
+                }
             };
             if evidence.answers.has_forgotten {
-                self.store(|stored| {
-                    // A snapshot of a whole disk may have served any number of times without being noticed.
-                    stored.has_served_as_copy |= stored.copied.is_none();
-                    stored.copied = Some(Copied::Outdated);
-                })
-                .await?;
+                self.store(Stored::note_outdated).await?;
             }
             if reported.is_none_or(|(at, said)| said != reason || clock.elapsed() - at >= REPORT) {
                 let folder = self.config.data_dir.display();
@@ -188,8 +211,12 @@ impl FolderCheck<'_> {
     }
 
     async fn evidence(&self, past: &Past, waited: Duration) -> Result<Evidence, Error> {
+        let answers = past.ask(&*self.config.peers).await;
         if past.is_alone && self.config.early_calls.0.load(Ordering::Acquire) {
-            self.store(|stored| stored.copied = stored.copied.and(Some(Copied::Outdated))).await?;
+            let is_old = past.was_always_alone || self.log.hard().get().await.copied.is_some();
+            if is_old {
+                self.store(Stored::note_outdated).await?;
+            }
         }
         let (stored, is_accepted) = (self.log.hard().get().await, self.is_accepted().await?);
         if stored.diverged && !is_accepted {
@@ -200,10 +227,11 @@ impl FolderCheck<'_> {
             copied: stored.copied.filter(|_| self.log.last_index().is_some()),
             is_accepted,
             is_alone: past.is_alone,
+            was_always_alone: past.was_always_alone,
             has_served_as_copy: stored.has_served_as_copy || stored.diverged,
             expects_members: self.config.expects_members || !self.config.seeds.is_empty(),
             waited,
-            answers: past.ask(&*self.config.peers).await,
+            answers,
         })
     }
 
@@ -227,7 +255,7 @@ impl FolderCheck<'_> {
         .await
     }
 
-    async fn is_accepted(&self) -> Result<bool, Error> {
+    pub(crate) async fn is_accepted(&self) -> Result<bool, Error> {
         let path = self.config.data_dir.join(FOLDER).join(ACCEPTED);
         self.runtime.disk.exists(&path).await.while_at("look for", &path)
     }
@@ -249,6 +277,7 @@ mod tests {
         copied: Some(Copied::Unconfirmed),
         is_accepted: false,
         is_alone: false,
+        was_always_alone: false,
         has_served_as_copy: false,
         expects_members: false,
         waited: CALL_WAIT,

@@ -3,7 +3,8 @@
 use crate::network::cluster_address;
 use crate::{Handle, QuorumState, wire};
 use bytes::Bytes;
-use millstream_types::BrokerId;
+use millstream_peer::Error as CallError;
+use millstream_types::{BrokerEpoch, BrokerId};
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,8 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(5);
 /// Time that a node has to show that it runs.
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
+/// The same for a node that may be busy with its start.
+const STARTING_PROBE_LIMIT: Duration = Duration::from_secs(1);
 /// Number of session timeouts within which the voters replace a controller that has become unreachable.
 const FAILOVER_SESSIONS: u32 = 2;
 
@@ -32,6 +35,24 @@ pub struct QuorumDescription {
     pub state: QuorumState,
     /// Members that the controller has heard from.
     pub members: Vec<MemberProgress>,
+    /// Registration of the describing node's process.
+    #[serde(default)]
+    broker_epoch: Option<BrokerEpoch>,
+}
+
+impl QuorumDescription {
+    /// Returns whether `node` has written the description. Another node may have taken over its address.
+    fn is_from(&self, node: BrokerId) -> bool {
+        self.members.first().is_some_and(|own| own.node == node)
+    }
+}
+
+/// State of another node's process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Process {
+    Absent,
+    Starting,
+    Registered(BrokerEpoch),
 }
 
 impl Handle {
@@ -41,23 +62,32 @@ impl Handle {
         let controller = self.controller().filter(|controller| *controller != self.node_id());
         let Some(controller) = controller else { return self.describe_here() };
         self.describe_at(controller, LIMIT).await.unwrap_or_else(|error| {
-            tracing::debug!(%controller, error, "the controller did not describe the quorum");
+            tracing::debug!(%controller, %error, "the controller did not describe the quorum");
             self.describe_here()
         })
     }
 
     /// Returns whether the node with this id answers a call within half a second.
     pub async fn answers(&self, node: BrokerId) -> bool {
-        // A node lists itself first. Another node may have taken over the address.
-        let is_from_node = |answer: QuorumDescription| answer.members.first().is_some_and(|own| own.node == node);
-        node == self.node_id() || self.describe_at(node, PROBE_LIMIT).await.is_ok_and(is_from_node)
+        node == self.node_id() || self.describe_at(node, PROBE_LIMIT).await.is_ok_and(|answer| answer.is_from(node))
     }
 
-    async fn describe_at(&self, node: BrokerId, limit: Duration) -> Result<QuorumDescription, String> {
+    pub(crate) async fn process_of(&self, node: BrokerId) -> Process {
+        match self.describe_at(node, STARTING_PROBE_LIMIT).await {
+            Ok(answer) if answer.is_from(node) => answer.broker_epoch.map_or(Process::Starting, Process::Registered),
+            // The node has accepted the call, but its quorum does not run yet.
+            Err(CallError::Failed(_)) => Process::Starting,
+            Ok(_) | Err(_) => Process::Absent,
+        }
+    }
+
+    async fn describe_at(&self, node: BrokerId, limit: Duration) -> Result<QuorumDescription, CallError> {
         let address = self.image().broker(node).and_then(|broker| cluster_address(broker));
-        let address = address.ok_or("its address is unknown")?;
-        let answer = self.shared().config.peers.call(&address, wire::DESCRIBE, Bytes::new(), limit).await;
-        wire::from_json(&answer.map_err(|error| error.to_string())?)
+        let unknown =
+            || CallError::Unreachable { address: format!("node {node}"), reason: "it has no address".to_owned() };
+        let answer =
+            self.shared().config.peers.call(&address.ok_or_else(unknown)?, wire::DESCRIBE, Bytes::new(), limit).await?;
+        wire::from_json(&answer).map_err(CallError::Failed)
     }
 
     /// Returns whether this node is, or has recently reached, a controller that hears from a majority of the voters.
@@ -91,7 +121,7 @@ impl Handle {
 
     /// Returns whether a majority of the voters, not counting the node `without`, has recently answered this node.
     pub(crate) fn hears_majority(&self, without: Option<BrokerId>) -> bool {
-        let QuorumDescription { state, members } = self.describe_here();
+        let QuorumDescription { state, members, .. } = self.describe_here();
         let timeout = self.shared().config.session_timeout;
         let heard = members.iter().filter(|member| member.silence < timeout && Some(member.node) != without);
         heard.filter(|member| state.voters.contains(&member.node)).count() * 2 > state.voters.len()
@@ -116,6 +146,10 @@ impl Handle {
             let log_end = matched.as_ref().map_or(0, |entry| i64::try_from(entry.index() + 1).unwrap_or(i64::MAX));
             Some(MemberProgress { node: id.node, log_end, silence: heard(id)? })
         });
-        QuorumDescription { members: std::iter::once(own).chain(others).collect(), state }
+        QuorumDescription {
+            members: std::iter::once(own).chain(others).collect(),
+            state,
+            broker_epoch: self.broker_epoch(),
+        }
     }
 }

@@ -41,6 +41,9 @@ pub enum Error {
     /// The node ran alone on a copy of its data folder that was made before the other nodes joined.
     #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data. Records that this node has accepted on the copy exist only in this folder, so keep it: to read them, run `millstream cluster accept-copy {path}` and start a node on it without --join and with another cluster.listener. To return to the cluster, stop this node, start it with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
     OldCopy { path: PathBuf, node: BrokerId },
+    /// A member that has started later than this node remembers a newer state of it. The quorum must be opened again.
+    #[error("the data folder {path} is an old copy, because another node remembers a later state of this one", path = path.display())]
+    Outdated { path: PathBuf },
     /// No address leads to a cluster that this node may join.
     #[error("can't join the cluster: {reason}")]
     NotJoined { reason: String },
@@ -81,9 +84,11 @@ impl Error {
             Self::Disk { .. } | Self::NoLeader { .. } | Self::Superseded | Self::Stopped { .. } => {
                 ErrorKind::Unavailable
             }
-            Self::Corrupt { .. } | Self::Beyond { .. } | Self::MetadataMissing { .. } | Self::OldCopy { .. } => {
-                ErrorKind::Corrupt
-            }
+            Self::Corrupt { .. }
+            | Self::Beyond { .. }
+            | Self::MetadataMissing { .. }
+            | Self::OldCopy { .. }
+            | Self::Outdated { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. } | Self::WrongFolder { .. } | Self::NoClusterId { .. } | Self::NotJoined { .. } => {
                 ErrorKind::Invalid
             }

@@ -3,11 +3,14 @@
 use crate::controller::{Controller, Job, Reply, Wait, is_applied};
 use crate::hard_state::HardState;
 use crate::inbound::{Inbound, Incoming};
+use crate::log_store::LogReader;
 use crate::log_writer::Command;
 use crate::patient_disk::FreeSpace;
 use crate::raft_types::{ReplicaId, TypeConfig};
+use crate::restored_folder::Past;
 use crate::sessions::Sessions;
 use crate::state_machine::{Published, StateMachine};
+use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
 use millstream_runtime::{DiskFile, Runtime, Tasks};
@@ -62,6 +65,7 @@ pub(crate) struct Shared {
     pub published: Published,
     pub controller: Mutex<Controller>,
     pub proposals: mpsc::Sender<Job>,
+    pub log: LogReader,
     pub log_commands: mpsc::Sender<Command>,
     pub room: Arc<FreeSpace>,
     pub hard: Arc<HardState>,
@@ -69,6 +73,10 @@ pub(crate) struct Shared {
     pub lost_writes: bool,
     /// Set after this node has learned that it runs alone on an old copy of its data folder.
     pub diverged: AtomicBool,
+    /// State of the disk at the start.
+    pub past: Past,
+    /// Set until a restarted member has registered.
+    pub vote_guard: Mutex<Option<VoteGuard>>,
     /// Last term of the previous process on this node. This process makes no decisions in it.
     pub past_term: u64,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,

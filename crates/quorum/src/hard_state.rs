@@ -61,6 +61,13 @@ pub(crate) enum Copied {
 }
 
 impl Stored {
+    /// Notes that another member remembers more of this node than its disk has.
+    pub(crate) fn note_outdated(&mut self) {
+        // A snapshot of a whole disk may have served any number of times without being noticed.
+        self.has_served_as_copy |= self.copied.is_none();
+        self.copied = Some(Copied::Outdated);
+    }
+
     fn content(&self) -> std::io::Result<Bytes> {
         let json = serde_json::to_string(self)?;
         Ok(Bytes::from(format!("{json}\n{:08x}\n", crc32c(json.as_bytes()))))

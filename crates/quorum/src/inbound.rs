@@ -3,7 +3,7 @@
 use crate::Handle;
 use crate::forward::Forwarded;
 use crate::heartbeat::BrokerHeartbeat;
-use crate::raft_types::{Snapshot, TypeConfig, Vote};
+use crate::raft_types::{Snapshot, TypeConfig, Vote, position};
 use crate::wire::{self, Part, decode_append, decode_part, from_json, to_json};
 use bytes::{Bytes, BytesMut};
 use openraft::raft::{SnapshotResponse, VoteRequest};
@@ -31,7 +31,7 @@ impl Inbound {
         match api {
             wire::APPEND => {
                 let request = decode_append(&body)?;
-                self.check(request.vote).await?;
+                self.check_leader(request.vote).await?;
                 answer(raft.append_entries(request).await)
             }
             wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
@@ -68,15 +68,30 @@ impl Inbound {
         self.0.check_caller(vote.leader_id.voted_for).await.map_err(|error| error.to_string())
     }
 
+    async fn check_leader(&self, vote: Vote) -> Result<(), String> {
+        if let Some(guard) = &mut *self.0.shared().vote_guard.lock() {
+            guard.has_heard_leader = true;
+        }
+        self.check(vote).await
+    }
+
     async fn vote_request(&self, body: &Bytes) -> Result<VoteRequest<TypeConfig>, String> {
         let request: VoteRequest<TypeConfig> = from_json(body)?;
-        self.check(request.vote).await.map(|()| request)
+        self.check(request.vote).await?;
+        let (shared, last) = (self.0.shared(), request.last_log_id.as_ref().map(position));
+        let (candidate, now) = (request.vote.leader_id.voted_for, shared.runtime.clock.elapsed());
+        let is_allowed = shared.vote_guard.lock().as_mut().is_none_or(|guard| guard.allows(candidate, last, now));
+        if is_allowed {
+            Ok(request)
+        } else {
+            Err("this node has restarted, and compares the members' logs first".to_owned())
+        }
     }
 
     /// Keeps a part of a snapshot, and installs the snapshot when it is complete.
     async fn snapshot_part(&self, body: &Bytes) -> Result<Bytes, String> {
         let (part, content) = decode_part(body)?;
-        self.check(part.vote).await?;
+        self.check_leader(part.vote).await?;
         let Some(snapshot) = self.collect(&part, &content)? else {
             return answer(Ok::<_, String>(None::<SnapshotResponse<TypeConfig>>));
         };

@@ -30,6 +30,7 @@ mod identity;
 mod inbound;
 mod join;
 mod keeper;
+mod log_comparison;
 mod log_recovery;
 mod log_store;
 mod log_writer;
@@ -48,10 +49,11 @@ mod snapshot_file;
 mod state_machine;
 #[cfg(test)]
 mod tests;
+mod vote_guard;
 mod wire;
 
 pub use config::{Config, Unfence};
-pub use copied_folder::{EarlyCalls, accept_copy, mark_as_copy};
+pub use copied_folder::{EarlyCalls, accept_copy, mark_as_copy, mark_restored};
 pub use description::{MemberProgress, QuorumDescription};
 pub use error::Error;
 pub use handle::{Handle, QuorumState};

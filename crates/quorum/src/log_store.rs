@@ -7,7 +7,7 @@ use crate::error::DiskContext;
 use crate::hard_state::HardState;
 use crate::log_recovery::{Recovered, Segment, recover};
 use crate::log_writer::{Command, QUEUE_LEN, Writer, create_segment};
-use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::raft_types::{Entry, LogId, LogPosition, TypeConfig, Vote, position};
 use millstream_metadata::Record;
 use millstream_runtime::{Runtime, Tasks};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -82,7 +82,7 @@ impl LogStore {
 
     /// Term of the last vote, or 0 before the first one.
     pub(crate) fn voted_term(&self) -> u64 {
-        self.log.lock().vote.map_or(0, |vote| vote.leader_id.term)
+        self.reader().voted_term()
     }
 
     /// The state file, for values that are not the Raft library's.
@@ -92,8 +92,7 @@ impl LogStore {
 
     /// Last stored entry, or the last purged one.
     pub(crate) fn last_index(&self) -> Option<u64> {
-        let log = self.log.lock();
-        log.entries.keys().next_back().copied().or(log.purged.map(|purged| purged.index))
+        self.reader().last_position().map(|(_, index)| index)
     }
 
     /// Reader of the stored entries.
@@ -122,6 +121,17 @@ fn stopped() -> io::Error {
 pub(crate) struct LogReader(SharedLog);
 
 impl LogReader {
+    /// Term of the last vote, or 0 before the first one.
+    pub(crate) fn voted_term(&self) -> u64 {
+        self.0.lock().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
+    /// Last stored entry, or the last purged one.
+    pub(crate) fn last_position(&self) -> Option<LogPosition> {
+        let log = self.0.lock();
+        log.entries.values().next_back().map(|entry| &entry.log_id).or(log.purged.as_ref()).map(position)
+    }
+
     /// Calls `visit` with every stored record, in the order of the log.
     pub(crate) fn each_record(&self, mut visit: impl FnMut(&Record)) {
         for entry in self.0.lock().entries.values() {

@@ -21,7 +21,7 @@ impl Handle {
     /// earlier: an older image would not know all replicas of this node.
     ///
     /// # Errors
-    /// The registration is refused, or the quorum has stopped. A missing controller is no error: the node waits for it.
+    /// The registration is refused, the quorum has stopped, or [`Error::Outdated`]. A missing controller is no error: the node waits for it.
     pub async fn enter(&self) -> Result<(), Error> {
         let shared = self.shared();
         let fatal = |error: &dyn std::fmt::Display| Error::Stopped { reason: error.to_string() };
@@ -34,6 +34,7 @@ impl Handle {
         }
         let is_alone = self.is_only_voter(id).await?;
         if is_alone {
+            self.release_votes();
             // No other node can win the election, so there is no reason to wait for the timeout. A new cluster has
             // already started its election. A second one would outdate the vote of the first, which the library logs as
             // a warning.
@@ -44,7 +45,13 @@ impl Handle {
             let stored = self.ask(brokers::FormCluster { cluster_id }).await?;
             crate::service::check_cluster(&shared.config.data_dir, &shared.identity, Some(stored))?;
         }
-        self.register(!is_alone).await?;
+        let is_guarded = shared.vote_guard.lock().is_some();
+        tokio::select! {
+            biased;
+            registered = self.register(!is_alone) => registered?,
+            error = self.guard_votes(&shared.past), if is_guarded => return Err(error),
+        }
+        self.release_votes();
         shared.hard.update(|stored| stored.lost_writes = false).await.while_at("write", &shared.config.data_dir)?;
         if shared.config.unfence == Unfence::AtStart {
             self.heartbeat(false).await?;

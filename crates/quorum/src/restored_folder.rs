@@ -4,13 +4,14 @@
 //! disk, the folder is old, even if it is a snapshot of the whole disk that does not look like a copy. `copied_folder.rs`
 //! decides what follows.
 //!
-//! The check misses such a snapshot if no other member can be reached during the start. A node on a snapshot from before the
-//! others joined knows no member to ask, unless it is started with `--join`. That node stops serving when a member calls it.
+//! `vote_guard.rs` repeats the questions for members that start later. A node on a snapshot from before the others joined
+//! knows no member to ask, unless it is started with `--join`. That node stops serving when a member calls it.
 
 use crate::error::DiskContext;
-use crate::log_store::LogStore;
+use crate::log_store::{LogReader, LogStore};
 use crate::network::{Peers, cluster_address, listener_address};
-use crate::raft_types::ReplicaId;
+use crate::raft_types::{LogPosition, ReplicaId};
+use crate::vote_guard::Round;
 use crate::{Config, Error, Handle, wire};
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
@@ -54,6 +55,40 @@ pub(crate) struct Recalled {
     /// Set if the asking node is the only eligible leader of a partition that has other replicas.
     #[serde(default)]
     is_last_in_sync: bool,
+    /// The answering member.
+    #[serde(default)]
+    member: Option<ReplicaId>,
+    /// Last log entry of the answering member, if it is a voter.
+    #[serde(default)]
+    last_entry: Option<LogPosition>,
+}
+
+/// Latest registration of a broker.
+struct Registration {
+    epoch: BrokerEpoch,
+    process: Uuid,
+    directory: DirectoryId,
+    address: Option<String>,
+}
+
+/// Returns the registrations in the image and in the log. After a restart, the image lacks the newest entries of the log.
+fn registrations(image: &Image, log: &LogReader) -> BTreeMap<BrokerId, Registration> {
+    let mut brokers = BTreeMap::new();
+    for broker in image.brokers() {
+        let (epoch, process, directory) = (broker.epoch, broker.incarnation, broker.directory);
+        brokers.insert(
+            broker.id,
+            Registration { epoch, process, directory, address: listener_address(&broker.listeners) },
+        );
+    }
+    log.each_record(|record| {
+        if let Record::RegisterBroker(broker) = record {
+            let (epoch, process, directory) = (broker.epoch, broker.incarnation, broker.directory);
+            let address = listener_address(&broker.listeners);
+            brokers.insert(broker.broker, Registration { epoch, process, directory, address });
+        }
+    });
+    brokers
 }
 
 /// Facts on the disk of a starting member.
@@ -96,6 +131,10 @@ pub(crate) struct Past {
     addresses: Vec<String>,
     /// Set if the folder has a log that names no other broker.
     pub is_alone: bool,
+    /// Set if, according to the folder, no node has ever joined. A removed node could still call.
+    pub was_always_alone: bool,
+    /// Set if an operator has accepted the folder, whatever it lacks.
+    pub is_accepted: bool,
 }
 
 /// Summary of the other members' answers.
@@ -111,27 +150,43 @@ pub(crate) struct Answers {
 
 impl Past {
     pub(crate) async fn read(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> Self {
-        let mut brokers: BTreeMap<BrokerId, (BrokerEpoch, DirectoryId, Option<String>)> = BTreeMap::new();
-        for broker in image.brokers() {
-            brokers.insert(broker.id, (broker.epoch, broker.directory, listener_address(&broker.listeners)));
-        }
-        log.reader().each_record(|record| {
-            if let Record::RegisterBroker(broker) = record {
-                brokers.insert(broker.broker, (broker.epoch, broker.directory, listener_address(&broker.listeners)));
-            }
-        });
-        let (registered, directory) = brokers.remove(&own.node).map(|(epoch, directory, _)| (epoch, directory)).unzip();
+        let mut brokers = registrations(image, &log.reader());
+        let (registered, directory) = brokers.remove(&own.node).map(|own| (own.epoch, own.directory)).unzip();
         // With another directory id, the node is already on its way back into its cluster.
         let is_alone = brokers.is_empty() && directory == Some(own.directory);
         let registering = log.hard().get().await.registering;
         let stored = Stored { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
-        let mut addresses: Vec<String> = brokers.into_values().filter_map(|(_, _, address)| address).collect();
+        let mut addresses: Vec<String> = brokers.into_values().filter_map(|broker| broker.address).collect();
         if stored.last_index.is_some() {
             addresses.extend(config.seeds.iter().cloned());
         }
         addresses.sort_unstable();
         addresses.dedup();
-        Self { own, stored, addresses, is_alone }
+        let was_always_alone = is_alone && image.nodes().is_empty();
+        Self { own, stored, addresses, is_alone, was_always_alone, is_accepted: false }
+    }
+
+    /// Returns whether the folder has a log and names members that can be asked.
+    pub(crate) fn knows_members(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+
+    /// Asks the other members while the Raft library runs.
+    pub(crate) async fn ask_again(&self, quorum: &Handle) -> Round {
+        let shared = quorum.shared();
+        let answers = memories(&*shared.config.peers, &self.addresses, self.own, LIMIT).await;
+        // The members may already remember a candidacy and the registration of this process.
+        let stored = Stored { voted_term: shared.log.voted_term(), ..self.stored };
+        let process = shared.hard.get().await.registering;
+        let is_forgotten = |answer: &Recalled| {
+            let registered = answer.memory.registered.filter(|(_, known)| Some(*known) != process);
+            stored.has_forgotten(&Memory { registered, ..answer.memory })
+        };
+        Round {
+            answered: answers.iter().filter_map(|answer| answer.member).collect(),
+            newest: answers.iter().filter_map(|answer| answer.last_entry).max(),
+            has_forgotten: !self.is_accepted && answers.iter().any(is_forgotten),
+        }
     }
 
     /// Asks the other members, and the controller that they name.
@@ -189,7 +244,7 @@ impl Handle {
 
     /// Answers a starting member.
     pub(crate) fn recall(&self, member: ReplicaId) -> Recalled {
-        let image = self.image();
+        let (shared, own, image) = (self.shared(), self.replica_id(), self.image());
         let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
         let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
         let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
@@ -199,18 +254,20 @@ impl Handle {
             controller: third.and_then(|node| cluster_address(image.broker(node)?)),
             decides_without: is_settled && self.hears_majority(Some(member.node)),
             is_last_in_sync,
+            member: Some(own),
+            last_entry: shared.log.last_position().filter(|_| shared.raft.voter_ids().any(|voter| voter == own)),
         }
     }
 
     fn memory_of(&self, member: ReplicaId) -> Memory {
+        let broker = registrations(&self.image(), &self.shared().log).remove(&member.node);
+        let broker = broker.filter(|broker| broker.directory == member.directory);
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
-        let image = self.image();
-        let broker = image.broker(member.node).filter(|broker| broker.directory == member.directory);
         Memory {
             candidate_in: (metrics.vote.leader_id.voted_for == member).then_some(metrics.vote.leader_id.term),
             acknowledged: metrics.replication.as_ref().and_then(|all| Some(all.get(&member)?.as_ref()?.index)),
-            registered: broker.map(|broker| (broker.epoch, broker.incarnation)),
+            registered: broker.map(|broker| (broker.epoch, broker.process)),
         }
     }
 }

@@ -12,8 +12,9 @@ use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::restored_folder::has_data;
-use crate::state_machine::{Progress, Published, StateMachine};
+use crate::restored_folder::{Past, has_data};
+use crate::state_machine::{Published, StateMachine};
+use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
 use millstream_metadata::Image;
 use millstream_runtime::{DiskFile, Runtime, Tasks};
@@ -38,13 +39,33 @@ impl Service {
     /// # Errors
     /// As [`Service::open`] and [`Handle::enter`].
     pub async fn start(runtime: &Runtime, config: Config) -> Result<Handle, Error> {
-        let handle = Self::open(runtime, config).await?;
-        match handle.enter().await {
-            Ok(()) => Ok(handle),
-            Err(error) => {
-                // The error of the start matters more than an error of this stop.
-                let _ = handle.stop().await;
-                Err(error)
+        Self::start_with(runtime, config, |_| std::future::ready(Ok(()))).await
+    }
+
+    /// Like [`Service::start`], and calls `connect` when the quorum can answer other members. If they show that the data
+    /// folder is old, the quorum is opened and connected again.
+    ///
+    /// # Errors
+    /// As [`Service::start`] and `connect`.
+    pub async fn start_with<E: From<Error>, F: Future<Output = Result<(), E>>>(
+        runtime: &Runtime,
+        config: Config,
+        connect: impl Fn(Handle) -> F,
+    ) -> Result<Handle, E> {
+        loop {
+            let handle = Self::open(runtime, config.clone()).await?;
+            let failure = match connect(handle.clone()).await {
+                Ok(()) => match handle.enter().await {
+                    Ok(()) => return Ok(handle),
+                    Err(Error::Outdated { .. }) => None,
+                    Err(error) => Some(error.into()),
+                },
+                Err(error) => Some(error),
+            };
+            // The error of the start matters more than an error of this stop.
+            let _ = handle.stop().await;
+            if let Some(error) = failure {
+                return Err(error);
             }
         }
     }
@@ -93,23 +114,18 @@ async fn build(
     let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
     let patient = Arc::new(PatientDisk { disk: runtime.disk.clone(), room: room.clone() });
     let runtime = &Runtime { disk: patient, ..runtime.clone() };
-    let published = Published {
-        image: watch::Sender::new(Arc::new(
-            Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?,
-        )),
-        progress: watch::Sender::new(Progress::default()),
-    };
+    let empty = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
+    let published = Published { image: watch::Sender::new(Arc::new(empty)), progress: watch::Sender::default() };
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
-    let (past_term, log_commands) = (log.voted_term(), log.commands());
+    let (past_term, log_commands, reader) = (log.voted_term(), log.commands(), log.reader());
     let (image, hard) = (published.image.borrow().clone(), log.hard());
     note_lost_writes(&config, &hard, log.was_closed).await?;
-    let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
+    let (identity, past) = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
     config.form &= identity.directory == stored.directory;
     let id = ReplicaId { node: identity.node_id, directory: identity.directory };
-    let lost_writes = hard.get().await.lost_writes;
-    let settings = Arc::new(raft_config(&config)?);
+    let settings = Arc::new(raft_config(&config, &past)?);
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
     let seed = runtime.random.next_u64();
     let raft = RaftRuntime::scope(seed, Raft::new(id, settings, network, log, machine)).await;
@@ -126,10 +142,13 @@ async fn build(
         published,
         controller: Mutex::new(Controller::default()),
         proposals,
+        log: reader,
         log_commands,
         room,
+        lost_writes: hard.get().await.lost_writes,
         hard,
-        lost_writes,
+        vote_guard: Mutex::new(past.knows_members().then(VoteGuard::default)),
+        past,
         diverged: false.into(),
         past_term,
         is_active: watch::Sender::new(false),
@@ -141,15 +160,22 @@ async fn build(
     }))
 }
 
-/// Returns the identity under which the node starts. It is a new one if the folder may have forgotten something.
-async fn check_folder(check: FolderCheck<'_>, stored: FolderIdentity, image: &Image) -> Result<FolderIdentity, Error> {
+/// Returns the identity under which the node starts, and the state of its disk. The identity is a new one if the folder may
+/// have forgotten something.
+async fn check_folder(
+    check: FolderCheck<'_>,
+    stored: FolderIdentity,
+    image: &Image,
+) -> Result<(FolderIdentity, Past), Error> {
     let FolderCheck { runtime, config, log } = check;
     let own = ReplicaId { node: stored.node_id, directory: stored.directory };
     let is_new =
         has_lost_metadata(runtime, config, log).await? || check.wait(own, image).await? == Returns::AsNewMember;
     let identity =
         if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
-    check.finish().await.map(|()| identity)
+    let mut past = Past::read(config, ReplicaId { directory: identity.directory, ..own }, log, image).await;
+    past.is_accepted = check.is_accepted().await?;
+    check.finish().await.map(|()| (identity, past))
 }
 
 /// Returns whether the node has to copy all metadata from its cluster. Starting with empty metadata instead would set aside
@@ -191,7 +217,7 @@ pub(crate) fn check_cluster(
     }
 }
 
-fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
+fn raft_config(config: &Config, past: &Past) -> Result<openraft::Config, Error> {
     openraft::Config {
         cluster_name: "millstream".to_owned(),
         heartbeat_interval: 150,
@@ -200,6 +226,8 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         max_in_snapshot_log_to_keep: config.kept_entries,
         enable_pre_vote: Some(true),
+        // `vote_guard.rs` allows elections later.
+        enable_elect: !past.knows_members(),
         // A restarted leader needs a new term, so that it does not mistake decisions of the previous process for its
         // own.
         enable_leader_restore: Some(false),

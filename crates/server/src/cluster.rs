@@ -1,6 +1,7 @@
 //! Connections to the other nodes of the cluster: the cluster listener, joining, and the ports that other nodes serve.
 
 mod credentials;
+mod forming;
 mod forwarding;
 mod home;
 mod joining;
@@ -9,6 +10,7 @@ mod ports;
 mod services;
 
 pub use credentials::{new_token, read_token};
+pub use forming::init_cluster;
 pub use forwarding::{HomeFinder, cluster_address};
 pub use home::{HomeNode, Workers};
 pub use links::Links;

@@ -10,7 +10,7 @@ mod node;
 mod settings;
 
 pub use adapters::controller::options_of_lost_topic;
-pub use cluster::{new_token, read_token};
+pub use cluster::{init_cluster, new_token, read_token};
 pub use error::Error;
 pub use millstream_connect::Environment;
 pub use node::{Bound, Node};

@@ -35,7 +35,7 @@ impl Broker {
         if is_told && call.version >= TELLS_NODES { response.with_nodes(self.nodes(state)) } else { response }
     }
 
-    fn described(&self, version: i16, QuorumDescription { state, members }: &QuorumDescription) -> PartitionData {
+    fn described(&self, version: i16, QuorumDescription { state, members, .. }: &QuorumDescription) -> PartitionData {
         let (now, image) = (self.runtime.clock.now().0, self.image());
         let replica = |id: &BrokerId| {
             let registered = image.broker(*id).filter(|_| version >= TELLS_NODES);

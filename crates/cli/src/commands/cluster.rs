@@ -7,7 +7,8 @@ use crate::output::{print, say};
 use clap::{Args, Subcommand};
 use millstream_runtime::RealDisk;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,7 +32,7 @@ const COLUMNS: [&str; 12] = [
     "at_risk",
 ];
 
-/// The cluster: status, join-token, remove, accept-copy.
+/// The cluster: status, init, join-token, remove, mark-restored, accept-copy.
 #[derive(Args)]
 pub struct Cluster {
     #[command(flatten)]
@@ -50,6 +51,13 @@ enum Verb {
         #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3")]
         wait: Option<usize>,
     },
+    /// Let a node with an empty data folder form a new cluster, before its start or while it waits. This is needed once, if its
+    /// cluster.listener is beyond localhost and it has no --join. Do not use it for a node that has lost its disk.
+    Init {
+        /// The first data folder of the node, on this machine.
+        #[arg(value_name = "FOLDER")]
+        folder: PathBuf,
+    },
     /// Print the token with which nodes on other machines join: `millstream serve --join HOST:PORT --join-token TOKEN`. It is secret.
     JoinToken {
         /// Read the token from the data folder of a member instead of asking the node.
@@ -64,6 +72,13 @@ enum Verb {
         /// The id of the node.
         #[arg(value_name = "NODE")]
         id: i32,
+    },
+    /// Declare that the data folder of a stopped node was restored from a snapshot of its disk or virtual machine. The node then
+    /// neither votes nor serves until its cluster takes it back. A node notices copied files by itself.
+    MarkRestored {
+        /// The first data folder of the node, on this machine.
+        #[arg(value_name = "FOLDER")]
+        folder: PathBuf,
     },
     /// Declare that a copied data folder has the newest state of its node: it was moved, is the backup of a single node, or all nodes were
     /// restored. A node that waits on the folder continues. Accepting an old copy while its cluster has newer data can lose records.
@@ -117,18 +132,29 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
             let answer = client.get("/v1/cluster/join-token").await?;
             say(node.output, answer["token"].as_str().unwrap_or_default(), &answer)
         }
+        Verb::Init { folder } => {
+            millstream_server::init_cluster(&RealDisk::new(), &folder).await.map_err(Error::Local)?;
+            say_of_folder(node, &folder, "its node may form a new cluster")
+        }
+        Verb::MarkRestored { folder } => {
+            let marked = millstream_quorum::mark_restored(Arc::new(RealDisk::new()), &folder).await;
+            marked.map_err(|error| Error::Local(error.to_string()))?;
+            say_of_folder(node, &folder, "marked as a copy that may be old")
+        }
         Verb::AcceptCopy { folder } => {
             let accepted = millstream_quorum::accept_copy(&RealDisk::new(), &folder).await;
             accepted.map_err(|error| Error::Local(error.to_string()))?;
-            let folder = folder.display().to_string();
-            say(node.output, &format!("{folder}: accepted for one start"), &json!({"folder": folder}))
+            say_of_folder(node, &folder, "accepted for one start")
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
-            eprintln!(
-                "note: start its machine again only with --join; on an empty folder without it, a node forms a new cluster"
-            );
+            eprintln!("note: to add the node again, start it with --join");
             say(node.output, &format!("node {id}: removed"), &json!({"node": id}))
         }
     }
+}
+
+fn say_of_folder(node: &Node, folder: &Path, outcome: &str) -> Result<(), Error> {
+    let folder = folder.display().to_string();
+    say(node.output, &format!("{folder}: {outcome}"), &json!({"folder": folder}))
 }

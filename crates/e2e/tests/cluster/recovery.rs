@@ -5,6 +5,7 @@ use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use serde_json::json;
 use std::io::Write;
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -104,6 +105,63 @@ fn a_wiped_first_node_forms_no_second_cluster() {
     assert_eq!((rows.len(), &rows[0]["answers"]), (4, &json!(false)), "node 4 has the address of node 1");
     cluster.nodes[1].ok(&["cluster", "remove", "1"]);
     until_copied(&cluster);
+}
+
+#[test]
+fn a_node_beyond_localhost_forms_a_cluster_only_once_and_on_request() {
+    let (sender, folders) = std::sync::mpsc::channel();
+    let mut node = std::thread::scope(|scope| {
+        let announce = move |folder: &Path| sender.send(folder.to_owned()).map(|()| Vec::new()).unwrap();
+        let start = scope.spawn(|| Node::start_through(announce, &["cluster.advertised.listener=first.invalid:9093"]));
+        init_when_asked(&folders.recv().unwrap());
+        start.join().unwrap()
+    });
+    assert!(node.fails(&["cluster", "init", node.data().to_str().unwrap()]).contains("belongs to a cluster already"));
+    node.kill_and_restart();
+
+    node.kill();
+    let folder = node.folder().to_owned();
+    std::fs::remove_dir_all(node.data()).unwrap();
+    std::fs::remove_file(folder.join("node.log")).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.restart());
+        init_when_asked(&folder);
+    });
+}
+
+/// Waits until the node in `folder` has asked for `cluster init`, and runs that command.
+fn init_when_asked(folder: &Path) {
+    let asks =
+        || std::fs::read_to_string(folder.join("node.log")).ok()?.contains("millstream cluster init").then_some(());
+    eventually("the node asks for `cluster init`", PATIENCE, asks);
+    // A node that does not wait has formed its cluster after this time, and the command fails.
+    std::thread::sleep(Duration::from_secs(2));
+    run_program(Command::new(binary()).args(["cluster", "init"]).arg(folder.join("data")), "");
+}
+
+#[test]
+fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
+    let mut cluster = node_with_a_record(&[]);
+    cluster.grow(3, &[]);
+    let (data, snapshot) = (cluster.nodes[0].data(), cluster.nodes[0].folder().join("snapshot"));
+    cluster.nodes[0].signal("STOP");
+    // Like a snapshot of the disk, a hard link keeps the birth time that reveals copies. The node never writes into that file.
+    let script = r#"cp -a "$0" "$1" && ln -f "$0/metadata/quorum-state" "$1/metadata/quorum-state""#;
+    run_program(Command::new("sh").args(["-c", script]).arg(&data).arg(&snapshot), "");
+    cluster.nodes[0].signal("CONT");
+    cluster.until_in_sync(3);
+    produce(&cluster.nodes[0], "2\n");
+    cluster.nodes[1..].iter_mut().for_each(|node| assert!(node.stop()));
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&snapshot, &data).unwrap();
+    std::thread::scope(|scope| {
+        for node in &mut cluster.nodes {
+            scope.spawn(|| node.restart());
+        }
+    });
+    until_copied(&cluster);
+    assert_eq!(cluster.nodes[0].ok(&["topic", "consume", "numbers"]).lines().count(), 2);
 }
 
 #[test]

@@ -60,6 +60,7 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     let data = |name: &str| folder.join(name).display().to_string();
     let (member, newcomer) = (data("member"), data("newcomer"));
     let ports = ["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"];
+    assert!(line.run(&["cluster", "init", &member], "", &[]).status.success());
     let first = Running::start(line, &[&ports[..], &[&member]].concat(), &[], &folder.join("member.log"), "http");
     let shell = Shell::new(line, folder, &first.after("http"));
     let token = shell.ok(&["cluster", "join-token"]);
@@ -75,6 +76,8 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
         shell.try_typed(&["cluster", "remove", "2"], "").status.success().then_some(())
     });
     assert_eq!(shell.rows(&["cluster", "status"]).len(), 1);
+    assert!(!shell.try_typed(&["cluster", "mark-restored", &member], "").status.success(), "its node runs");
+    assert!(shell.ok(&["cluster", "mark-restored", &newcomer]).contains("marked as a copy"));
     assert!(shell.ok(&["cluster", "accept-copy", &newcomer]).contains("accepted"));
     first.stop();
 }

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, disks, has, three};
 use super::network::{Net, address, kill, settings, start_node};
 use super::{DATA, life, topic, topic_names};
-use crate::{Config, Error, Service, accept_copy, wire};
+use crate::{Config, Error, Service, accept_copy, mark_restored, wire};
 use millstream_runtime::{Runtime, SimDisk, Tasks};
 use std::path::Path;
 use std::sync::Arc;
@@ -175,5 +175,91 @@ fn a_snapshot_that_serves_alone_stops_at_a_call_for_its_successor() {
         cluster.net.connect(1, &alone);
         runtime.clock.sleep(Duration::from_secs(10)).await;
         assert!(matches!(alone.health(), Err(Error::OldCopy { .. })));
+    });
+}
+
+/// Returns the disks of three killed nodes. Only the first has the topic `since`: node 2 was killed before its creation, and
+/// the third disk is a snapshot from before it. With `restarts`, node 2 remembers a start of node 3 after the snapshot.
+async fn killed_with_a_snapshot(runtime: &Runtime, restarts: bool) -> (Arc<Net>, [Arc<SimDisk>; 3]) {
+    let mut disks = disks();
+    let Cluster { net, mut nodes } = three(runtime, &disks).await;
+    let snapshot = released(&disks[2]);
+    if restarts {
+        disks[2] = kill(&net, nodes.remove(2), &disks[2]).await;
+        nodes.push(start_node(runtime, &net, settings(&net, 3), &disks[2]).await);
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+    }
+    let second = kill(&net, nodes.remove(1), &disks[1]).await;
+    nodes[0].ask(topic("since", 1)).await.unwrap();
+    kill(&net, nodes.remove(1), &disks[2]).await;
+    let first = kill(&net, nodes.remove(0), &disks[0]).await;
+    (net, [first, second, snapshot])
+}
+
+/// Starts the nodes after these delays in milliseconds, and checks that all of them get the topic `since`.
+async fn start_all(runtime: &Runtime, (net, disks): &(Arc<Net>, [Arc<SimDisk>; 3]), delays: [u64; 3]) {
+    let starts = (1..).zip(disks).zip(delays).map(|((node, disk), delay)| async move {
+        runtime.clock.sleep(Duration::from_millis(delay)).await;
+        start_node(runtime, net, settings(net, node), disk).await
+    });
+    let nodes = tokio::time::timeout(MINUTE * 3, futures::future::join_all(starts)).await.unwrap();
+    assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["since"]), "{delays:?}");
+}
+
+#[test]
+fn a_snapshot_that_starts_first_has_no_vote_once_a_member_remembers_more() {
+    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        start_all(&runtime, &killed_with_a_snapshot(&runtime, true).await, [60_000, 20_000, 0]).await;
+    });
+}
+
+#[test]
+fn an_unnoticed_snapshot_votes_for_the_newest_running_log() {
+    for seed in 0..8 {
+        life(seed, &Arc::new(SimDisk::new()), async |runtime| {
+            start_all(&runtime, &killed_with_a_snapshot(&runtime, false).await, [200, 0, 0]).await;
+        });
+    }
+}
+
+#[test]
+fn a_marked_snapshot_waits_for_the_node_with_the_newest_log() {
+    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        let killed = killed_with_a_snapshot(&runtime, false).await;
+        mark_restored(killed.1[2].clone(), Path::new(DATA)).await.unwrap();
+        start_all(&runtime, &killed, [60_000, 0, 0]).await;
+    });
+}
+
+#[test]
+fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
+    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
+        let own = Config { expects_members: true, ..settings(&cluster.net, 1) };
+        let calls = own.early_calls.clone();
+        let (opened, ()) = tokio::join!(try_open(&runtime, own, &snapshot), async {
+            runtime.clock.sleep(Duration::from_secs(1)).await;
+            calls.note(wire::RECALL);
+        });
+        assert!(opened.is_none());
+    });
+}
+
+#[test]
+fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = three(&runtime, &disks).await;
+        let (net, second) = (cluster.net.clone(), kill(&cluster.net, cluster.nodes.remove(1), &disks[1]).await);
+        let mut moved = settings(&net, 4);
+        // Node 3 moves to an address that node 2 has never seen.
+        moved.node_id = millstream_types::BrokerId(3);
+        let third = kill(&net, cluster.nodes.remove(1), &disks[2]).await;
+        let own = Runtime { disk: third, tasks: Tasks::new(), ..runtime.clone() };
+        let third = Service::open(&own, moved).await.unwrap();
+        net.connect(4, &third);
+        kill(&net, cluster.nodes.remove(0), &disks[0]).await;
+        let starts = async { tokio::join!(start_node(&runtime, &net, settings(&net, 2), &second), third.enter()) };
+        tokio::time::timeout(MINUTE, starts).await.unwrap().1.unwrap();
     });
 }

@@ -1,7 +1,7 @@
 //! Network between the nodes of a test, in memory.
 
 use super::config;
-use crate::{Config, Handle, Inbound, Peers, Service};
+use crate::{Config, Error, Handle, Inbound, Peers, Service};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{CLUSTER_LISTENER, Listener};
@@ -121,10 +121,11 @@ pub fn settings(net: &Arc<Net>, node: i32) -> Config {
 pub async fn start_node(runtime: &Runtime, net: &Arc<Net>, settings: Config, disk: &Arc<SimDisk>) -> Handle {
     let own = Runtime { disk: disk.clone(), tasks: Tasks::new(), ..runtime.clone() };
     let node = settings.node_id.0;
-    let handle = Service::open(&own, settings).await.unwrap();
-    net.connect(node, &handle);
-    handle.enter().await.unwrap();
-    handle
+    let connect = |handle: Handle| async move {
+        net.connect(node, &handle);
+        Ok::<_, Error>(())
+    };
+    Service::start_with(&own, settings, connect).await.unwrap()
 }
 
 /// Ends the process of a node like `kill -9`, and returns its disk.

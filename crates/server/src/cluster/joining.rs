@@ -2,20 +2,14 @@
 
 use crate::{Error, Settings};
 use millstream_metadata::Join;
-use millstream_peer::{Channel, Client, Error as PeerError, Identity};
+use millstream_peer::{Channel, Client, Error as PeerError};
 use millstream_quorum::RemotePeers;
 use millstream_runtime::Runtime;
-use millstream_types::{ClusterId, DirectoryId};
-use std::net::SocketAddr;
+use millstream_types::DirectoryId;
 use std::time::Duration;
 
 /// Maximum duration of the check whether a restarted node belongs to the cluster of the configured members.
 const CHECK_MAX: Duration = Duration::from_secs(1);
-/// Time that a new node listens for members of a former cluster. It is longer than an election timeout, so that members
-/// without a controller call too.
-const CALL_WAIT: Duration = Duration::from_millis(1_500);
-/// The same on the default address, which only this machine reaches. It covers the heartbeats of a controller.
-const LOCAL_CALL_WAIT: Duration = Duration::from_millis(500);
 
 /// Asks the configured members for a node id, and waits until one of them answers. Afterwards the client's identity has
 /// the node id and the credentials of the cluster. Returns `false` if this node has to form the cluster instead.
@@ -50,22 +44,6 @@ pub async fn check_member(settings: &Settings, client: &Client) -> Result<(), Er
         }
     });
     futures::future::try_join_all(checks).await.map(drop)
-}
-
-/// Waits for calls to a node that is about to form a cluster. Returns the cluster that has a member at its address.
-pub async fn wait_for_caller(
-    runtime: &Runtime,
-    settings: &Settings,
-    identity: &Identity,
-    bound: SocketAddr,
-) -> Option<ClusterId> {
-    // A node on ports that the operating system has chosen does not take the place of another one.
-    let has_fixed_kafka_port = settings.listeners.iter().any(|listener| listener.address.port() != 0);
-    if bound.port() != settings.cluster.listener.port() || settings.cluster.is_default && !has_fixed_kafka_port {
-        return None;
-    }
-    runtime.clock.sleep(if settings.cluster.is_default { LOCAL_CALL_WAIT } else { CALL_WAIT }).await;
-    identity.first_caller()
 }
 
 fn failed(reason: String) -> Error {

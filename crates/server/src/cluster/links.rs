@@ -1,6 +1,7 @@
 //! Identity of this node in its cluster, its cluster listener, and its client for other nodes.
 
 use super::credentials::Credentials;
+use super::forming::{self, Founder};
 use super::joining;
 use super::services::NodeServices;
 use crate::node::advertised::machine;
@@ -72,7 +73,7 @@ impl Links {
         } else if found.is_some() {
             joining::check_member(settings, &client).await?;
         } else {
-            check_no_former_cluster(runtime, settings, (&identity, bound), &stored).await?;
+            Founder { runtime, settings, identity: &identity, bound, host: &advertised.host }.wait(&stored).await?;
             // An earlier start may have tried to join. This one forms a cluster.
             credentials.directory = None;
         }
@@ -88,31 +89,9 @@ impl Links {
 
     /// Stores credentials and address. The caller must hold the lock of the data folder, which another process may use.
     pub async fn save(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+        forming::finish(disk, data_dir).await?;
         if self.is_saved { Ok(()) } else { self.credentials.write(disk, data_dir).await }
     }
-}
-
-/// Checks that no cluster has a member at the address of this node, which is about to form a new cluster. Otherwise the
-/// node has lost its disk, and clients of that cluster would write records here that their cluster does not have.
-async fn check_no_former_cluster(
-    runtime: &Runtime,
-    settings: &Settings,
-    (identity, bound): (&Identity, SocketAddr),
-    stored: &Credentials,
-) -> Result<(), Error> {
-    let mut former = stored.former_cluster.filter(|_| stored.listener == Some(bound));
-    if former.is_none() {
-        former = joining::wait_for_caller(runtime, settings, identity, bound).await;
-    }
-    let Some(cluster) = former else { return Ok(()) };
-    // The cluster stops calling once the old node is removed, but its clients still have this address.
-    let noted = Credentials { listener: Some(bound), former_cluster: former, ..stored.clone() };
-    noted.write(&*runtime.disk, &settings.data_dir).await?;
-    let reason = format!(
-        "the data folder {folder} has no data, but cluster {cluster} has expected a member at {bound}. If this node has lost its disk, start it with --join and the CLUSTER_ADDRESS of a running node, which `millstream cluster status` shows there. It joins under a new id; then run `millstream cluster remove` with the old one. To form a separate cluster, choose another cluster.listener, or stop that cluster and delete {folder}",
-        folder = settings.data_dir.display()
-    );
-    Err(Error::Part { what: "can't form a new cluster", reason })
 }
 
 /// Binds the configured address. If none is configured, a restarted node keeps its last address, and a new node takes

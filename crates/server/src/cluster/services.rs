@@ -6,6 +6,7 @@ use bytes::Bytes;
 use millstream_net::Adopted;
 use millstream_peer::{Services, Stream};
 use millstream_quorum::{EarlyCalls, Inbound};
+use parking_lot::RwLock;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
@@ -17,7 +18,8 @@ pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 #[derive(Default)]
 pub struct NodeServices {
     pub early_calls: EarlyCalls,
-    quorum: OnceLock<Inbound>,
+    /// A starting node replaces its quorum if the data folder turns out to be old.
+    quorum: RwLock<Option<Inbound>>,
     audit: OnceLock<Arc<AuditTopic>>,
     kafka: OnceLock<Adopted>,
     http: OnceLock<StreamService>,
@@ -26,7 +28,7 @@ pub struct NodeServices {
 
 impl NodeServices {
     pub fn serve_quorum(&self, quorum: Inbound) {
-        self.quorum.get_or_init(|| quorum);
+        *self.quorum.write() = Some(quorum);
     }
 
     pub fn serve_audit(&self, topic: Arc<AuditTopic>) {
@@ -54,7 +56,8 @@ impl Services for NodeServices {
             let topic = self.audit.get().ok_or("the node is still starting, or has audit.log.enable=false")?;
             return topic.append(&body).await.map(|()| Bytes::new());
         }
-        let Some(quorum) = self.quorum.get() else {
+        let quorum = self.quorum.read().clone();
+        let Some(quorum) = quorum else {
             self.early_calls.note(api);
             return Err("the node is still starting".to_owned());
         };

@@ -8,15 +8,16 @@ use crate::{Error, Settings};
 use millstream_runtime::{Disk, OpenMode};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 const FILE: &str = "millstream.birth";
 
 /// Makes the quorum treat the whole node as a copy if one of its further folders is a copy.
-pub async fn check(disk: &dyn Disk, settings: &Settings) -> Result<(), Error> {
+pub async fn check(disk: &Arc<dyn Disk>, settings: &Settings) -> Result<(), Error> {
     for folder in &settings.other_dirs {
-        if is_copy(disk, &folder.join(FILE)).await {
+        if is_copy(&**disk, &folder.join(FILE)).await {
             tracing::warn!(folder = %folder.display(), "this data folder is a copy, so all data of the node count as a copy");
-            millstream_quorum::mark_as_copy(disk, &settings.data_dir).await?;
+            millstream_quorum::mark_as_copy(disk.clone(), &settings.data_dir).await?;
         }
     }
     Ok(())

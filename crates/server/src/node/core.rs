@@ -188,6 +188,7 @@ impl Core {
 
     /// Tells the controller that this broker is ready to lead partitions.
     pub async fn announce(&self) -> Result<(), Error> {
+        self.quorum.wait_for_log_reports().await;
         self.quorum.heartbeat(false).await?;
         Ok(())
     }
@@ -237,23 +238,15 @@ async fn enter(
     config.early_calls = links.services.early_calls.clone();
     config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
-    copied_folders::check(&*runtime.disk, settings).await?;
-    let quorum = QuorumService::open(runtime, config).await?;
-    // The quorum holds the lock of the data folder now.
-    hide_metadata(&settings.data_dir);
-    let entered = async {
+    copied_folders::check(&runtime.disk, settings).await?;
+    let connect = |quorum: Quorum| async move {
+        // The quorum holds the lock of the data folder now.
+        hide_metadata(&settings.data_dir);
         links.save(&*runtime.disk, &settings.data_dir).await?;
         links.services.serve_quorum(quorum.inbound());
-        Ok(quorum.enter().await?)
+        Ok(())
     };
-    match entered.await {
-        Ok(()) => Ok(quorum),
-        Err(error) => {
-            // The error of the start matters more than an error of this stop.
-            let _ = quorum.stop().await;
-            Err(error)
-        }
-    }
+    QuorumService::start_with(runtime, config, connect).await
 }
 
 /// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.

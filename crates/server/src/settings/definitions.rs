@@ -55,7 +55,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.listener",
         Text,
         "127.0.0.1:9093",
-        "HOST:PORT for the other nodes of the cluster. Beyond localhost the nodes use TLS and the cluster's own credentials. If the default port is in use, the node chooses a free one.",
+        "HOST:PORT for the other nodes of the cluster. Beyond localhost the nodes use TLS and the cluster's own credentials, and a node without data and without cluster.join waits for `millstream cluster init`. If the default port is in use, the node chooses a free one.",
     ),
     ConfigDef::new(
         "connections.max.reauth.ms",

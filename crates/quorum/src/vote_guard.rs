@@ -1,0 +1,123 @@
+//! Limits the vote of a restarted member until it has registered, because its disk may be a restored snapshot.
+//!
+//! The check before the start (`restored_folder.rs`) reaches only the members that run at that moment. The member therefore
+//! keeps asking, and votes for a candidate, including itself, only if both of these hold:
+//!
+//! - The candidate has answered, and remembers nothing that this disk lacks.
+//! - No voter that answers has a newer log than the candidate. Its newest entries may have been committed with this member.
+//!
+//! Nothing protects entries and votes that only stopped members remember.
+
+use crate::error::DiskContext;
+use crate::hard_state::Stored;
+use crate::raft_types::{LogPosition, ReplicaId};
+use crate::restored_folder::Past;
+use crate::{Error, Handle};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Pause between two rounds of questions.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Duration of a stalled election after which the member votes by Raft's rules alone. The member may not know the address of
+/// the candidate, or the voter with the newest log may be unable to win.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Time without a refused candidate that ends a stall. Candidates ask again after an election timeout.
+const STALL_GAP: Duration = Duration::from_secs(4);
+
+/// Answers of the other members in one round of questions.
+#[derive(Debug, Default)]
+pub(crate) struct Round {
+    pub answered: BTreeSet<ReplicaId>,
+    /// Last entry of the newest log among the voters that have answered.
+    pub newest: Option<LogPosition>,
+    /// Set if a member remembers more than the disk had at the start.
+    pub has_forgotten: bool,
+}
+
+/// Decides on the votes of a restarted member. Pure: the caller passes the time.
+#[derive(Debug, Default)]
+pub(crate) struct VoteGuard {
+    round: Round,
+    /// Times of the first and the latest refusal in a stalled election.
+    stall: Option<(Duration, Duration)>,
+    /// Set once a leader has called. It can change the log, so that the members' memories no longer fit the disk of the start.
+    pub has_heard_leader: bool,
+}
+
+impl VoteGuard {
+    /// Returns whether the member may vote for another member, whose log ends at `last`.
+    pub(crate) fn allows(&mut self, candidate: ReplicaId, last: Option<LogPosition>, now: Duration) -> bool {
+        self.round.answered.contains(&candidate) && last >= self.round.newest || self.is_stalled(now)
+    }
+
+    /// Returns whether the member may be a candidate. Without a majority that answers, it could not win.
+    fn allows_own(&mut self, has_majority: bool, last: Option<LogPosition>, now: Duration) -> bool {
+        has_majority && (last >= self.round.newest || self.is_stalled(now))
+    }
+
+    /// Notes a refusal. Returns whether refusals have lasted for too long.
+    fn is_stalled(&mut self, now: Duration) -> bool {
+        let first =
+            self.stall.filter(|(_, latest)| now.saturating_sub(*latest) < STALL_GAP).map_or(now, |(first, _)| first);
+        self.stall = Some((first, now));
+        now.saturating_sub(first) >= PATIENCE
+    }
+}
+
+impl Handle {
+    /// Asks the other members again and again. Returns only with an error, or if they show that the data folder is old.
+    pub(crate) async fn guard_votes(&self, past: &Past) -> Error {
+        let shared = self.shared();
+        loop {
+            let round = past.ask_again(self).await;
+            let has_heard_leader = shared.vote_guard.lock().as_ref().is_none_or(|guard| guard.has_heard_leader);
+            if round.has_forgotten && !has_heard_leader {
+                let (stored, path) = (shared.hard.update(Stored::note_outdated).await, &shared.config.data_dir);
+                return stored.while_at("write", path).err().unwrap_or_else(|| Error::Outdated { path: path.clone() });
+            }
+            let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
+            let present = voters.iter().filter(|voter| **voter == self.replica_id() || round.answered.contains(voter));
+            let has_majority = present.count() * 2 > voters.len();
+            let may_lead = shared.vote_guard.lock().as_mut().is_none_or(|guard| {
+                guard.round = round;
+                guard.allows_own(has_majority, shared.log.last_position(), shared.runtime.clock.elapsed())
+            });
+            shared.raft.runtime_config().elect(may_lead);
+            shared.runtime.clock.sleep(PAUSE).await;
+        }
+    }
+
+    /// Lets the member vote by Raft's rules alone.
+    pub(crate) fn release_votes(&self) {
+        self.shared().vote_guard.lock().take();
+        self.shared().raft.runtime_config().elect(true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEWEST: Option<LogPosition> = Some((3, 20));
+
+    fn guard() -> VoteGuard {
+        let round = Round { answered: [ReplicaId::from(1)].into(), newest: NEWEST, has_forgotten: false };
+        VoteGuard { round, ..VoteGuard::default() }
+    }
+
+    #[test]
+    fn a_candidate_needs_an_answer_and_the_newest_log() {
+        let allows = |candidate: u64, last| guard().allows(candidate.into(), last, Duration::ZERO);
+        assert!(allows(1, NEWEST) && allows(1, Some((4, 5))));
+        assert!(!allows(1, Some((3, 19))) && !allows(1, Some((2, 30))) && !allows(2, NEWEST));
+    }
+
+    #[test]
+    fn only_an_uninterrupted_stall_ends_the_refusals() {
+        let mut guard = guard();
+        let mut allows = |second| guard.allows(2.into(), NEWEST, Duration::from_secs(second));
+        assert!(!(0..5).chain(100..110).any(&mut allows));
+        assert!(allows(110) && allows(111));
+        assert!(!allows(200));
+    }
+}
