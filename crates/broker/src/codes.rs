@@ -106,7 +106,7 @@ impl From<millstream_metadata::Error> for Failure {
             E::UnknownBroker { .. } => ResponseError::BrokerIdNotRegistered,
             E::StaleBrokerEpoch { .. } => ResponseError::StaleBrokerEpoch,
             E::DuplicateBroker { .. } => ResponseError::DuplicateBrokerRegistration,
-            E::DirectoryChanged { .. } => ResponseError::InvalidRegistration,
+            E::DirectoryChanged { .. } | E::AddressInUse { .. } => ResponseError::InvalidRegistration,
             // These errors have no equivalent in Kafka's protocol. Deployments and schemas are served by other APIs.
             E::IdsExhausted { .. }
             | E::DeploymentConflict { .. }

@@ -74,6 +74,11 @@ pub enum Error {
         "broker {broker} was registered with the data folder {stored}, but now has {given}; restore the original folder, or unregister the broker first"
     )]
     DirectoryChanged { broker: BrokerId, stored: DirectoryId, given: DirectoryId },
+    /// A joining node has the cluster address of a broker that is not fenced.
+    #[error(
+        "node {broker} runs with the cluster address {address} already; set cluster.listener to an address that only this node has and that the others can reach"
+    )]
+    AddressInUse { broker: BrokerId, address: String },
     /// Kafka's UNKNOWN_SERVER_ERROR: all ids are used up.
     #[error("all {what} are used up")]
     IdsExhausted { what: Cow<'static, str> },
@@ -169,6 +174,7 @@ impl Error {
             Self::TopicExists { .. }
             | Self::DuplicateBroker { .. }
             | Self::DirectoryChanged { .. }
+            | Self::AddressInUse { .. }
             | Self::DeploymentConflict { .. }
             | Self::SchemaReferenced { .. }
             | Self::SubjectChanged { .. } => ErrorKind::Conflict,

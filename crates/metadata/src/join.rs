@@ -30,7 +30,7 @@ pub struct Joined {
 /// Assigns a node id. The same data folder gets the same id again. The first join raises the feature level.
 ///
 /// # Errors
-/// [`Error::InvalidRequest`] if the cluster is not formed, or if another node has the address or the requested id.
+/// [`Error::InvalidRequest`] if the cluster is not formed, or if another node has the requested id; [`Error::AddressInUse`].
 pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
     // The id of the first node is unknown before its registration, and would be assigned a second time.
     let Some(cluster_id) = image.cluster_id().filter(|_| image.brokers().next().is_some()) else {
@@ -88,13 +88,6 @@ fn check_address(image: &Image, request: &Join) -> Result<(), Error> {
     };
     let other =
         image.brokers().find(|broker| !broker.fenced && broker.directory != request.directory && has_address(broker));
-    match other {
-        Some(other) => Err(Error::InvalidRequest {
-            reason: format!(
-                "node {} already has the cluster address {}; set cluster.listener to an address that only this node has and that the others can reach. If that node has just been stopped, start this one again in a few seconds",
-                other.id, request.cluster_address
-            ),
-        }),
-        None => Ok(()),
-    }
+    other
+        .map_or(Ok(()), |other| Err(Error::AddressInUse { broker: other.id, address: request.cluster_address.clone() }))
 }

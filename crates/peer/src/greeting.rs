@@ -251,7 +251,7 @@ fn check(
         session.prove(&own.secret, b"server")
     } else {
         return Err(refused(
-            "the secret in the token is wrong; run `millstream cluster join-token` on a member for the right one"
+            "the secret in the token is wrong; run `millstream cluster join-token --data-dir FOLDER` on a member for the right one"
                 .to_owned(),
         ));
     };
@@ -274,8 +274,8 @@ fn other_cluster(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
 /// Returns the secret for a node without a token. Only processes on this machine get it.
 fn newcomer(own: &Token, stream: &Stream, conditions: Conditions) -> Result<[u8; SECRET_BYTES], String> {
     match stream {
-        Stream::Plain(_) if conditions.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token` on a member, and start this node with --join-token".to_owned()),
+        Stream::Plain(_) if conditions.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
         Stream::Plain(_) => Ok(*own.secret.bytes()),
-        Stream::Tls(_) => Err("beyond localhost a node needs a token to join: run `millstream cluster join-token` on a member, and start this node with --join-token".to_owned()),
+        Stream::Tls(_) => Err("beyond localhost a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
     }
 }

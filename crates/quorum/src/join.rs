@@ -2,7 +2,7 @@
 
 use crate::forward::{Forwarded, Reply};
 use crate::{Error, Peers, wire};
-use millstream_metadata::{Answer, Command, Join, Joined};
+use millstream_metadata::{Answer, Command, Error as Refusal, Join, Joined};
 use millstream_peer::Error as CallError;
 use millstream_runtime::Clock;
 use std::time::Duration;
@@ -13,6 +13,8 @@ const LIMIT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 /// Interval of the log lines about the nodes that a joining node waits for.
 const REPORT: Duration = Duration::from_secs(5);
+/// Time for the controller to fence the previous node at this address, which may have lost its disk a moment ago.
+const FENCING_WAIT: Duration = Duration::from_secs(30);
 
 /// Asks a running cluster for a node id. Tries the addresses of its members in turn until one answers, and logs which
 /// members it is waiting for. The same request always gets the same id, so it can be repeated after a crash.
@@ -31,7 +33,7 @@ pub async fn join(
 ) -> Result<Option<Joined>, Error> {
     let forwarded = Forwarded { request: request.into_request(), relayed: false };
     let body = wire::to_json(&forwarded).map_err(|error| Error::NotJoined { reason: error.to_string() })?;
-    let mut reported = None;
+    let (mut reported, mut address_in_use_since) = (None, None);
     loop {
         let mut waits_for = Vec::new();
         let (mut is_first, mut joining) = (false, 0);
@@ -39,6 +41,13 @@ pub async fn join(
             let reason = match peers.call(address, wire::FORWARD, body.clone(), LIMIT).await {
                 Ok(answer) => match wire::from_json(&answer) {
                     Ok(Reply::Decided { answer: Answer::Join(joined), .. }) => return Ok(Some(joined)),
+                    Ok(Reply::Refused(refused @ Refusal::AddressInUse { broker, .. })) => {
+                        let now = clock.elapsed();
+                        if now - *address_in_use_since.get_or_insert(now) >= FENCING_WAIT {
+                            return Err(refused.into());
+                        }
+                        format!("it has not fenced node {broker} yet, which had the address of this node")
+                    }
                     Ok(Reply::Refused(refused)) => return Err(refused.into()),
                     Ok(Reply::Full(reason)) => reason,
                     Ok(_) => "it knows no controller; a majority of the cluster's voters must run".to_owned(),

@@ -101,8 +101,7 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
             Ok(nodes) if is_complete(&nodes) => return Ok(nodes),
             Ok(nodes) => {
                 let (ready, all) = (nodes.iter().filter(is_in_sync).count(), nodes.len().max(count));
-                let risk = nodes.iter().find_map(|node| node["at_risk"].as_str().filter(|risk| !risk.is_empty()));
-                format!("{ready} of {all} nodes run and are in sync; at risk: {}", risk.unwrap_or("nothing"))
+                format!("{ready} of {all} nodes run and are in sync{}", first_risk(&nodes))
             }
             Err(error) => error.to_string(),
         };
@@ -112,6 +111,19 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
         }
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// Describes a fenced node that needs an operator, or else what the death of a running node would cause.
+fn first_risk(nodes: &[Value]) -> String {
+    let node = nodes.iter().filter(|node| node["at_risk"] != "").min_by_key(|node| node["fenced"] != true);
+    node.map_or_else(String::new, |node| {
+        let (id, risk) = (&node["node"], node["at_risk"].as_str().unwrap_or_default());
+        if node["fenced"] == true {
+            format!("; node {id} is fenced: {risk}")
+        } else {
+            format!("; without node {id}: {risk}")
+        }
+    })
 }
 
 /// Runs the command.
@@ -148,7 +160,6 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
-            eprintln!("note: to add the node again, start it with --join");
             say(node.output, &format!("node {id}: removed"), &json!({"node": id}))
         }
     }

@@ -34,6 +34,29 @@ fn node_with_a_record(settings: &[&str]) -> Cluster {
     Cluster { nodes: vec![node] }
 }
 
+/// Returns three killed nodes that were in sync.
+fn killed_at_once() -> Cluster {
+    let mut cluster = node_with_a_record(&[]);
+    let join = format!("cluster.join={}", cluster.nodes[0].cluster);
+    for _ in 0..2 {
+        cluster.nodes.push(Node::start(&[&join, &format!("cluster.listener={}", reserved_address())]));
+    }
+    cluster.until_in_sync(3);
+    // All nodes stop in one step, so that none of them notices the end of another.
+    run_program(Command::new("kill").arg("-STOP").args(cluster.nodes.iter().map(|node| node.pid().to_string())), "");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster
+}
+
+/// Restarts the nodes side by side, because each start waits for a majority.
+fn restart_all(nodes: &mut [Node]) {
+    std::thread::scope(|scope| {
+        for node in nodes {
+            scope.spawn(|| node.restart());
+        }
+    });
+}
+
 fn back_up(node: &mut Node) {
     assert!(node.stop());
     run_program(Command::new("cp").arg("-a").arg(node.data()).arg(node.folder().join("backup")), "");
@@ -103,8 +126,21 @@ fn a_wiped_first_node_forms_no_second_cluster() {
     cluster.nodes[0].restart_with(&join);
     let rows = json_lines(&cluster.nodes[1].ok(&["cluster", "status", "-o", "json"]));
     assert_eq!((rows.len(), &rows[0]["answers"]), (4, &json!(false)), "node 4 has the address of node 1");
+    eventually("the status names the next step", PATIENCE, || {
+        cluster.nodes[1].ok(&["cluster", "status"]).contains("millstream cluster remove 1").then_some(())
+    });
     cluster.nodes[1].ok(&["cluster", "remove", "1"]);
     until_copied(&cluster);
+}
+
+#[test]
+fn members_restart_although_another_cluster_runs_at_their_join_address() {
+    let mut cluster = killed_at_once();
+    std::fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
+    cluster.nodes[0].restart();
+    restart_all(&mut cluster.nodes[1..]);
+    until_records(&cluster.nodes[1], 1);
+    assert!(cluster.nodes[1].log().contains("a node of cluster.join refuses this one"));
 }
 
 #[test]
@@ -155,11 +191,7 @@ fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&snapshot, &data).unwrap();
-    std::thread::scope(|scope| {
-        for node in &mut cluster.nodes {
-            scope.spawn(|| node.restart());
-        }
-    });
+    restart_all(&mut cluster.nodes);
     until_copied(&cluster);
     assert_eq!(cluster.nodes[0].ok(&["topic", "consume", "numbers"]).lines().count(), 2);
 }
@@ -283,20 +315,8 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
 
 #[test]
 fn two_nodes_continue_after_all_three_were_killed() {
-    let mut cluster = node_with_a_record(&[]);
-    let join = format!("cluster.join={}", cluster.nodes[0].cluster);
-    for _ in 0..2 {
-        cluster.nodes.push(Node::start(&[&join, &format!("cluster.listener={}", reserved_address())]));
-    }
-    cluster.until_in_sync(3);
-    // All nodes stop in one step, so that none of them notices the end of another.
-    run_program(Command::new("kill").arg("-STOP").args(cluster.nodes.iter().map(|node| node.pid().to_string())), "");
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    std::thread::scope(|scope| {
-        for node in &mut cluster.nodes[1..] {
-            scope.spawn(|| node.restart());
-        }
-    });
+    let mut cluster = killed_at_once();
+    restart_all(&mut cluster.nodes[1..]);
     until_records(&cluster.nodes[1], 1);
 }
 

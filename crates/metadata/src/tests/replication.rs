@@ -141,7 +141,7 @@ fn a_running_nodes_address_is_refused() {
     restart(&mut image, 1, |request| request.listeners.push(listener));
     let taken = Join { cluster_address: "a:9093".into(), ..joining(2) };
     let refused = join(&image, &taken).unwrap_err().to_string();
-    assert!(refused.contains("node 1 already has the cluster address a:9093"), "{refused}");
+    assert!(refused.contains("node 1 runs with the cluster address a:9093"), "{refused}");
     assert!(join(&image, &Join { directory: directory(1), ..taken }).is_ok(), "its own address");
 }
 

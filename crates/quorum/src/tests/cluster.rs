@@ -123,6 +123,22 @@ fn a_new_node_gets_its_id_from_any_member() {
 }
 
 #[test]
+fn a_new_node_gets_the_address_of_another_only_after_that_one_is_fenced() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let mut cluster = three(&runtime, &disks).await;
+        let (peers, seeds) = (settings(&cluster.net, 4).peers, [address(1)]);
+        let request =
+            Join { directory: DirectoryId(uuid::Uuid::from_u128(9)), cluster_address: address(3), node: None };
+        let refused = crate::join(&*runtime.clock, &*peers, &seeds, request.clone()).await.unwrap_err();
+        assert!(refused.to_string().contains("node 3 runs with the cluster address"), "{refused}");
+        kill(&cluster.net, cluster.nodes.remove(2), &disks[2]).await;
+        let joined = crate::join(&*runtime.clock, &*peers, &seeds, request).await.unwrap();
+        assert_eq!(joined.unwrap().node, BrokerId(4));
+    });
+}
+
+#[test]
 fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
     let disk = Arc::new(SimDisk::new());
     life(1, &disk, async |runtime| {

@@ -3,9 +3,10 @@
 use crate::cluster::cluster_address;
 use futures::future::join_all;
 use millstream_admin::{BrokerRow, NodeStatus};
-use millstream_metadata::{CLUSTER_LISTENER, Image, Partition, automatic_factor};
+use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, automatic_factor};
 use millstream_quorum::{Handle as Quorum, QuorumState};
 use millstream_types::{BrokerId, TopicConfig};
+use std::sync::Arc;
 
 const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
 
@@ -32,7 +33,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
     join_all(rows(quorum).into_iter().map(status)).await
 }
 
-fn row(image: &Image, quorum: &QuorumState, broker: &millstream_metadata::Broker) -> BrokerRow {
+fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
     let id = broker.id;
     let partitions = || image.topics().flat_map(|topic| topic.partitions.iter());
     let replicas = || partitions().filter(|one| one.replicas.contains(&id));
@@ -49,7 +50,7 @@ fn row(image: &Image, quorum: &QuorumState, broker: &millstream_metadata::Broker
         partitions: partitions().filter(|one| one.leader == id).count(),
         replicas: replicas().count(),
         out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count() + unassigned(image, id),
-        at_risk: if broker.fenced { awaited(image, id) } else { at_risk(image, quorum, id) },
+        at_risk: if broker.fenced { awaited(image, broker) } else { at_risk(image, quorum, id) },
     }
 }
 
@@ -62,11 +63,17 @@ fn unassigned(image: &Image, node: BrokerId) -> usize {
     partitions.filter(|one| !one.replicas.contains(&node)).count()
 }
 
-/// Describes the partitions that have no leader until this fenced node returns.
-fn awaited(image: &Image, node: BrokerId) -> String {
+/// Describes the partitions that have no leader until this fenced node returns, or else the node that has replaced it.
+fn awaited(image: &Image, broker: &Broker) -> String {
+    let (node, address) = (broker.id, cluster_address(image, broker.id));
+    let has_replaced =
+        |other: &&Arc<Broker>| !other.fenced && address.is_some() && cluster_address(image, other.id) == address;
     let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
     match partitions.filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node)).count() {
-        0 => String::new(),
+        0 => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
+            let successor = successor.id;
+            format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that it gets the replicas and the vote")
+        }),
         count => format!(
             "{count} partitions are offline now: start this node, or accept a possible loss with unclean.leader.election.enable=true"
         ),

@@ -96,7 +96,7 @@ impl Founder<'_> {
             } else if reported.is_none_or(|reported| now - reported >= REPORT) {
                 let folder = folder.display();
                 tracing::warn!(
-                    "the data folder {folder} is empty, and the node waits. If it is the first node of a new cluster, run `millstream cluster init {folder}` on this machine. If it has lost its disk, start it with --join HOST:PORT of another node instead"
+                    "the data folder {folder} is empty, and the node waits. If it is the first node of a new cluster, run `millstream cluster init {folder}` on this machine. If it has lost its disk, start it with --join HOST:PORT of another node and --join-token instead"
                 );
                 reported = Some(now);
             }

@@ -31,19 +31,24 @@ pub async fn join(
 }
 
 /// Checks that a node with data belongs to the cluster of the configured members. Members that do not answer are not an
-/// error, because this node may be the first one to restart.
-pub async fn check_member(settings: &Settings, client: &Client) -> Result<(), Error> {
-    let checks = settings.cluster.join.iter().map(|address| async move {
-        match tokio::time::timeout(CHECK_MAX, client.open(address, Channel::Rpc)).await {
-            Ok(Err(error @ PeerError::Refused { .. })) => Err(failed(format!(
-                "{error}. The data folder {} belongs to node {} already; start with an empty one to join another cluster, or without --join",
+/// error, because this node may be the first one to restart. Neither is a foreign node at the address through which this
+/// node `has_joined` before, or among members that accept it: that node may have lost its disk.
+pub async fn check_member(settings: &Settings, client: &Client, has_joined: bool) -> Result<(), Error> {
+    let open = |address| tokio::time::timeout(CHECK_MAX, client.open(address, Channel::Rpc));
+    let answers = futures::future::join_all(settings.cluster.join.iter().map(|address| open(address))).await;
+    let is_member = has_joined || answers.iter().any(|answer| matches!(answer, Ok(Ok(_))));
+    for answer in answers {
+        let Ok(Err(error @ PeerError::Refused { .. })) = answer else { continue };
+        if !is_member {
+            return Err(failed(format!(
+                "{error}. The data folder {} has the data of node {}; start without --join to keep that node, or with another, empty folder to join",
                 settings.data_dir.display(),
                 client.identity().node()
-            ))),
-            _ => Ok(()),
+            )));
         }
-    });
-    futures::future::try_join_all(checks).await.map(drop)
+        tracing::warn!(%error, "a node of cluster.join refuses this one, which stays in the cluster of its data folder");
+    }
+    Ok(())
 }
 
 fn failed(reason: String) -> Error {

@@ -49,12 +49,12 @@ impl Links {
         let found = folder_identity(disk, &settings.data_dir).await;
         let joins = found.is_none() && !settings.cluster.join.is_empty();
         let mut credentials = Credentials { listener: Some(bound), former_cluster: None, ..stored.clone() };
-        let identity = if joins {
-            Identity::joining(settings.cluster.token.clone().or_else(|| stored.token.clone()))
-        } else {
-            let cluster_id = found.map(|found| found.cluster_id);
-            let token = own_token(runtime, settings, cluster_id, &stored)?;
-            Identity::member(own_id(settings, found), token)
+        let identity = match found {
+            Some(found) => Identity::member(
+                own_id(settings, found),
+                own_token(runtime, settings, Some(found.cluster_id), &stored)?,
+            ),
+            None => Identity::joining(settings.cluster.token.clone().or_else(|| stored.token.clone())),
         };
         let client = Client::new(runtime, identity.clone());
         let served = listener.serve(runtime, identity.clone(), services.clone());
@@ -71,9 +71,10 @@ impl Links {
                 identity.formed(settings.node_id, token);
             }
         } else if found.is_some() {
-            joining::check_member(settings, &client).await?;
+            joining::check_member(settings, &client, stored.directory.is_some()).await?;
         } else {
             Founder { runtime, settings, identity: &identity, bound, host: &advertised.host }.wait(&stored).await?;
+            identity.formed(settings.node_id, own_token(runtime, settings, None, &stored)?);
             // An earlier start may have tried to join. This one forms a cluster.
             credentials.directory = None;
         }
@@ -142,8 +143,8 @@ async fn folder_identity(disk: &dyn Disk, data_dir: &Path) -> Option<FolderIdent
 }
 
 /// Returns the configured node id, or else that of the data folder.
-fn own_id(settings: &Settings, found: Option<FolderIdentity>) -> BrokerId {
-    found.map(|found| found.node_id).filter(|_| !settings.is_node_id_given).unwrap_or(settings.node_id)
+fn own_id(settings: &Settings, found: FolderIdentity) -> BrokerId {
+    if settings.is_node_id_given { settings.node_id } else { found.node_id }
 }
 
 /// Returns the credentials of a member, and creates them for a new cluster.
