@@ -7,7 +7,7 @@
 //! A replica that leaves the in-sync replicas has all committed records at that moment. It stays eligible as long as
 //! the high watermark does not move, which is while fewer replicas than `min.insync.replicas` are in sync.
 
-use crate::record::{EligibleLeaders, PartitionChange};
+use crate::record::{EligibleLeaders, LogReport, PartitionChange};
 use crate::{Image, Partition, Record, Topic, log_reports};
 use millstream_types::{BrokerId, PartitionIndex};
 
@@ -93,6 +93,8 @@ impl<'a> Election<'a> {
         } else if !matches!(self.lost, Lost::All(_)) || next.replicas.len() == 1 {
             // The replica that lost its newest records stays the candidate until another one reports a longer log.
             next.isr = now.isr.iter().copied().filter(|one| next.replicas.contains(one)).take(1).collect();
+        } else if next.log_reports.is_empty() {
+            next.log_reports.push(LogReport::LOST_DISK);
         }
     }
 
@@ -102,7 +104,7 @@ impl<'a> Election<'a> {
         let first = |pool: &[BrokerId]| {
             by_preference.iter().copied().find(|one| pool.contains(one) && self.image.is_alive(*one))
         };
-        let running = next.replicas.iter().copied().find(|one| self.image.is_alive(*one));
+        let running = log_reports::longest_running(self.image, next);
         next.leader = if let Some(leader) = first(&next.isr) {
             leader
         } else if let Some(leader) = first(&next.elr) {

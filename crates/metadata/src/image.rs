@@ -158,8 +158,7 @@ impl Partition {
         self.isr.contains(&broker) || self.elr.contains(&broker)
     }
 
-    /// Returns whether the next election compares the logs of the replicas. If the last eligible replica has returned with a new
-    /// disk, nothing shows which records were committed, so only an unclean election can follow.
+    /// Returns whether the next election compares the logs of the replicas.
     #[must_use]
     pub fn needs_log_reports(&self) -> bool {
         let has_candidate = self.replicas.len() > 1 && !self.isr.is_empty();

@@ -61,7 +61,7 @@ pub fn report_logs(image: &Image, request: &ReportLogs) -> Result<Decision<bool>
         if now.leader_epoch != *leader_epoch {
             are_current = false;
         } else if report.broker == request.broker && now.replicas.contains(&report.broker) && seen.insert(*id) {
-            records.extend(changes(topic, id.partition, now, next(image, topic, now, *report)));
+            records.extend(changes(topic, id.partition, now, next(image, topic, now, report.clone())));
         }
     }
     Ok(Decision::new(records, are_current))
@@ -96,17 +96,31 @@ fn shorter_eligible(partition: &Partition) -> Option<(LogReport, LogReport)> {
     };
     partition.log_reports.iter().filter(|log| partition.is_eligible(log.broker)).find_map(|short| {
         let longer = partition.log_reports.iter().filter(is_usable).filter(|long| continues(long, short));
-        Some((*short, *longer.max_by_key(|long| (long.last_epoch, long.log_end))?))
+        Some((short.clone(), longer.max_by_key(|long| (long.last_epoch, long.log_end))?.clone()))
     })
 }
 
 /// Returns whether `long` has every committed record of `short`, and more records.
 ///
-/// Logs that end in the same epoch are copies of one leader's log. A later epoch alone proves nothing, because its leader may
-/// have failed before it committed a record (Raft, figure 8). An earlier epoch is from before an unclean election.
+/// Two logs with a record of the same epoch at the same offset are equal up to it. A later epoch alone proves nothing, because
+/// its leader may have failed before it committed a record (Raft, figure 8). An earlier one is from before an unclean election.
 fn continues(long: &LogReport, short: &LogReport) -> bool {
-    let end = if long.last_epoch == short.last_epoch { long.log_end } else { long.high_watermark };
-    long.last_epoch >= short.last_epoch && end > short.log_end
+    let is_prefix = match long.epochs.iter().rfind(|(_, start)| *start < short.log_end) {
+        Some((epoch, _)) => *epoch == short.last_epoch,
+        // The longer log starts where the shorter one ends, or later, unless its list of epochs was cut.
+        None => (1..LogReport::EPOCHS_MAX).contains(&long.epochs.len()),
+    };
+    let is_longer = long.last_epoch >= short.last_epoch && long.log_end > short.log_end;
+    is_longer && (is_prefix || long.high_watermark > short.log_end)
+}
+
+/// Returns the running replica for an unclean election: the one with the longest intact log, as far as the reports show.
+pub(crate) fn longest_running(image: &Image, partition: &Partition) -> Option<BrokerId> {
+    let length = |broker: &BrokerId| {
+        let log = partition.log_reports.iter().find(|log| log.broker == *broker)?;
+        Some((!log.has_lost_records, log.last_epoch, log.log_end))
+    };
+    partition.replicas.iter().copied().filter(|one| image.is_alive(*one)).rev().max_by_key(length)
 }
 
 /// Records that drop the reports of a broker's partitions, because it has stopped or restarted. Running replicas report again.

@@ -234,7 +234,7 @@ pub struct PartitionChange {
 }
 
 /// Log of one replica, as its broker has described it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogReport {
     pub broker: BrokerId,
@@ -244,6 +244,25 @@ pub struct LogReport {
     pub high_watermark: Offset,
     /// Set if files of the log were deleted or cut.
     pub has_lost_records: bool,
+    /// The newest leader epochs that have records, oldest first, each with its first offset in this log. If the list is complete,
+    /// it begins at the log start offset.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl LogReport {
+    /// Maximum length of [`LogReport::epochs`]. The high watermark reveals a log that ends even earlier.
+    pub const EPOCHS_MAX: usize = 16;
+
+    /// Stands for the log of a last eligible replica whose disk is gone. Any record may have been committed there.
+    pub(crate) const LOST_DISK: Self = Self {
+        broker: BrokerId::NONE,
+        last_epoch: LeaderEpoch::NONE,
+        log_end: Offset::ZERO,
+        high_watermark: Offset(i64::MAX),
+        has_lost_records: true,
+        epochs: Vec::new(),
+    };
 }
 
 /// Eligible leader replicas of a partition.

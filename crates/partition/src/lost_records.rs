@@ -48,7 +48,7 @@ pub(crate) async fn report_losses(shared: &Shared) {
         let Some(replica) = roles::open(shared, id) else { continue };
         roles::give_role(shared, &replica.0);
         if replica.0.replica.lock().assignment().isr.is_empty() {
-            tracing::error!(partition = %replica.0.name, "the last in-sync replica has lost records; another replica leads once all replicas run, if it has every committed record. Otherwise restore the files, or accept the loss with the topic option unclean.leader.election.enable=true");
+            tracing::error!(partition = %replica.0.name, "the last in-sync replica has lost records; another replica leads once all replicas run, if it has every committed record. Otherwise restore the files, or run `millstream cluster accept-loss`");
         }
     }
 }
@@ -124,8 +124,15 @@ fn describe(shared: &Shared, id: TopicPartition, slot: &Slot) -> Option<LogRepor
     match slot {
         Slot::Open(replica) => {
             let (log, bounds) = (replica.log(), replica.bounds());
+            let mut epochs: Vec<_> = log.epochs().iter().filter(|(_, start)| *start < bounds.log_end).collect();
+            // Without its first epoch, the list would make the log seem to start later.
+            let is_whole = epochs.first().is_some_and(|(_, start)| *start <= bounds.log_start);
+            if !is_whole && epochs.len() < LogReport::EPOCHS_MAX {
+                epochs.insert(0, (LeaderEpoch::NONE, bounds.log_start));
+            }
             Some(LogReport {
                 broker,
+                epochs: epochs.split_off(epochs.len().saturating_sub(LogReport::EPOCHS_MAX)),
                 last_epoch: log.epochs().at(bounds.log_end + -1).unwrap_or(LeaderEpoch::NONE),
                 log_end: bounds.log_end,
                 high_watermark: bounds.high_watermark,
@@ -135,7 +142,14 @@ fn describe(shared: &Shared, id: TopicPartition, slot: &Slot) -> Option<LogRepor
         Slot::Failed(error) => (error.kind() == ErrorKind::Corrupt).then(|| {
             let stored = shared.known_ends.lock().get(&(id.topic.to_string(), id.partition.0)).copied();
             let (last_epoch, high_watermark) = (LeaderEpoch::NONE, stored.unwrap_or_default());
-            LogReport { broker, last_epoch, log_end: Offset::ZERO, high_watermark, has_lost_records: true }
+            LogReport {
+                broker,
+                last_epoch,
+                log_end: Offset::ZERO,
+                high_watermark,
+                has_lost_records: true,
+                epochs: Vec::new(),
+            }
         }),
     }
 }

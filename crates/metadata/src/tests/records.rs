@@ -77,6 +77,7 @@ fn stored_texts_of_clusters_are_golden() {
                     log_end: millstream_types::Offset(7),
                     high_watermark: millstream_types::Offset(6),
                     has_lost_records: true,
+                    epochs: Vec::new(),
                 }],
             },
             r#"[{"log-reports.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"reports":[{"broker":3,"last_epoch":1,"log_end":7,"high_watermark":6,"has_lost_records":true}]}}]"#,

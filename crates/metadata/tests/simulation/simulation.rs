@@ -395,7 +395,9 @@ impl Simulation {
         let (Node { log, process, .. }, broker) = (&self.nodes[node], id(node));
         let Process { epoch: broker_epoch, replica, .. } = process.as_ref().unwrap();
         let (last_epoch, log_end, high_watermark) = (log.last_epoch(), log.end(), replica.high_watermark());
-        let report = LogReport { broker, last_epoch, log_end, high_watermark, has_lost_records: false };
+        let mut epochs: Vec<_> = log.0.iter().zip(0..).map(|(entry, offset)| (entry.0, Offset(offset))).collect();
+        epochs.dedup_by_key(|(epoch, _)| *epoch);
+        let report = LogReport { broker, last_epoch, log_end, high_watermark, has_lost_records: false, epochs };
         if self.state().log_reports.contains(&report) {
             return false;
         }
