@@ -4,7 +4,7 @@ use crate::about::About;
 use crate::answer::Answer;
 use crate::api::Api;
 use crate::authorization::Need;
-use crate::ports::{Node, NodeStatus};
+use crate::ports::{Node, NodeStatus, UncleanElection};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -19,6 +19,10 @@ pub fn routes() -> Api {
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );
     let remove = About::new("Remove a stopped node, which must not be needed for any partition.").status(204);
+    let accept = About::new(
+        "Let the longest running replica lead each partition that has no leader. Committed records can be lost.",
+    );
+    let elected = json!([{"topic": "orders", "partition": 0, "leader": 2}]);
     Api::default()
         .get(
             "/v1/cluster",
@@ -26,6 +30,7 @@ pub fn routes() -> Api {
             About::new("List the nodes.").needs(Need::Login).gives::<Vec<NodeStatus>>(json!([row])),
         )
         .get("/v1/cluster/join-token", join_token, token.shows(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
+        .post("/v1/cluster/accept-loss", accept_loss, accept.gives::<Vec<UncleanElection>>(elected))
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 
@@ -35,6 +40,10 @@ async fn status(State(node): State<Arc<Node>>) -> Json<Vec<NodeStatus>> {
 
 async fn join_token(State(node): State<Arc<Node>>) -> Answer<Json<Value>> {
     Ok(Json(json!({"token": node.cluster.join_token()?})))
+}
+
+async fn accept_loss(State(node): State<Arc<Node>>) -> Answer<Json<Vec<UncleanElection>>> {
+    Ok(Json(node.cluster.accept_loss().await?))
 }
 
 async fn remove_node(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> Answer<StatusCode> {

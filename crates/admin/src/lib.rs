@@ -49,7 +49,7 @@ pub use oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use ports::{
     AlterTopic, BrokerRow, Buses, Cluster, Components, Condition, ConnectorTypes, DryRun, Format, GroupDetail,
     GroupMember, GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, NodeStatus,
-    PartitionDetail, QueryAnswer, Schemas, SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow,
+    PartitionDetail, QueryAnswer, Schemas, SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow, UncleanElection,
 };
 pub use records::{Appended, Consume, Decode, Headers, Produce, Reader, Records, RequestContent, exact, parse_time};
 pub use reset::{Done, Reset, refuse_members};

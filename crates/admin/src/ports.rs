@@ -211,8 +211,21 @@ pub trait Cluster: Send + Sync + 'static {
     async fn node_statuses(&self) -> Vec<NodeStatus>;
     /// Removes a stopped node from the cluster.
     async fn remove_node(&self, node: i32) -> Result<(), Error>;
+    /// Elects the running replica with the longest log for each partition that has no leader, although it may lack committed records.
+    async fn accept_loss(&self) -> Result<Vec<UncleanElection>, Error>;
     /// Returns the token with which nodes on other machines join.
     fn join_token(&self) -> Result<String, Error>;
+}
+
+/// Outcome of an unclean election.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct UncleanElection {
+    /// Name of the topic.
+    pub topic: String,
+    /// Index of the partition.
+    pub partition: i32,
+    /// Node that leads the partition now. Missing if none of its replicas runs.
+    pub leader: Option<i32>,
 }
 
 /// A consumer group in a list.

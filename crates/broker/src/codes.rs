@@ -315,6 +315,7 @@ impl From<millstream_quorum::Error> for Failure {
             | E::MetadataMissing { .. }
             | E::OldCopy { .. }
             | E::Outdated { .. }
+            | E::Forked { .. }
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }

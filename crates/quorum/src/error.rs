@@ -41,6 +41,9 @@ pub enum Error {
     /// The node ran alone on a copy of its data folder that was made before the other nodes joined.
     #[error("the data folder {path} is an old copy from before the cluster had other nodes, and they have newer data. Records that this node has accepted on the copy exist only in this folder, so keep it: to read them, run `millstream cluster accept-copy {path}` and start a node on it without --join and with another cluster.listener. To return to the cluster, stop this node, start it with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
     OldCopy { path: PathBuf, node: BrokerId },
+    /// A majority that included an undetected disk snapshot has overwritten entries that this node has committed.
+    #[error("the other nodes have continued without changes that are committed in the data folder {path}, because one of them was restored from a snapshot while this node was away. Some acknowledged records may exist only in this folder, so keep it: Kafka's kafka-dump-log.sh reads its files. To return to the cluster, start this node with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
+    Forked { path: PathBuf, node: BrokerId },
     /// A member that has started later than this node remembers a newer state of it. The quorum must be opened again.
     #[error("the data folder {path} is an old copy, because another node remembers a later state of this one", path = path.display())]
     Outdated { path: PathBuf },
@@ -88,7 +91,8 @@ impl Error {
             | Self::Beyond { .. }
             | Self::MetadataMissing { .. }
             | Self::OldCopy { .. }
-            | Self::Outdated { .. } => ErrorKind::Corrupt,
+            | Self::Outdated { .. }
+            | Self::Forked { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. } | Self::WrongFolder { .. } | Self::NoClusterId { .. } | Self::NotJoined { .. } => {
                 ErrorKind::Invalid
             }

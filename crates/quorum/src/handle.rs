@@ -7,7 +7,7 @@ use crate::log_store::LogReader;
 use crate::log_writer::Command;
 use crate::patient_disk::FreeSpace;
 use crate::raft_types::{ReplicaId, TypeConfig};
-use crate::restored_folder::Past;
+use crate::restored_folder::{Past, forked};
 use crate::sessions::Sessions;
 use crate::state_machine::{Published, StateMachine};
 use crate::vote_guard::VoteGuard;
@@ -73,6 +73,8 @@ pub(crate) struct Shared {
     pub lost_writes: bool,
     /// Set after this node has learned that it runs alone on an old copy of its data folder.
     pub diverged: AtomicBool,
+    /// Set after this node has learned that its cluster has overwritten committed entries.
+    pub forked: watch::Sender<bool>,
     /// State of the disk at the start.
     pub past: Past,
     /// Set until a restarted member has registered.
@@ -174,10 +176,13 @@ impl Handle {
     /// Checks that the quorum can make decisions.
     ///
     /// # Errors
-    /// [`Error::Stopped`], [`Error::OldCopy`], and [`Error::DiskFull`] until there is free space.
+    /// [`Error::Stopped`], [`Error::OldCopy`], [`Error::Forked`], and [`Error::DiskFull`] until there is free space.
     pub fn health(&self) -> Result<(), Error> {
         if self.0.diverged.load(Ordering::Acquire) {
             return Err(self.old_copy());
+        }
+        if *self.0.forked.borrow() {
+            return Err(forked(&self.0.config));
         }
         if self.0.room.is_full() {
             return Err(self.full());

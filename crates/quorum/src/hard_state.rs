@@ -37,6 +37,9 @@ pub(crate) struct Stored {
     /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from the cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
+    /// Set if the cluster has continued without entries that this node has committed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forked: bool,
     /// Set from the first start after a power failure until the controller knows of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_writes: bool,
@@ -151,6 +154,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             registering: None,
             boot: None,
             diverged: false,
+            forked: false,
             lost_writes: false,
             birth: None,
             copied: None,

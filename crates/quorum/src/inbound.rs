@@ -27,11 +27,15 @@ impl Inbound {
     /// Returns a message for the log of the caller if this member has stopped, or can't read the request.
     pub async fn handle(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.shared().raft;
+        if api < wire::FORWARD || api == wire::RECALL {
+            self.check_takes_part()?;
+        }
         let body = if api < wire::FORWARD { self.for_this_member(api, &body).await? } else { body };
         match api {
             wire::APPEND => {
                 let request = decode_append(&body)?;
                 self.check_leader(request.vote).await?;
+                self.0.check_history(&request).await.map_err(|error| error.to_string())?;
                 answer(raft.append_entries(request).await)
             }
             wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
@@ -50,6 +54,14 @@ impl Inbound {
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }
+    }
+
+    fn check_takes_part(&self) -> Result<(), String> {
+        let shared = self.0.shared();
+        if *shared.forked.borrow() {
+            return Err("it has committed changes that the cluster has lost; its log says what to do".to_owned());
+        }
+        shared.lock.lock().as_ref().map(drop).ok_or_else(|| "its quorum has stopped".to_owned())
     }
 
     /// Returns the content of a call of the Raft library, unless the call is for another member.

@@ -3,8 +3,8 @@
 //! The broker may be the last in-sync replica and still lack records, after a power failure or on a restored disk snapshot. As
 //! the leader it would make the others truncate their logs. `millstream_metadata`'s `log_reports.rs` has the comparison.
 
-use crate::Handle;
 use crate::description::Process;
+use crate::{Error, Handle};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_metadata::{AwaitedBrokers, Image};
@@ -17,9 +17,26 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Handle {
-    /// Waits up to 30 seconds until all running replicas have reported their logs of the partitions that this broker would
-    /// lead. The broker must be registered and fenced, and must send its own reports.
-    pub async fn wait_for_log_reports(&self) {
+    /// Unfences the registered broker. It first waits up to 30 seconds until all running replicas, including its own, have
+    /// reported their logs of the partitions that it would lead. In a cluster it also waits for a missing majority.
+    ///
+    /// # Errors
+    /// As [`Handle::heartbeat`].
+    pub async fn unfence_after_start(&self) -> Result<(), Error> {
+        loop {
+            self.wait_for_log_reports().await;
+            match self.heartbeat(false).await {
+                Err(error @ (Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown))
+                    if self.state().voters.len() > 1 =>
+                {
+                    tracing::info!(%error, "waiting for the cluster's controller; a majority of the voters must run");
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+
+    async fn wait_for_log_reports(&self) {
         let clock = &*self.shared().runtime.clock;
         let deadline = clock.elapsed() + WAIT_MAX;
         while let Some(node) = self.awaited_node(&self.image()).await {

@@ -132,6 +132,18 @@ impl LogReader {
         log.entries.values().next_back().map(|entry| &entry.log_id).or(log.purged.as_ref()).map(position)
     }
 
+    /// Returns whether this log has a committed entry with the index of `id` and another term.
+    pub(crate) fn contradicts(&self, id: &LogId) -> bool {
+        let log = self.0.lock();
+        let own = log
+            .entries
+            .get(&id.index)
+            .map(|entry| &entry.log_id)
+            .or(log.purged.as_ref().filter(|own| own.index == id.index));
+        log.committed.is_some_and(|committed| id.index <= committed.index)
+            && own.is_some_and(|own| position(own) != position(id))
+    }
+
     /// Calls `visit` with every stored record, in the order of the log.
     pub(crate) fn each_record(&self, mut visit: impl FnMut(&Record)) {
         for entry in self.0.lock().entries.values() {

@@ -72,9 +72,10 @@ impl Handle {
     async fn register(&self, waits: bool) -> Result<(), Error> {
         let shared = self.shared();
         let clock = &*shared.runtime.clock;
+        let random = Builder::from_random_bytes(shared.runtime.random.next_u128().to_be_bytes()).into_uuid();
         let request = brokers::Register {
             broker: self.node_id(),
-            incarnation: Builder::from_random_bytes(shared.runtime.random.next_u128().to_be_bytes()).into_uuid(),
+            incarnation: shared.past.process_id(random),
             directory: self.directory_id(),
             listeners: shared.config.listeners.clone(),
             rack: shared.config.rack.clone(),
@@ -96,6 +97,12 @@ impl Handle {
         let limit = if waits { REPORT } else { shared.config.leader_wait };
         loop {
             match self.ask_within(request.clone(), limit).await {
+                // This node has applied other entries than the controller. The controller's next call reveals that.
+                Ok(_)
+                    if self.image().broker(request.broker).is_none_or(|own| own.incarnation != request.incarnation) =>
+                {
+                    clock.sleep(REGISTER_RETRY).await;
+                }
                 Ok(epoch) => {
                     self.confirm_majority();
                     shared.broker_epoch.send_replace(Some(epoch));

@@ -10,7 +10,7 @@
 use crate::error::DiskContext;
 use crate::log_store::{LogReader, LogStore};
 use crate::network::{Peers, cluster_address, listener_address};
-use crate::raft_types::{LogPosition, ReplicaId};
+use crate::raft_types::{LogPosition, ReplicaId, TypeConfig};
 use crate::vote_guard::Round;
 use crate::{Config, Error, Handle, wire};
 use futures::future::join_all;
@@ -18,6 +18,7 @@ use millstream_metadata::{Image, Partition, Record};
 use millstream_runtime::{Disk, EntryKind};
 use millstream_types::{BrokerEpoch, BrokerId, DirectoryId};
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,8 +28,8 @@ use uuid::Uuid;
 
 /// Timeout for asking the other members. A node whose peers are unreachable starts this much later.
 const LIMIT: Duration = Duration::from_secs(1);
-/// Timeout for the second attempt, if no member has answered the first. The members may be busy.
-const REPEATED_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for asking a controller that another member has named. It runs, but may be busy.
+const CONTROLLER_LIMIT: Duration = Duration::from_secs(5);
 
 /// Facts that one member remembers of another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,11 +105,16 @@ struct Stored {
 impl Stored {
     /// Returns whether `memory` contains a fact that should be on this disk but is missing.
     fn has_forgotten(&self, memory: &Memory) -> bool {
-        let registration = memory.registered.filter(|(_, process)| Some(*process) != self.registering);
+        let registration = memory.registered.filter(|(_, process)| !is_same_series(*process, self.registering));
         memory.candidate_in > Some(self.voted_term)
             || memory.acknowledged > self.last_index
             || registration.map(|(epoch, _)| epoch) > self.registered
     }
+}
+
+/// Returns whether two process ids have the same first half: see [`Past::process_id`].
+fn is_same_series(process: Uuid, other: Option<Uuid>) -> bool {
+    other.is_some_and(|other| other.as_u64_pair().0 == process.as_u64_pair().0)
 }
 
 /// Returns whether the data folder has a partition, or the checkpoint that a node writes after its start.
@@ -129,6 +135,8 @@ pub(crate) struct Past {
     own: ReplicaId,
     stored: Stored,
     addresses: Vec<String>,
+    /// Last process, if its registration is not on this disk.
+    unconfirmed: Option<Uuid>,
     /// Set if the folder has a log that names no other broker.
     pub is_alone: bool,
     /// Set if, according to the folder, no node has ever joined. A removed node could still call.
@@ -151,7 +159,8 @@ pub(crate) struct Answers {
 impl Past {
     pub(crate) async fn read(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> Self {
         let mut brokers = registrations(image, &log.reader());
-        let (registered, directory) = brokers.remove(&own.node).map(|own| (own.epoch, own.directory)).unzip();
+        let registration = brokers.remove(&own.node);
+        let (registered, directory) = registration.as_ref().map(|own| (own.epoch, own.directory)).unzip();
         // With another directory id, the node is already on its way back into its cluster.
         let is_alone = brokers.is_empty() && directory == Some(own.directory);
         let registering = log.hard().get().await.registering;
@@ -163,7 +172,14 @@ impl Past {
         addresses.sort_unstable();
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
-        Self { own, stored, addresses, is_alone, was_always_alone, is_accepted: false }
+        let unconfirmed = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
+        Self { own, stored, addresses, unconfirmed, is_alone, was_always_alone, is_accepted: false }
+    }
+
+    /// Returns the id of this process. Processes share the first half of their ids until the registration of one has reached
+    /// this disk. The others may remember any of them, which does not make the disk old.
+    pub(crate) fn process_id(&self, random: Uuid) -> Uuid {
+        Uuid::from_u64_pair(self.unconfirmed.unwrap_or(random).as_u64_pair().0, random.as_u64_pair().1)
     }
 
     /// Returns whether the folder has a log and names members that can be asked.
@@ -179,7 +195,7 @@ impl Past {
         let stored = Stored { voted_term: shared.log.voted_term(), ..self.stored };
         let process = shared.hard.get().await.registering;
         let is_forgotten = |answer: &Recalled| {
-            let registered = answer.memory.registered.filter(|(_, known)| Some(*known) != process);
+            let registered = answer.memory.registered.filter(|(_, known)| !is_same_series(*known, process));
             stored.has_forgotten(&Memory { registered, ..answer.memory })
         };
         Round {
@@ -192,14 +208,11 @@ impl Past {
     /// Asks the other members, and the controller that they name.
     pub(crate) async fn ask(&self, peers: &dyn Peers) -> Answers {
         let mut answers = memories(peers, &self.addresses, self.own, LIMIT).await;
-        if answers.is_empty() {
-            answers = memories(peers, &self.addresses, self.own, REPEATED_LIMIT).await;
-        }
         let named = answers.iter().find_map(|answer| answer.controller.clone());
         // A node that is alone knows no third node that could be its controller.
         let misses_nodes = self.is_alone && named.is_some();
         if let Some(named) = named.filter(|named| !self.addresses.contains(named)) {
-            answers.extend(memories(peers, &[named], self.own, REPEATED_LIMIT).await);
+            answers.extend(memories(peers, &[named], self.own, CONTROLLER_LIMIT).await);
         }
         let controller = answers.iter().find(|answer| answer.decides_without);
         Answers {
@@ -215,6 +228,10 @@ async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit
     let Ok(question) = wire::to_json(&own) else { return Vec::new() };
     let calls = addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit));
     join_all(calls).await.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
+}
+
+pub(crate) fn forked(config: &Config) -> Error {
+    Error::Forked { path: config.data_dir.clone(), node: config.node_id }
 }
 
 impl Handle {
@@ -236,6 +253,30 @@ impl Handle {
             }
         }
         Err(self.old_copy())
+    }
+
+    /// Checks that a current leader has the entries that this node has committed. The Raft library takes that for granted, and
+    /// would apply the leader's entries on top of the other history. After a failure, the node stays out of its cluster.
+    pub(crate) async fn check_history(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Error> {
+        let shared = self.shared();
+        let mut ids = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
+        let is_current = request.vote.leader_id.term >= shared.log.voted_term();
+        if !is_current || !ids.any(|id| shared.log.contradicts(id)) {
+            return Ok(());
+        }
+        if let Err(error) = shared.hard.update(|stored| stored.forked = true).await {
+            tracing::warn!(%error, "could not store that the cluster has overwritten committed entries of this node");
+        }
+        shared.forked.send_replace(true);
+        Err(forked(&shared.config))
+    }
+
+    /// Returns [`Error::Forked`] once the cluster has overwritten entries that this node has committed. The node must stop then,
+    /// because it would serve partitions by metadata that no other node has.
+    pub async fn until_forked(&self) -> Error {
+        // The handle keeps the sender alive.
+        let _ = self.shared().forked.subscribe().wait_for(|is_forked| *is_forked).await;
+        forked(&self.shared().config)
     }
 
     pub(crate) fn old_copy(&self) -> Error {
@@ -278,7 +319,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_lacks_a_vote_an_entry_or_a_start_is_old() {
-        let process = Uuid::from_u128(5);
+        let process = Uuid::from_u64_pair(5, 1);
         let stored = Stored {
             voted_term: 4,
             last_index: Some(10),
@@ -295,7 +336,10 @@ mod tests {
         assert!(stored.has_forgotten(&Memory { candidate_in: Some(5), ..memory }));
         assert!(stored.has_forgotten(&Memory { acknowledged: Some(11), ..memory }));
         assert!(stored.has_forgotten(&Memory { registered: Some((BrokerEpoch(4), Uuid::from_u128(2))), ..memory }));
-        // The process ended before its registration had reached this disk.
+        // The process, or one before it, ended before its registration had reached this disk.
+        assert!(
+            !stored.has_forgotten(&Memory { registered: Some((BrokerEpoch(4), Uuid::from_u64_pair(5, 0))), ..memory })
+        );
         assert!(!stored.has_forgotten(&Memory { registered: Some((BrokerEpoch(4), process)), ..memory }));
     }
 }

@@ -12,7 +12,7 @@ use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::restored_folder::{Past, has_data};
+use crate::restored_folder::{Past, forked, has_data};
 use crate::state_machine::{Published, StateMachine};
 use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
@@ -150,6 +150,7 @@ async fn build(
         vote_guard: Mutex::new(past.knows_members().then(VoteGuard::default)),
         past,
         diverged: false.into(),
+        forked: watch::Sender::new(false),
         past_term,
         is_active: watch::Sender::new(false),
         sessions: Mutex::default(),
@@ -168,6 +169,9 @@ async fn check_folder(
     image: &Image,
 ) -> Result<(FolderIdentity, Past), Error> {
     let FolderCheck { runtime, config, log } = check;
+    if log.hard().get().await.forked {
+        return Err(forked(config));
+    }
     let own = ReplicaId { node: stored.node_id, directory: stored.directory };
     let is_new =
         has_lost_metadata(runtime, config, log).await? || check.wait(own, image).await? == Returns::AsNewMember;

@@ -6,6 +6,7 @@ use crate::http::{Client, rows};
 use crate::output::{print, say};
 use clap::{Args, Subcommand};
 use millstream_runtime::RealDisk;
+use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ const COLUMNS: [&str; 12] = [
     "at_risk",
 ];
 
-/// The cluster: status, init, join-token, remove, mark-restored, accept-copy.
+/// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss.
 #[derive(Args)]
 pub struct Cluster {
     #[command(flatten)]
@@ -87,6 +88,9 @@ enum Verb {
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
+    /// Give every partition without a leader one: the running replica with the longest log. Acknowledged records that this replica lacks
+    /// are lost for good, so first start all nodes that can still run.
+    AcceptLoss,
 }
 
 /// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes, until the cluster
@@ -113,16 +117,12 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
     }
 }
 
-/// Describes a fenced node that needs an operator, or else what the death of a running node would cause.
+/// Describes the most urgent risk: that of a fenced node, else that of the home node.
 fn first_risk(nodes: &[Value]) -> String {
-    let node = nodes.iter().filter(|node| node["at_risk"] != "").min_by_key(|node| node["fenced"] != true);
+    let urgency = |node: &&Value| (node["fenced"] != true, node["home"] != true);
+    let node = nodes.iter().filter(|node| node["at_risk"] != "").min_by_key(urgency);
     node.map_or_else(String::new, |node| {
-        let (id, risk) = (&node["node"], node["at_risk"].as_str().unwrap_or_default());
-        if node["fenced"] == true {
-            format!("; node {id} is fenced: {risk}")
-        } else {
-            format!("; without node {id}: {risk}")
-        }
+        format!("; node {}: {}", node["node"], node["at_risk"].as_str().unwrap_or_default())
     })
 }
 
@@ -157,6 +157,10 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
             let accepted = millstream_quorum::accept_copy(&RealDisk::new(), &folder).await;
             accepted.map_err(|error| Error::Local(error.to_string()))?;
             say_of_folder(node, &folder, "accepted for one start")
+        }
+        Verb::AcceptLoss => {
+            let elected = rows(client.call(Method::POST, "/v1/cluster/accept-loss", &json!({})).await?);
+            print(node.output, &["topic", "partition", "leader"], &elected)
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;

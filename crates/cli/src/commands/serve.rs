@@ -131,9 +131,14 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     writeln!(out, "http {}", node.bound().http)?;
     out.flush()?;
     tracing::info!(data = %data_dir.display(), "serving");
-    interrupted().await?;
+    let failure = tokio::select! {
+        biased;
+        interrupted = interrupted() => interrupted.map(|()| None)?,
+        failure = node.failure() => Some(failure.to_string()),
+    };
     tracing::info!("stopping");
-    node.stop().await.map_err(|error| Error::Local(format!("the node did not shut down cleanly: {error}")))
+    let unclean = node.stop().await.err().map(|error| format!("the node did not shut down cleanly: {error}"));
+    failure.or(unclean).map_or(Ok(()), |error| Err(Error::Local(error)))
 }
 
 /// Raises the soft limit of open files to the hard limit, because the default soft limit is too low for a broker.

@@ -197,6 +197,28 @@ fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
 }
 
 #[test]
+fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
+    let mut cluster = node_with_a_record(&[]);
+    back_up(&mut cluster.nodes[0]);
+    cluster.grow(3, &[]);
+    assert!(cluster.nodes[1].stop());
+    produce(&cluster.nodes[0], "2\n");
+    assert!(cluster.nodes[2].stop());
+    restore(&mut cluster.nodes[0]);
+    let join = format!("cluster.join={}", cluster.nodes[1].cluster);
+    restart_all(&mut cluster.nodes[1..]);
+    cluster.nodes[0].restart_with(&join);
+    let copy = &cluster.nodes[0];
+    assert!(
+        copy.log().contains("cluster accept-loss") && copy.ok(&["cluster", "status"]).contains("cluster accept-loss")
+    );
+    let elected = json_lines(&copy.ok(&["cluster", "accept-loss", "-o", "json"]));
+    assert!(elected.contains(&json!({"topic": "numbers", "partition": 0, "leader": 3})), "{elected:?}");
+    until_copied(&cluster);
+    until_records(&cluster.nodes[0], 2);
+}
+
+#[test]
 fn an_old_copy_of_a_second_data_folder_is_not_in_sync() {
     let disk = tempfile::tempdir().unwrap();
     let (second, backup) = (disk.path().join("second"), disk.path().join("backup"));

@@ -76,6 +76,7 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
         shell.try_typed(&["cluster", "remove", "2"], "").status.success().then_some(())
     });
     assert_eq!(shell.rows(&["cluster", "status"]).len(), 1);
+    assert_eq!(shell.rows(&["cluster", "accept-loss"]).len(), 0, "every partition has a leader");
     assert!(!shell.try_typed(&["cluster", "mark-restored", &member], "").status.success(), "its node runs");
     assert!(shell.ok(&["cluster", "mark-restored", &newcomer]).contains("marked as a copy"));
     assert!(shell.ok(&["cluster", "accept-copy", &newcomer]).contains("accepted"));

@@ -5,7 +5,9 @@ use super::readiness::Startup;
 use super::topics::{LogTopics, is_internal};
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
-use millstream_admin::{AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow};
+use millstream_admin::{
+    AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow, UncleanElection,
+};
 use millstream_metadata::Topic;
 use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
@@ -198,6 +200,11 @@ impl Cluster for QuorumCluster {
 
     async fn node_statuses(&self) -> Vec<NodeStatus> {
         nodes::statuses(&self.log.quorum).await
+    }
+
+    async fn accept_loss(&self) -> Result<Vec<UncleanElection>, Error> {
+        let elected = super::nodes::accept_loss(&self.log.quorum).await;
+        elected.map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
     async fn remove_node(&self, node: i32) -> Result<(), Error> {

@@ -2,12 +2,16 @@
 
 use crate::cluster::cluster_address;
 use futures::future::join_all;
-use millstream_admin::{BrokerRow, NodeStatus};
+use futures::{StreamExt, TryStreamExt};
+use millstream_admin::{BrokerRow, NodeStatus, UncleanElection};
+use millstream_metadata::leaders::Elect;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, automatic_factor};
-use millstream_quorum::{Handle as Quorum, QuorumState};
-use millstream_types::{BrokerId, TopicConfig};
+use millstream_quorum::{Error as QuorumError, Handle as Quorum, QuorumState};
+use millstream_types::{BrokerId, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
+/// Number of elections that wait for the controller together.
+const ELECTIONS_AT_ONCE: usize = 64;
 const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
 
 /// Describes every registered node.
@@ -31,6 +35,36 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         NodeStatus { row, cluster_address, answers }
     };
     join_all(rows(quorum).into_iter().map(status)).await
+}
+
+/// Holds an unclean election for each partition that has no leader.
+pub async fn accept_loss(quorum: &Quorum) -> Result<Vec<UncleanElection>, QuorumError> {
+    let (image, mut offline) = (quorum.image(), Vec::new());
+    for topic in image.topics() {
+        let without_leader = topic.partitions().filter(|(_, state)| state.leader == BrokerId::NONE);
+        offline.extend(without_leader.map(|(index, _)| (topic.name.to_string(), TopicPartition::new(topic.id, index))));
+    }
+    let elect = |(topic, partition): (String, TopicPartition)| async move {
+        match quorum.ask(Elect { partition, unclean: true }).await {
+            // The controller refuses if no replica runs.
+            Ok(()) | Err(QuorumError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let leader = quorum.image().partition(partition).map(|state| state.leader).filter(|id| *id != BrokerId::NONE);
+        if let Some(leader) = leader {
+            tracing::warn!(topic, partition = partition.partition.0, %leader, "an operator has accepted the loss of records that the new leader lacks");
+        }
+        Ok(UncleanElection { topic, partition: partition.partition.0, leader: leader.map(|id| id.0) })
+    };
+    futures::stream::iter(offline).map(elect).buffered(ELECTIONS_AT_ONCE).try_collect().await
+}
+
+/// Describes the partitions that have no leader because their last in-sync replica has lost records.
+pub fn without_candidate(image: &Image) -> Option<String> {
+    let count = image.topics().flat_map(|topic| &topic.partitions).filter(|one| one.isr.is_empty()).count();
+    (count > 0).then(|| format!(
+        "{count} partitions are offline now, because their last in-sync replica has lost records or its disk: start all nodes, then accept a possible loss with `millstream cluster accept-loss`"
+    ))
 }
 
 fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
@@ -75,13 +109,16 @@ fn awaited(image: &Image, broker: &Broker) -> String {
             format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that it gets the replicas and the vote")
         }),
         count => format!(
-            "{count} partitions are offline now: start this node, or accept a possible loss with unclean.leader.election.enable=true"
+            "{count} partitions are offline now: start this node, or accept a possible loss with `millstream cluster accept-loss`"
         ),
     }
 }
 
 /// Describes what the cluster would lose without this node.
 fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
+    if let Some(offline) = without_candidate(image).filter(|_| node == image.home()) {
+        return offline;
+    }
     let others = |partition: &Partition| partition.isr.iter().filter(|id| **id != node && image.is_alive(**id)).count();
     let (mut offline, mut read_only) = (0, 0);
     for topic in image.topics() {
@@ -108,7 +145,7 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         let risk = if is_alone { "there is no other node" } else { "the others would have no majority" };
         risks.push(format!("{risk}, so none could take over"));
     }
-    risks.join("; ")
+    if risks.is_empty() { String::new() } else { format!("without it: {}", risks.join("; ")) }
 }
 
 fn needed(config: &TopicConfig) -> usize {

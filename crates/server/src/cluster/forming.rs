@@ -89,7 +89,9 @@ impl Founder<'_> {
                 return Ok(Some(cluster));
             }
             let now = clock.elapsed();
-            if is_loopback(self.host) || is_allowed(&*self.runtime.disk, folder).await? {
+            if self.bound.ip().is_loopback() && is_loopback(self.host)
+                || is_allowed(&*self.runtime.disk, folder).await?
+            {
                 if now - begun >= listens {
                     return Ok(None);
                 }

@@ -188,8 +188,10 @@ impl Core {
 
     /// Tells the controller that this broker is ready to lead partitions.
     pub async fn announce(&self) -> Result<(), Error> {
-        self.quorum.wait_for_log_reports().await;
-        self.quorum.heartbeat(false).await?;
+        self.quorum.unfence_after_start().await?;
+        if let Some(offline) = crate::adapters::nodes::without_candidate(&self.quorum.image()) {
+            tracing::error!("{offline}");
+        }
         Ok(())
     }
 
