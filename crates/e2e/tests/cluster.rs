@@ -118,7 +118,10 @@ fn a_node_that_can_not_join_says_why() {
         assert!(error.contains(expected), "{args:?}: {error}");
     }
     let join = format!("cluster.join={}", one.cluster);
-    let _joined = [Node::start(&[&join]), Node::start(&[&join, "node.id=7"])];
+    let stranger = Node::start(&[]);
+    let past_stranger =
+        [format!("cluster.join={},{}", stranger.cluster, one.cluster), format!("cluster.join.token={}", token(&one))];
+    let _joined = [Node::start(&[&past_stranger[0], &past_stranger[1]]), Node::start(&[&join, "node.id=7"])];
     let rows = json_lines(&one.ok(&["cluster", "status", "-o", "json"]));
     let ids: Vec<_> = rows.iter().map(|row| row["node"].clone()).collect();
     assert_eq!(ids, [1, 2, 7], "a refused node uses up no id");

@@ -23,7 +23,7 @@ const FENCING_WAIT: Duration = Duration::from_secs(30);
 /// answered that they belong to no cluster either. All nodes can thus be started with the same address list.
 ///
 /// # Errors
-/// [`Error::NotJoined`] if a member refuses the connection, for example because of a wrong token, or if all addresses
+/// [`Error::NotJoined`] if all other nodes refuse the connection, for example because of a wrong token, or if all addresses
 /// belong to this node; [`Error::Refused`] if the controller refuses the request.
 pub async fn join(
     clock: &dyn Clock,
@@ -36,7 +36,7 @@ pub async fn join(
     let (mut reported, mut address_in_use_since) = (None, None);
     loop {
         let mut waits_for = Vec::new();
-        let (mut is_first, mut joining) = (false, 0);
+        let (mut is_first, mut joining, mut refusals) = (false, 0, Vec::new());
         for address in addresses {
             let reason = match peers.call(address, wire::FORWARD, body.clone(), LIMIT).await {
                 Ok(answer) => match wire::from_json(&answer) {
@@ -53,7 +53,10 @@ pub async fn join(
                     Ok(_) => "it knows no controller; a majority of the cluster's voters must run".to_owned(),
                     Err(reason) => return Err(Error::NotJoined { reason }),
                 },
-                Err(error @ CallError::Refused { .. }) => return Err(Error::NotJoined { reason: error.to_string() }),
+                Err(error @ CallError::Refused { .. }) => {
+                    refusals.push(error.to_string());
+                    error.to_string()
+                }
                 Err(CallError::Itself { .. }) => {
                     is_first |= addresses.first() == Some(address);
                     continue;
@@ -70,6 +73,9 @@ pub async fn join(
             let reason =
                 format!("{} leads to this node itself; name the address of another node", addresses.join(", "));
             return Err(Error::NotJoined { reason });
+        }
+        if refusals.len() == waits_for.len() {
+            return Err(Error::NotJoined { reason: refusals.swap_remove(0) });
         }
         if is_first && joining == waits_for.len() {
             return Ok(None);

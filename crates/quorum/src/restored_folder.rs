@@ -59,6 +59,9 @@ pub(crate) struct Recalled {
     /// The answering member.
     #[serde(default)]
     member: Option<ReplicaId>,
+    /// Set if the answering member leads, even without a majority.
+    #[serde(default)]
+    is_leader: bool,
     /// Last log entry of the answering member, if it is a voter.
     #[serde(default)]
     last_entry: Option<LogPosition>,
@@ -200,6 +203,7 @@ impl Past {
         };
         Round {
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
+            has_leader: answers.iter().any(|answer| answer.is_leader),
             newest: answers.iter().filter_map(|answer| answer.last_entry).max(),
             has_forgotten: !self.is_accepted && answers.iter().any(is_forgotten),
         }
@@ -296,6 +300,7 @@ impl Handle {
             decides_without: is_settled && self.hears_majority(Some(member.node)),
             is_last_in_sync,
             member: Some(own),
+            is_leader: self.leading_now().is_some(),
             last_entry: shared.log.last_position().filter(|_| shared.raft.voter_ids().any(|voter| voter == own)),
         }
     }

@@ -6,13 +6,17 @@
 //! - The candidate has answered, and remembers nothing that this disk lacks.
 //! - No voter that answers has a newer log than the candidate. Its newest entries may have been committed with this member.
 //!
-//! Nothing protects entries and votes that only stopped members remember.
+//! Nothing protects entries that only absent members have. But the member does not vote twice in a term that they remember:
+//! before an election without them, it raises its term to the number of seconds since 2025. Elections are rarer than seconds,
+//! so no earlier one has reached that term. An absent member then loses every election, and can see what was overwritten.
 
 use crate::error::DiskContext;
 use crate::hard_state::Stored;
-use crate::raft_types::{LogPosition, ReplicaId};
+use crate::raft_types::{LogPosition, ReplicaId, Vote, log_id};
 use crate::restored_folder::Past;
 use crate::{Error, Handle};
+use millstream_types::BrokerId;
+use openraft::raft::VoteRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -23,6 +27,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Time without a refused candidate that ends a stall. Candidates ask again after an election timeout.
 const STALL_GAP: Duration = Duration::from_secs(4);
+/// Unix time in seconds that corresponds to term 0. Terms fit Kafka's 32-bit epochs until 2093.
+const FIRST_TERM_AT: i64 = 1_735_689_600;
 
 /// Answers of the other members in one round of questions.
 #[derive(Debug, Default)]
@@ -30,6 +36,8 @@ pub(crate) struct Round {
     pub answered: BTreeSet<ReplicaId>,
     /// Last entry of the newest log among the voters that have answered.
     pub newest: Option<LogPosition>,
+    /// Set if one of the members that have answered is the leader.
+    pub has_leader: bool,
     /// Set if a member remembers more than the disk had at the start.
     pub has_forgotten: bool,
 }
@@ -68,6 +76,7 @@ impl Handle {
     /// Asks the other members again and again. Returns only with an error, or if they show that the data folder is old.
     pub(crate) async fn guard_votes(&self, past: &Past) -> Error {
         let shared = self.shared();
+        let unused_term = u64::try_from(shared.runtime.clock.now().0 / 1_000 - FIRST_TERM_AT).unwrap_or(0);
         loop {
             let round = past.ask_again(self).await;
             let has_heard_leader = shared.vote_guard.lock().as_ref().is_none_or(|guard| guard.has_heard_leader);
@@ -77,7 +86,13 @@ impl Handle {
             }
             let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
             let present = voters.iter().filter(|voter| **voter == self.replica_id() || round.answered.contains(voter));
-            let has_majority = present.count() * 2 > voters.len();
+            let present = present.count();
+            let has_majority = present * 2 > voters.len();
+            let lacks_voters = has_majority && present < voters.len() && !has_heard_leader && !round.has_leader;
+            if lacks_voters && !self.raise_term(unused_term).await {
+                shared.runtime.clock.sleep(PAUSE).await;
+                continue;
+            }
             let may_lead = shared.vote_guard.lock().as_mut().is_none_or(|guard| {
                 guard.round = round;
                 guard.allows_own(has_majority, shared.log.last_position(), shared.runtime.clock.elapsed())
@@ -85,6 +100,17 @@ impl Handle {
             shared.raft.runtime_config().elect(may_lead);
             shared.runtime.clock.sleep(PAUSE).await;
         }
+    }
+
+    /// Raises the term by a vote for nobody. Returns `false` while the lease of the last known leader forbids that.
+    async fn raise_term(&self, term: u64) -> bool {
+        let shared = self.shared();
+        if shared.log.voted_term() >= term {
+            return true;
+        }
+        let nobody = ReplicaId { node: BrokerId::NONE, ..self.replica_id() };
+        let last = shared.log.last_position().map(|(term, index)| log_id(term, index));
+        shared.raft.vote(VoteRequest::new(Vote::new(term, nobody), last)).await.is_ok_and(|answer| answer.vote_granted)
     }
 
     /// Lets the member vote by Raft's rules alone.
@@ -101,7 +127,7 @@ mod tests {
     const NEWEST: Option<LogPosition> = Some((3, 20));
 
     fn guard() -> VoteGuard {
-        let round = Round { answered: [ReplicaId::from(1)].into(), newest: NEWEST, has_forgotten: false };
+        let round = Round { answered: [ReplicaId::from(1)].into(), newest: NEWEST, ..Round::default() };
         VoteGuard { round, ..VoteGuard::default() }
     }
 

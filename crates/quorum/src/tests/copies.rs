@@ -266,23 +266,31 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
 
 #[test]
 fn a_node_whose_committed_entries_were_overwritten_stays_out() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
-        let disks = disks();
-        let Cluster { net, mut nodes } = three(&runtime, &disks).await;
-        let snapshot = released(&disks[2]);
-        let second = kill(&net, nodes.remove(1), &disks[1]).await;
-        nodes[0].ask(topic("since", 1)).await.unwrap();
-        kill(&net, nodes.remove(1), &disks[2]).await;
-        net.isolate(1);
-        let starts =
-            [(2, &second), (3, &snapshot)].map(|(node, disk)| start_node(&runtime, &net, settings(&net, node), disk));
-        let others = futures::future::join_all(starts).await;
-        net.heal();
-        runtime.clock.sleep(Duration::from_secs(10)).await;
-        assert!(matches!(nodes[0].health(), Err(Error::Forked { .. })));
-        others[0].ask(topic("later", 2)).await.unwrap();
-        assert_eq!(topic_names(&nodes[0].image()), ["since"]);
-        let first = kill(&net, nodes.remove(0), &disks[0]).await;
-        assert!(matches!(try_open(&runtime, settings(&net, 1), &first).await, Some(Err(Error::Forked { .. }))));
-    });
+    for elections in 0..4 {
+        life(elections, &Arc::new(SimDisk::new()), async |runtime| {
+            let disks = disks();
+            let Cluster { net, mut nodes } = three(&runtime, &disks).await;
+            let snapshot = released(&disks[2]);
+            let second = kill(&net, nodes.remove(1), &disks[1]).await;
+            // The snapshot forgets its votes in these elections.
+            for _ in 0..elections {
+                nodes[0].shared().raft.trigger().elect(false).await.unwrap();
+                runtime.clock.sleep(Duration::from_secs(5)).await;
+            }
+            nodes[0].ask(topic("since", 1)).await.unwrap();
+            has(&runtime, &nodes[0], &["since"]).await;
+            kill(&net, nodes.remove(1), &disks[2]).await;
+            net.isolate(1);
+            let start = |(node, disk)| start_node(&runtime, &net, settings(&net, node), disk);
+            let others = futures::future::join_all([(2, &second), (3, &snapshot)].map(start)).await;
+            assert!(others[0].state().term > nodes[0].state().term, "no term has two leaders");
+            net.heal();
+            runtime.clock.sleep(Duration::from_secs(10)).await;
+            assert!(matches!(nodes[0].health(), Err(Error::Forked { .. })));
+            others[0].ask(topic("later", 2)).await.unwrap();
+            assert_eq!(topic_names(&nodes[0].image()), ["since"]);
+            let first = kill(&net, nodes.remove(0), &disks[0]).await;
+            assert!(matches!(try_open(&runtime, settings(&net, 1), &first).await, Some(Err(Error::Forked { .. }))));
+        });
+    }
 }
