@@ -69,14 +69,7 @@ pub async fn join(
             };
             waits_for.push(format!("{address} ({reason})"));
         }
-        if waits_for.is_empty() {
-            let reason =
-                format!("{} leads to this node itself; name the address of another node", addresses.join(", "));
-            return Err(Error::NotJoined { reason });
-        }
-        if refusals.len() == waits_for.len() {
-            return Err(Error::NotJoined { reason: refusals.swap_remove(0) });
-        }
+        check_can_wait(addresses, waits_for.len(), refusals)?;
         if is_first && joining == waits_for.len() {
             return Ok(None);
         }
@@ -87,4 +80,14 @@ pub async fn join(
         }
         clock.sleep(RETRY).await;
     }
+}
+
+/// Fails if none of the `others`, the addresses that are not this node's own, can ever let this node in.
+fn check_can_wait(addresses: &[String], others: usize, refusals: Vec<String>) -> Result<(), Error> {
+    if refusals.len() < others {
+        return Ok(());
+    }
+    let only_itself =
+        || format!("{} leads to this node itself; name the address of another node", addresses.join(", "));
+    Err(Error::NotJoined { reason: refusals.into_iter().next().unwrap_or_else(only_itself) })
 }
