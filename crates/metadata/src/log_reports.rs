@@ -91,7 +91,7 @@ fn next(image: &Image, topic: &Topic, now: &Partition, report: LogReport) -> Par
 /// Returns the report of an eligible replica whose log another one continues, and the report of the longest such log.
 fn shorter_eligible(partition: &Partition) -> Option<(LogReport, LogReport)> {
     let is_usable = |log: &&LogReport| {
-        // A log with an epoch from the future is newer than restored metadata.
+        // After a restore of the metadata, a log can have epochs that the controller will assign again.
         !log.has_lost_records && partition.replicas.contains(&log.broker) && log.last_epoch <= partition.leader_epoch
     };
     partition.log_reports.iter().filter(|log| partition.is_eligible(log.broker)).find_map(|short| {
@@ -102,8 +102,9 @@ fn shorter_eligible(partition: &Partition) -> Option<(LogReport, LogReport)> {
 
 /// Returns whether `long` has every committed record of `short`, and more records.
 ///
-/// Two logs with a record of the same epoch at the same offset are equal up to it. A later epoch alone proves nothing, because
-/// its leader may have failed before it committed a record (Raft, figure 8). An earlier one is from before an unclean election.
+/// Two logs are equal up to an offset if their records there have the same epoch. It is not enough that `long` ends in a later
+/// epoch: that leader may never have committed a record (Raft, figure 8). If `long` ends in an earlier epoch, its further
+/// records were discarded by a later leader.
 fn continues(long: &LogReport, short: &LogReport) -> bool {
     let is_prefix = match long.epochs.iter().rfind(|(_, start)| *start < short.log_end) {
         Some((epoch, _)) => *epoch == short.last_epoch,

@@ -12,12 +12,10 @@
 use crate::error::DiskContext;
 use crate::hard_state::{self, Copied, HardState, Stored};
 use crate::log_store::LogStore;
-use crate::raft_types::ReplicaId;
 use crate::restored_folder::{Answers, Past};
 use crate::service::FOLDER;
 use crate::{Config, Error, identity, wire};
 use bytes::Bytes;
-use millstream_metadata::Image;
 use millstream_runtime::{Disk, Runtime};
 use std::path::Path;
 use std::sync::Arc;
@@ -28,7 +26,7 @@ use std::time::Duration;
 const ACCEPTED: &str = "copy-accepted";
 /// Time that the copy of a single node waits for the call of a member. Controllers and candidates call more often.
 const CALL_WAIT: Duration = Duration::from_secs(3);
-/// Time that a node which expects members, but knows of none, waits for a call although its folder does not look like a copy.
+/// Time that a single node with cluster settings listens for members. Its folder may be a snapshot from before they joined.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(1_500);
 /// Pause between two rounds of questions to the other members.
 const RETRY: Duration = Duration::from_millis(250);
@@ -40,9 +38,9 @@ const REPORT: Duration = Duration::from_secs(5);
 pub struct EarlyCalls(Arc<AtomicBool>);
 
 impl EarlyCalls {
-    /// Notes a call of another node. Only calls count whose sender regards this node as a member of its quorum.
+    /// Notes a call if its sender regards this node as a member.
     pub fn note(&self, api: u16) {
-        self.0.fetch_or(api < wire::FORWARD || api == wire::RECALL, Ordering::AcqRel);
+        self.0.fetch_or(wire::is_between_members(api), Ordering::AcqRel);
     }
 }
 
@@ -165,13 +163,13 @@ pub(crate) struct FolderCheck<'a> {
 }
 
 impl FolderCheck<'_> {
-    /// Waits until the role of the member `own` is clear. The caller must call [`FolderCheck::finish`] after it has stored the role.
-    pub(crate) async fn wait(&self, own: ReplicaId, image: &Image) -> Result<Returns, Error> {
-        let (clock, past) = (&*self.runtime.clock, Past::read(self.config, own, self.log, image).await);
+    /// Waits until the role of the member is clear. The caller must call [`FolderCheck::finish`] after it has stored the role.
+    pub(crate) async fn wait(&self, past: &Past) -> Result<Returns, Error> {
+        let clock = &*self.runtime.clock;
         let begun = clock.elapsed();
         let mut reported: Option<(Duration, &str)> = None;
         loop {
-            let evidence = self.evidence(&past, clock.elapsed() - begun).await?;
+            let evidence = self.evidence(past, clock.elapsed() - begun).await?;
             let reason = match evidence.verdict() {
                 Verdict::Start(returns) => return self.begin(&evidence, returns).await.map(|()| returns),
                 Verdict::Diverged => {

@@ -138,7 +138,7 @@ impl Handle {
     fn known_place(&self) -> Option<ControllerLocation> {
         let other = match self.shared().raft.as_leader() {
             // A former controller seems to lead at its start. If it was removed, no successor ever calls it.
-            Ok(own) => return (own.leader_id().term > self.shared().past_term).then_some(ControllerLocation::Here),
+            Ok(own) => return (own.leader_id().term > self.shared().past.term()).then_some(ControllerLocation::Here),
             Err(other) => other,
         };
         // A restored data folder may name this node as the leader, under its former directory id.

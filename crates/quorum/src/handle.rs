@@ -79,8 +79,6 @@ pub(crate) struct Shared {
     pub past: Past,
     /// Set until a restarted member has registered.
     pub vote_guard: Mutex<Option<VoteGuard>>,
-    /// Last term of the previous process on this node. This process makes no decisions in it.
-    pub past_term: u64,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     /// Set while this broker wants to lead partitions.
     pub is_active: watch::Sender<bool>,
@@ -344,7 +342,7 @@ impl Handle {
     /// Term in which this node is the controller and has applied everything from earlier terms.
     pub(crate) fn leading_now(&self) -> Option<u64> {
         let term = self.0.raft.as_leader().ok()?.leader_id().term;
-        (term > self.0.past_term && self.0.published.progress.borrow().term == term).then_some(term)
+        (term > self.0.past.term() && self.0.published.progress.borrow().term == term).then_some(term)
     }
 
     async fn wait_to_lead(&self) -> Result<u64, Error> {
@@ -355,7 +353,7 @@ impl Handle {
             let leading = shared.raft.as_leader().map(|leader| leader.leader_id().term);
             match leading {
                 // When the first entry of a term is applied, all entries of earlier terms are applied too.
-                Ok(term) if term > shared.past_term && progress.borrow_and_update().term == term => return Ok(term),
+                Ok(term) if term > shared.past.term() && progress.borrow_and_update().term == term => return Ok(term),
                 Ok(_) => {}
                 Err(other) => match other.leader_id {
                     Some(leader) if leader != self.replica_id() => {

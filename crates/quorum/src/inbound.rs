@@ -27,7 +27,7 @@ impl Inbound {
     /// Returns a message for the log of the caller if this member has stopped, or can't read the request.
     pub async fn handle(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.shared().raft;
-        if api < wire::FORWARD || api == wire::RECALL {
+        if wire::is_between_members(api) {
             self.check_takes_part()?;
         }
         let body = if api < wire::FORWARD { self.for_this_member(api, &body).await? } else { body };

@@ -82,7 +82,7 @@ pub async fn join(
     }
 }
 
-/// Fails if none of the `others`, the addresses that are not this node's own, can ever let this node in.
+/// Fails if every other node has refused the connection, or if there is none. `others` is the number of other nodes.
 fn check_can_wait(addresses: &[String], others: usize, refusals: Vec<String>) -> Result<(), Error> {
     if refusals.len() < others {
         return Ok(());

@@ -144,7 +144,7 @@ impl Handle {
         }));
         let mut dead: Vec<_> = dead.await.into_iter().flatten().collect();
         // The replica that is fenced last stays in sync. Nodes that still answer Raft's calls are therefore fenced last.
-        dead.sort_by_key(|(broker, _)| {
+        dead.sort_by_cached_key(|(broker, _)| {
             self.describe_here().members.iter().any(|one| one.node == broker.id && one.silence < timeout)
         });
         for (broker, reason) in dead {

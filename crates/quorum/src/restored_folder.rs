@@ -135,7 +135,7 @@ pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, E
 
 /// State of a starting member according to its disk, and the members that it can ask.
 pub(crate) struct Past {
-    own: ReplicaId,
+    pub own: ReplicaId,
     stored: Stored,
     addresses: Vec<String>,
     /// Last process, if its registration is not on this disk.
@@ -179,8 +179,13 @@ impl Past {
         Self { own, stored, addresses, unconfirmed, is_alone, was_always_alone, is_accepted: false }
     }
 
-    /// Returns the id of this process. Processes share the first half of their ids until the registration of one has reached
-    /// this disk. The others may remember any of them, which does not make the disk old.
+    /// Last term of the previous process on this node. This process makes no decisions in it.
+    pub(crate) const fn term(&self) -> u64 {
+        self.stored.voted_term
+    }
+
+    /// Returns the id of this process. A process can die after it has registered, but before that entry has reached this disk.
+    /// Its successors then keep the first half of its id, so that they recognize the registration as their own.
     pub(crate) fn process_id(&self, random: Uuid) -> Uuid {
         Uuid::from_u64_pair(self.unconfirmed.unwrap_or(random).as_u64_pair().0, random.as_u64_pair().1)
     }
@@ -260,7 +265,7 @@ impl Handle {
     }
 
     /// Checks that a current leader has the entries that this node has committed. The Raft library takes that for granted, and
-    /// would apply the leader's entries on top of the other history. After a failure, the node stays out of its cluster.
+    /// would apply the leader's entries on top of the other history. If the check fails, the node stays out of its cluster.
     pub(crate) async fn check_history(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Error> {
         let shared = self.shared();
         let mut ids = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));

@@ -119,7 +119,7 @@ async fn build(
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
-    let (past_term, log_commands, reader) = (log.voted_term(), log.commands(), log.reader());
+    let (log_commands, reader) = (log.commands(), log.reader());
     let (image, hard) = (published.image.borrow().clone(), log.hard());
     note_lost_writes(&config, &hard, log.was_closed).await?;
     let (identity, past) = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
@@ -151,7 +151,6 @@ async fn build(
         past,
         diverged: false.into(),
         forked: watch::Sender::new(false),
-        past_term,
         is_active: watch::Sender::new(false),
         sessions: Mutex::default(),
         confirmed_at: Mutex::new(runtime.clock.elapsed()),
@@ -173,11 +172,11 @@ async fn check_folder(
         return Err(forked(config));
     }
     let own = ReplicaId { node: stored.node_id, directory: stored.directory };
-    let is_new =
-        has_lost_metadata(runtime, config, log).await? || check.wait(own, image).await? == Returns::AsNewMember;
+    let mut past = Past::read(config, own, log, image).await;
+    let is_new = has_lost_metadata(runtime, config, log).await? || check.wait(&past).await? == Returns::AsNewMember;
     let identity =
         if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
-    let mut past = Past::read(config, ReplicaId { directory: identity.directory, ..own }, log, image).await;
+    past.own.directory = identity.directory;
     past.is_accepted = check.is_accepted().await?;
     check.finish().await.map(|()| (identity, past))
 }

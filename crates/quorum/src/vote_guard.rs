@@ -7,8 +7,9 @@
 //! - No voter that answers has a newer log than the candidate. Its newest entries may have been committed with this member.
 //!
 //! Nothing protects entries that only absent members have. But the member does not vote twice in a term that they remember:
-//! before an election without them, it raises its term to the number of seconds since 2025. Elections are rarer than seconds,
-//! so no earlier one has reached that term. An absent member then loses every election, and can see what was overwritten.
+//! before an election without them, it raises its term to the number of seconds since 2025. A cluster holds less than one
+//! election per second, so no earlier election has reached that term.
+//! An absent member then loses every election, and can see what was overwritten.
 
 use crate::error::DiskContext;
 use crate::hard_state::Stored;

@@ -32,6 +32,11 @@ pub(crate) const HEARTBEAT: u16 = 21;
 pub(crate) const RECALL: u16 = 22;
 pub(crate) const DESCRIBE: u16 = 23;
 
+/// Returns whether the sender of this call regards the receiver as a member of its quorum.
+pub(crate) const fn is_between_members(api: u16) -> bool {
+    api < FORWARD || api == RECALL
+}
+
 /// Size of the member id at the start of a call.
 const MEMBER_BYTES: usize = 20;
 /// Size of the parts in which a snapshot is sent.

@@ -88,7 +88,7 @@ enum Verb {
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
-    /// Give every partition without a leader one: the running replica with the longest log. Acknowledged records that this replica lacks
+    /// Elect the running replica with the longest log for each partition that has no leader. Acknowledged records that this replica lacks
     /// are lost for good, so first start all nodes that can still run.
     AcceptLoss,
 }

@@ -106,7 +106,7 @@ fn awaited(image: &Image, broker: &Broker) -> String {
     match partitions.filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node)).count() {
         0 => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
             let successor = successor.id;
-            format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that it gets the replicas and the vote")
+            format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that node {successor} gets the replicas and the vote")
         }),
         count => format!(
             "{count} partitions are offline now: start this node, or accept a possible loss with `millstream cluster accept-loss`"

@@ -31,8 +31,8 @@ pub async fn join(
 }
 
 /// Checks that a node with data belongs to the cluster of the configured members. Members that do not answer are not an
-/// error, because this node may be the first one to restart. Neither is a foreign node at the address through which this
-/// node `has_joined` before, or among members that accept it: that node may have lost its disk.
+/// error, because this node may be the first one to restart. A refusal is only a warning if this node
+/// `has_joined` before or another member accepts it, because the refusing node may have lost its disk.
 pub async fn check_member(settings: &Settings, client: &Client, has_joined: bool) -> Result<(), Error> {
     let open = |address| tokio::time::timeout(CHECK_MAX, client.open(address, Channel::Rpc));
     let answers = futures::future::join_all(settings.cluster.join.iter().map(|address| open(address))).await;
