@@ -11,13 +11,13 @@
 
 use crate::Error;
 use bytes::Bytes;
-use millstream_runtime::{Disk, DiskFile, Runtime, lock_folder};
+use millstream_runtime::{Disk, DiskFile, Runtime, Witness, lock_folder};
 use millstream_storage::Recovery;
 use millstream_types::{DirectoryId, FolderIdentity};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use uuid::Builder;
 
@@ -47,6 +47,8 @@ pub(crate) struct Folder {
     pub(crate) offline: AtomicUsize,
     /// Set after a failed write. The next check tests whether the folder takes writes.
     pub(crate) is_suspect: AtomicBool,
+    /// Counter of the appends, which reveals a restored snapshot of the folder.
+    pub(crate) witness: OnceLock<Arc<Witness>>,
     /// Size of the largest rejected write since the disk last accepted writes.
     refused_bytes: AtomicU64,
     disk: Arc<dyn Disk>,
@@ -83,6 +85,7 @@ impl Folder {
             high_watermark_moved: tokio::sync::Notify::new(),
             offline: AtomicUsize::new(0),
             is_suspect: AtomicBool::new(false),
+            witness: OnceLock::new(),
             refused_bytes: AtomicU64::new(0),
             disk: runtime.disk.clone(),
             state: Mutex::new(state),

@@ -13,6 +13,7 @@ mod reserve;
 mod sim_disk;
 mod tasks;
 mod turns;
+mod witness;
 
 pub use clock::{Clock, SimClock, SystemClock};
 pub use compute::Compute;
@@ -24,6 +25,7 @@ pub use reserve::{ease_start, fill_reserve, refill_reserve, release_reserve};
 pub use sim_disk::{Fault, SimDisk};
 pub use tasks::{Shutdown, Tasks};
 pub use turns::take_short_turns;
+pub use witness::{FolderState, Witness, WitnessStore};
 
 use std::sync::Arc;
 

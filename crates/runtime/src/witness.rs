@@ -1,0 +1,212 @@
+//! Counter of the writes to a data folder, kept both in the folder and in the machine's memory.
+//!
+//! A restored disk snapshot looks like the real disk, but it has an older counter than the memory. The comparison is possible
+//! until the machine reboots. Neither file is synced, because the page cache lasts just as long.
+//!
+//! ```text
+//! <data folder>/millstream.witness   counter u64
+//! <store>/<name>                     counter u64 | boot id
+//! ```
+
+use crate::{Disk, DiskFile, OpenMode, Runtime};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::sync::Mutex;
+
+const FILE: &str = "millstream.witness";
+
+/// Folder for witnesses. It must be in memory (tmpfs), so that no disk snapshot contains it.
+#[derive(Clone)]
+pub struct WitnessStore {
+    pub disk: Arc<dyn Disk>,
+    pub folder: PathBuf,
+    /// Boot id of the machine. Counters of other boots are ignored.
+    pub boot_id: String,
+}
+
+/// State of a data folder according to its witness.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FolderState {
+    /// The folder has every write of the last process.
+    Current,
+    /// The folder lacks writes that the machine has seen.
+    Restored,
+    /// The machine has no counter of the folder's last process.
+    Unknown,
+}
+
+impl FolderState {
+    const fn of(on_disk: u64, in_memory: Option<u64>) -> Self {
+        match in_memory {
+            Some(in_memory) if on_disk < in_memory => Self::Restored,
+            // A process can die between its two writes.
+            Some(in_memory) if on_disk - in_memory <= 1 => Self::Current,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// Witness of one data folder.
+pub struct Witness {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    store: WitnessStore,
+    stored_path: PathBuf,
+    state: FolderState,
+    is_started: AtomicBool,
+    /// Number of calls of [`Witness::advance`].
+    calls: AtomicU64,
+    counter: Mutex<Counter>,
+}
+
+struct Counter {
+    value: u64,
+    /// Number of the last call that `value` covers.
+    covered: u64,
+    /// File in the data folder, and file in the store.
+    files: Option<[Arc<dyn DiskFile>; 2]>,
+    has_failed: bool,
+}
+
+impl Witness {
+    /// Compares the counter of `folder` with the one that the store has under `name`. The witness of a current folder is started.
+    pub async fn open(runtime: &Runtime, store: &WitnessStore, folder: &Path, name: &str) -> Self {
+        let (path, stored_path) = (folder.join(FILE), store.folder.join(name));
+        let on_disk = read(&*runtime.disk, &path, "").await.unwrap_or(0);
+        let in_memory = read(&*store.disk, &stored_path, &store.boot_id).await;
+        let state = FolderState::of(on_disk, in_memory);
+        // A new series starts at the time in microseconds, so that no other copy of the folder has one of its values.
+        let now = u64::try_from(runtime.clock.now().0).unwrap_or(0).saturating_mul(1_000);
+        let new_series = now.max(on_disk.max(in_memory.unwrap_or(0)).saturating_add(2));
+        let value = if state == FolderState::Current { on_disk } else { new_series };
+        Self {
+            disk: runtime.disk.clone(),
+            path,
+            store: store.clone(),
+            stored_path,
+            state,
+            is_started: AtomicBool::new(state == FolderState::Current),
+            calls: AtomicU64::new(0),
+            counter: Mutex::new(Counter { value, covered: 0, files: None, has_failed: false }),
+        }
+    }
+
+    /// State of the folder when the witness was opened.
+    #[must_use]
+    pub const fn state(&self) -> FolderState {
+        self.state
+    }
+
+    /// Declares the folder current, and counts its writes from here on.
+    pub async fn start(&self) {
+        self.is_started.store(true, Ordering::Release);
+        self.advance().await;
+    }
+
+    /// Counts a finished write to the folder. Call it before the write is acknowledged. Concurrent calls share one step of the
+    /// counter, which costs two system calls. After a disk error the folder's state is unknown until a later call succeeds.
+    pub async fn advance(&self) {
+        if !self.is_started.load(Ordering::Acquire) {
+            return;
+        }
+        let call = self.calls.fetch_add(1, Ordering::AcqRel) + 1;
+        let mut counter = self.counter.lock().await;
+        if counter.covered >= call {
+            return;
+        }
+        let covered = self.calls.load(Ordering::Acquire);
+        let written = self.write(&mut counter).await;
+        if let Err(error) = &written {
+            counter.files = None;
+            // An outdated counter in the store would confirm an old snapshot. The file may not exist.
+            let _ = self.store.disk.remove_file(&self.stored_path).await;
+            if !counter.has_failed {
+                let (path, stored) = (self.path.display(), self.stored_path.display());
+                tracing::warn!(%error, "could not write {path} or {stored}; the next start may have to wait for all voters");
+            }
+        }
+        (counter.covered, counter.has_failed) = (covered, written.is_err());
+    }
+
+    async fn write(&self, counter: &mut Counter) -> io::Result<()> {
+        counter.value = counter.value.wrapping_add(1);
+        let mut content = BytesMut::with_capacity(8 + self.store.boot_id.len());
+        content.put_u64(counter.value);
+        content.put_slice(self.store.boot_id.as_bytes());
+        let content: Bytes = content.freeze();
+        let [on_disk, in_memory] = match &mut counter.files {
+            Some(files) => files,
+            none => none.insert([
+                self.disk.open(&self.path, OpenMode::Append).await?,
+                self.store.disk.open(&self.stored_path, OpenMode::Append).await?,
+            ]),
+        };
+        on_disk.append_at(0, &[content.slice(..8)]).await?;
+        in_memory.append_at(0, &[content]).await
+    }
+}
+
+/// Returns the counter in a file, if `suffix` follows it.
+async fn read(disk: &dyn Disk, path: &Path, suffix: &str) -> Option<u64> {
+    let content = disk.read(path).await.ok()?;
+    let (counter, rest) = content.split_first_chunk()?;
+    (rest == suffix.as_bytes()).then(|| u64::from_be_bytes(*counter))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Fault, SimDisk};
+
+    async fn new_disk() -> Arc<SimDisk> {
+        let disk = Arc::new(SimDisk::new());
+        disk.create_dir_durable(Path::new("/folder")).await.unwrap();
+        disk
+    }
+
+    async fn open(disk: &Arc<SimDisk>, memory: &Arc<SimDisk>, boot_id: &str) -> Witness {
+        let store = WitnessStore { disk: memory.clone(), folder: "/folder".into(), boot_id: boot_id.to_owned() };
+        Witness::open(&Runtime::simulated(1, disk.clone()), &store, Path::new("/folder"), "node").await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_is_restored_from_the_next_write_until_a_reboot() {
+        let (disk, memory) = (new_disk().await, new_disk().await);
+        let witness = open(&disk, &memory, "first").await;
+        witness.advance().await;
+        assert_eq!(open(&disk, &memory, "first").await.state(), FolderState::Unknown, "it was not started");
+        witness.start().await;
+        let snapshot = Arc::new(disk.copied());
+        assert_eq!(open(&snapshot, &memory, "first").await.state(), FolderState::Current);
+        // A witness that finds a current folder continues by itself.
+        open(&disk, &memory, "first").await.advance().await;
+        assert_eq!(open(&snapshot, &memory, "first").await.state(), FolderState::Restored);
+        assert_eq!(open(&disk, &memory, "first").await.state(), FolderState::Current);
+        assert_eq!(open(&disk, &memory, "later").await.state(), FolderState::Unknown);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_folder_that_has_run_on_another_machine_is_unknown() {
+        let (disk, memory) = (new_disk().await, new_disk().await);
+        open(&disk, &memory, "first").await.start().await;
+        open(&disk, &new_disk().await, "other").await.start().await;
+        assert_eq!(open(&disk, &memory, "first").await.state(), FolderState::Unknown);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_was_not_counted_confirms_no_snapshot() {
+        let (disk, memory) = (new_disk().await, new_disk().await);
+        let witness = open(&disk, &memory, "first").await;
+        witness.start().await;
+        let snapshot = Arc::new(disk.copied());
+        disk.set_fault(Some(Fault::Full));
+        witness.advance().await;
+        assert_eq!(open(&snapshot, &memory, "first").await.state(), FolderState::Unknown);
+        disk.set_fault(None);
+        witness.advance().await;
+        assert_eq!(open(&disk, &memory, "first").await.state(), FolderState::Current);
+    }
+}
