@@ -319,6 +319,7 @@ impl From<millstream_quorum::Error> for Failure {
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }
+            | E::NotWaiting { .. }
             | E::NotJoined { .. }
             | E::NoClusterId { .. } => ResponseError::UnknownServerError,
         };

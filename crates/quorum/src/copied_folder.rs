@@ -12,11 +12,12 @@
 use crate::error::DiskContext;
 use crate::hard_state::{self, Copied, HardState, Stored};
 use crate::log_store::LogStore;
-use crate::restored_folder::{Answers, Past};
+use crate::restored_folder::{Answers, Past, Recalled};
 use crate::service::FOLDER;
 use crate::{Config, Error, identity, wire};
 use bytes::Bytes;
 use millstream_runtime::{Disk, Runtime};
+use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,14 +34,25 @@ const RETRY: Duration = Duration::from_millis(250);
 /// Interval between log messages while the node waits.
 const REPORT: Duration = Duration::from_secs(5);
 
-/// Notes calls that arrive before the quorum can answer them. Clones share the notes.
+/// Calls that arrive before the Raft library runs. Clones share their state.
 #[derive(Debug, Clone, Default)]
-pub struct EarlyCalls(Arc<AtomicBool>);
+pub struct EarlyCalls {
+    has_member_called: Arc<AtomicBool>,
+    /// Answer to starting members while this node waits on a copy.
+    recalled: Arc<Mutex<Option<Bytes>>>,
+}
 
 impl EarlyCalls {
     /// Notes a call if its sender regards this node as a member.
     pub fn note(&self, api: u16) {
-        self.0.fetch_or(wire::is_between_members(api), Ordering::AcqRel);
+        self.has_member_called.fetch_or(wire::is_between_members(api), Ordering::AcqRel);
+    }
+
+    /// Returns the answer to a call, if the node waits on a copy. Rebooted members would otherwise wait for this node while
+    /// it waits for their controller.
+    #[must_use]
+    pub fn answer(&self, api: u16) -> Option<Bytes> {
+        self.recalled.lock().clone().filter(|_| api == wire::RECALL)
     }
 }
 
@@ -183,6 +195,8 @@ impl FolderCheck<'_> {
                     continue;
                 }
             };
+            let recalled = Recalled::while_waiting(past.own, self.log.reader().last_position());
+            *self.config.early_calls.recalled.lock() = wire::to_json(&recalled).ok();
             if evidence.answers.has_forgotten {
                 self.store(Stored::note_outdated).await?;
             }
@@ -199,6 +213,7 @@ impl FolderCheck<'_> {
 
     /// Forgets that the folder is a copy, and that an operator has accepted it.
     pub(crate) async fn finish(&self) -> Result<(), Error> {
+        self.config.early_calls.recalled.lock().take();
         self.store(|stored| stored.copied = None).await?;
         if self.is_accepted().await? {
             let (disk, dir) = (&*self.runtime.disk, self.config.data_dir.join(FOLDER));
@@ -210,7 +225,7 @@ impl FolderCheck<'_> {
 
     async fn evidence(&self, past: &Past, waited: Duration) -> Result<Evidence, Error> {
         let answers = past.ask(&*self.config.peers).await;
-        if past.is_alone && self.config.early_calls.0.load(Ordering::Acquire) {
+        if past.is_alone && self.config.early_calls.has_member_called.load(Ordering::Acquire) {
             let is_old = past.was_always_alone || self.log.hard().get().await.copied.is_some();
             if is_old {
                 self.store(Stored::note_outdated).await?;

@@ -1,6 +1,7 @@
 //! Progress of the quorum's members, which only the controller knows. Other nodes ask it.
 
 use crate::network::cluster_address;
+use crate::unconfirmed_disk::Support;
 use crate::{Handle, QuorumState, wire};
 use bytes::Bytes;
 use millstream_peer::Error as CallError;
@@ -38,6 +39,9 @@ pub struct QuorumDescription {
     /// Registration of the describing node's process.
     #[serde(default)]
     broker_epoch: Option<BrokerEpoch>,
+    /// Set while the describing node supports no majority, because its disk is not confirmed.
+    #[serde(default)]
+    is_unconfirmed: bool,
 }
 
 impl QuorumDescription {
@@ -70,6 +74,11 @@ impl Handle {
     /// Returns whether the node with this id answers a call within half a second.
     pub async fn answers(&self, node: BrokerId) -> bool {
         node == self.node_id() || self.describe_at(node, PROBE_LIMIT).await.is_ok_and(|answer| answer.is_from(node))
+    }
+
+    /// Returns whether the node with this id waits for more voters or for [`crate::confirm_disk`].
+    pub async fn is_unconfirmed(&self, node: BrokerId) -> bool {
+        self.describe_at(node, PROBE_LIMIT).await.is_ok_and(|answer| answer.is_from(node) && answer.is_unconfirmed)
     }
 
     pub(crate) async fn process_of(&self, node: BrokerId) -> Process {
@@ -136,7 +145,7 @@ impl Handle {
     }
 
     pub(crate) fn describe_here(&self) -> QuorumDescription {
-        let state = self.state();
+        let (state, is_unconfirmed) = (self.state(), self.support() == Support::Nobody);
         let own = MemberProgress { node: self.node_id(), log_end: state.log_end, silence: Duration::ZERO };
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -150,6 +159,7 @@ impl Handle {
             members: std::iter::once(own).chain(others).collect(),
             state,
             broker_epoch: self.broker_epoch(),
+            is_unconfirmed,
         }
     }
 }

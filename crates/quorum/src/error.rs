@@ -47,6 +47,9 @@ pub enum Error {
     /// A member that has started later than this node remembers a newer state of it. The quorum must be opened again.
     #[error("the data folder {path} is an old copy, because another node remembers a later state of this one", path = path.display())]
     Outdated { path: PathBuf },
+    /// A confirmation of a disk counts only while its node waits for one.
+    #[error("no node waits for a confirmation of the data folder {path}; name the first data folder of a running node whose log asks for this command", path = path.display())]
+    NotWaiting { path: PathBuf },
     /// No address leads to a cluster that this node may join.
     #[error("can't join the cluster: {reason}")]
     NotJoined { reason: String },
@@ -96,7 +99,7 @@ impl Error {
             Self::NewerFormat { .. } | Self::WrongFolder { .. } | Self::NoClusterId { .. } | Self::NotJoined { .. } => {
                 ErrorKind::Invalid
             }
-            Self::FolderInUse { .. } => ErrorKind::Conflict,
+            Self::FolderInUse { .. } | Self::NotWaiting { .. } => ErrorKind::Conflict,
             Self::NotLeader { .. } => ErrorKind::NotLeader,
             Self::Unknown | Self::NoMajority { .. } => ErrorKind::Timeout,
         }

@@ -1,6 +1,7 @@
 //! Interface of the quorum for other services: the image, decisions and the registration of this broker.
 
 use crate::controller::{Controller, Job, Reply, Wait, is_applied};
+use crate::deposit::Tokens;
 use crate::hard_state::HardState;
 use crate::inbound::{Inbound, Incoming};
 use crate::log_store::LogReader;
@@ -10,6 +11,7 @@ use crate::raft_types::{ReplicaId, TypeConfig};
 use crate::restored_folder::{Past, forked};
 use crate::sessions::Sessions;
 use crate::state_machine::{Published, StateMachine};
+use crate::unconfirmed_disk::Witnesses;
 use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
@@ -77,6 +79,9 @@ pub(crate) struct Shared {
     pub forked: watch::Sender<bool>,
     /// State of the disk at the start.
     pub past: Past,
+    pub witnesses: Witnesses,
+    /// Tokens that stopped members have left here.
+    pub tokens: Mutex<Tokens>,
     /// Set until a restarted member has registered.
     pub vote_guard: Mutex<Option<VoteGuard>>,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,

@@ -5,14 +5,15 @@
 //! restore overwrites files in place or skips unchanged ones.
 
 use crate::Error;
+use crate::deposit::Deposit;
 use crate::error::DiskContext;
 use crate::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
 use bytes::Bytes;
-use millstream_runtime::{Disk, OpenMode};
+use millstream_runtime::{Disk, OpenMode, Witness};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
@@ -52,6 +53,9 @@ pub(crate) struct Stored {
     /// Set after the node has started on a copy without becoming a new member.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_served_as_copy: bool,
+    /// Token that the last clean stop has left with another voter, until the node has registered again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deposit: Option<Deposit>,
 }
 
 /// State of a data folder that is a copy.
@@ -91,6 +95,8 @@ pub(crate) struct HardState {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     stored: Mutex<Stored>,
+    /// Witness of the data folder.
+    pub witness: OnceLock<Arc<Witness>>,
 }
 
 impl HardState {
@@ -101,7 +107,7 @@ impl HardState {
             // Every later write stores this, because the new file will not look like a copy.
             stored.copied.get_or_insert(Copied::Unconfirmed);
         }
-        Ok(Self { disk, path, stored: Mutex::new(stored) })
+        Ok(Self { disk, path, stored: Mutex::new(stored), witness: OnceLock::new() })
     }
 
     pub(crate) async fn get(&self) -> Stored {
@@ -116,8 +122,16 @@ impl HardState {
         if next != *stored {
             self.write(&mut next).await?;
             *stored = next;
+            self.advance_witness().await;
         }
         Ok(())
+    }
+
+    /// Counts a write to this file or to the log.
+    pub(crate) async fn advance_witness(&self) {
+        if let Some(witness) = self.witness.get() {
+            witness.advance().await;
+        }
     }
 
     /// Replaces the file by one that contains its own birth time.
@@ -159,6 +173,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             birth: None,
             copied: None,
             has_served_as_copy: false,
+            deposit: None,
         })
     }
 }

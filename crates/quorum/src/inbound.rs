@@ -9,6 +9,8 @@ use bytes::{Bytes, BytesMut};
 use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;
 
+const RESTARTED: &str = "this node has restarted, and compares the members' logs first";
+
 /// Receiving side of [`crate::Peers`].
 #[derive(Clone)]
 pub struct Inbound(pub(crate) Handle);
@@ -40,6 +42,9 @@ impl Inbound {
             }
             wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
             wire::PRE_VOTE => answer(raft.pre_vote(self.vote_request(&body).await?).await),
+            wire::TRANSFER if !self.0.support().covers(self.0.shared().log.last_position()) => {
+                Err(RESTARTED.to_owned())
+            }
             wire::TRANSFER => answer(raft.handle_transfer_leader(from_json(&body)?).await),
             wire::SNAPSHOT => self.snapshot_part(&body).await,
             wire::FORWARD => {
@@ -51,6 +56,7 @@ impl Inbound {
                 answer(self.0.note_heartbeat(beat))
             }
             wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?))),
+            wire::TOKEN => answer(Ok::<_, String>(self.0.shared().tokens.lock().answer(from_json(&body)?))),
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }
@@ -82,6 +88,9 @@ impl Inbound {
 
     async fn check_leader(&self, vote: Vote) -> Result<(), String> {
         if let Some(guard) = &mut *self.0.shared().vote_guard.lock() {
+            if !guard.support.covers_leader(vote.leader_id.term) {
+                return Err(RESTARTED.to_owned());
+            }
             guard.has_heard_leader = true;
         }
         self.check(vote).await
@@ -93,11 +102,7 @@ impl Inbound {
         let (shared, last) = (self.0.shared(), request.last_log_id.as_ref().map(position));
         let (candidate, now) = (request.vote.leader_id.voted_for, shared.runtime.clock.elapsed());
         let is_allowed = shared.vote_guard.lock().as_mut().is_none_or(|guard| guard.allows(candidate, last, now));
-        if is_allowed {
-            Ok(request)
-        } else {
-            Err("this node has restarted, and compares the members' logs first".to_owned())
-        }
+        if is_allowed { Ok(request) } else { Err(RESTARTED.to_owned()) }
     }
 
     /// Keeps a part of a snapshot, and installs the snapshot when it is complete.

@@ -18,6 +18,7 @@
 mod config;
 mod controller;
 mod copied_folder;
+mod deposit;
 mod description;
 mod entry_codec;
 mod error;
@@ -49,6 +50,7 @@ mod snapshot_file;
 mod state_machine;
 #[cfg(test)]
 mod tests;
+mod unconfirmed_disk;
 mod vote_guard;
 mod wire;
 
@@ -65,3 +67,4 @@ pub use remote_peers::RemotePeers;
 pub use repair::{ClosedMetadata, FoundTopic};
 pub use salvage::MetadataDamage;
 pub use service::Service;
+pub use unconfirmed_disk::confirm_disk;

@@ -166,7 +166,9 @@ impl Writer {
             self.segments.push_back(Segment { number, last_index: None });
         }
         self.active.append(&[frame]).await?;
-        self.active.sync().await
+        self.active.sync().await?;
+        self.hard.advance_witness().await;
+        Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {

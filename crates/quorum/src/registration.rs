@@ -3,6 +3,7 @@
 use crate::error::DiskContext;
 use crate::network::listener_address;
 use crate::raft_types::{Peer, ReplicaId};
+use crate::unconfirmed_disk::Support;
 use crate::{Error, Handle, Unfence};
 use millstream_metadata::{Error as Refusal, brokers};
 use std::collections::BTreeMap;
@@ -32,8 +33,10 @@ impl Handle {
             let members = BTreeMap::from([(id, Peer { address })]);
             shared.raft.initialize(members).await.map_err(|error| fatal(&error))?;
         }
-        let is_alone = self.is_only_voter(id).await?;
+        let voters = self.stored_voters().await?;
+        let is_alone = voters == [id];
         if is_alone {
+            self.check_only_voter().await?;
             self.release_votes();
             // No other node can win the election, so there is no reason to wait for the timeout. A new cluster has
             // already started its election. A second one would outdate the vote of the first, which the library logs as
@@ -49,10 +52,10 @@ impl Handle {
         tokio::select! {
             biased;
             registered = self.register(!is_alone) => registered?,
-            error = self.guard_votes(&shared.past), if is_guarded => return Err(error),
+            error = self.guard_votes(&voters), if is_guarded => return Err(error),
         }
         self.release_votes();
-        shared.hard.update(|stored| stored.lost_writes = false).await.while_at("write", &shared.config.data_dir)?;
+        self.note_caught_up().await?;
         if shared.config.unfence == Unfence::AtStart {
             self.heartbeat(false).await?;
         }
@@ -60,11 +63,10 @@ impl Handle {
         Ok(())
     }
 
-    async fn is_only_voter(&self, id: ReplicaId) -> Result<bool, Error> {
-        let voters = self.shared().raft.with_raft_state(move |state| {
-            let voters: Vec<_> = state.membership_state.effective().voter_ids().collect();
-            voters == [id]
-        });
+    /// Returns the voters according to the log. The Raft library's metrics may not show them yet.
+    async fn stored_voters(&self) -> Result<Vec<ReplicaId>, Error> {
+        let voters =
+            self.shared().raft.with_raft_state(|state| state.membership_state.effective().voter_ids().collect());
         voters.await.map_err(|error| Error::Stopped { reason: error.to_string() })
     }
 
@@ -124,6 +126,10 @@ impl Handle {
     }
 
     fn report_waiting(&self) {
+        if self.support() == Support::Nobody {
+            // `unconfirmed_disk.rs` reports the reason.
+            return;
+        }
         let state = self.state();
         let (asked, voters) = (self.other_addresses().join(", "), join(&state.voters));
         match state.leader {

@@ -43,7 +43,7 @@ pub(crate) struct Memory {
 }
 
 /// Answer to a starting member.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Recalled {
     #[serde(flatten)]
     memory: Memory,
@@ -65,6 +65,18 @@ pub(crate) struct Recalled {
     /// Last log entry of the answering member, if it is a voter.
     #[serde(default)]
     last_entry: Option<LogPosition>,
+    /// The same for any member. Its log may lack the entry that has made it a voter.
+    #[serde(default)]
+    log_end: Option<LogPosition>,
+    /// The answering member, if it waits on a copy of its data folder and takes no part in elections.
+    #[serde(default)]
+    waiting: Option<ReplicaId>,
+}
+
+impl Recalled {
+    pub(crate) fn while_waiting(member: ReplicaId, log_end: Option<LogPosition>) -> Self {
+        Self { waiting: Some(member), log_end, ..Self::default() }
+    }
 }
 
 /// Latest registration of a broker.
@@ -146,6 +158,8 @@ pub(crate) struct Past {
     pub was_always_alone: bool,
     /// Set if an operator has accepted the folder, whatever it lacks.
     pub is_accepted: bool,
+    /// Set if the last process closed the log.
+    pub was_closed: bool,
 }
 
 /// Summary of the other members' answers.
@@ -176,7 +190,16 @@ impl Past {
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
         let unconfirmed = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
-        Self { own, stored, addresses, unconfirmed, is_alone, was_always_alone, is_accepted: false }
+        Self {
+            own,
+            stored,
+            addresses,
+            unconfirmed,
+            is_alone,
+            was_always_alone,
+            is_accepted: false,
+            was_closed: log.was_closed,
+        }
     }
 
     /// Last term of the previous process on this node. This process makes no decisions in it.
@@ -198,7 +221,7 @@ impl Past {
     /// Asks the other members while the Raft library runs.
     pub(crate) async fn ask_again(&self, quorum: &Handle) -> Round {
         let shared = quorum.shared();
-        let answers = memories(&*shared.config.peers, &self.addresses, self.own, LIMIT).await;
+        let answers = self.recall(&*shared.config.peers).await;
         // The members may already remember a candidacy and the registration of this process.
         let stored = Stored { voted_term: shared.log.voted_term(), ..self.stored };
         let process = shared.hard.get().await.registering;
@@ -206,7 +229,14 @@ impl Past {
             let registered = answer.memory.registered.filter(|(_, known)| !is_same_series(*known, process));
             stored.has_forgotten(&Memory { registered, ..answer.memory })
         };
+        let log_end = |answer: &Recalled| answer.log_end.or(answer.last_entry);
         Round {
+            log_ends: answers
+                .iter()
+                .filter_map(|answer| answer.member.or(answer.waiting).zip(log_end(answer)))
+                .collect(),
+            controller_log_end: answers.iter().find(|answer| answer.decides_without).and_then(log_end),
+            confirms_disk: false,
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
             has_leader: answers.iter().any(|answer| answer.is_leader),
             newest: answers.iter().filter_map(|answer| answer.last_entry).max(),
@@ -214,21 +244,27 @@ impl Past {
         }
     }
 
-    /// Asks the other members, and the controller that they name.
+    /// Asks the other members before the Raft library starts.
     pub(crate) async fn ask(&self, peers: &dyn Peers) -> Answers {
-        let mut answers = memories(peers, &self.addresses, self.own, LIMIT).await;
-        let named = answers.iter().find_map(|answer| answer.controller.clone());
+        let answers = self.recall(peers).await;
         // A node that is alone knows no third node that could be its controller.
-        let misses_nodes = self.is_alone && named.is_some();
-        if let Some(named) = named.filter(|named| !self.addresses.contains(named)) {
-            answers.extend(memories(peers, &[named], self.own, CONTROLLER_LIMIT).await);
-        }
+        let misses_nodes = self.is_alone && answers.iter().any(|answer| answer.controller.is_some());
         let controller = answers.iter().find(|answer| answer.decides_without);
         Answers {
             has_forgotten: misses_nodes || answers.iter().any(|answer| self.stored.has_forgotten(&answer.memory)),
             has_controller: controller.is_some(),
             is_last_in_sync: controller.is_some_and(|answer| answer.is_last_in_sync),
         }
+    }
+
+    /// Returns the answers of the other members, and of the controller that they name.
+    async fn recall(&self, peers: &dyn Peers) -> Vec<Recalled> {
+        let mut answers = memories(peers, &self.addresses, self.own, LIMIT).await;
+        let named = answers.iter().find_map(|answer| answer.controller.clone());
+        if let Some(named) = named.filter(|named| !self.addresses.contains(named)) {
+            answers.extend(memories(peers, &[named], self.own, CONTROLLER_LIMIT).await);
+        }
+        answers
     }
 }
 
@@ -307,6 +343,8 @@ impl Handle {
             member: Some(own),
             is_leader: self.leading_now().is_some(),
             last_entry: shared.log.last_position().filter(|_| shared.raft.voter_ids().any(|voter| voter == own)),
+            log_end: shared.log.last_position(),
+            waiting: None,
         }
     }
 

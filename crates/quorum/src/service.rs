@@ -4,7 +4,7 @@ use crate::controller::{Controller, Job, QUEUE_LEN};
 use crate::copied_folder::{FolderCheck, Returns};
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
-use crate::hard_state::HardState;
+use crate::hard_state::Stored;
 use crate::heartbeat::{return_when_fenced, send_heartbeats};
 use crate::identity::{Expected, establish, lock, renew};
 use crate::keeper::{keep_members, keep_sessions};
@@ -14,6 +14,7 @@ use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
 use crate::restored_folder::{Past, forked, has_data};
 use crate::state_machine::{Published, StateMachine};
+use crate::unconfirmed_disk::{Support, Witnesses, start_witnesses};
 use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
 use millstream_metadata::Image;
@@ -94,6 +95,7 @@ impl Service {
                 tasks.spawn_until_stopped("metadata-return", return_when_fenced(handle.clone()));
                 tasks.spawn_until_stopped("metadata-sessions", keep_sessions(handle.clone()));
                 tasks.spawn_until_stopped("metadata-members", keep_members(handle.clone()));
+                tasks.spawn_until_stopped("metadata-witnesses", start_witnesses(handle.clone()));
                 Ok(handle)
             }
             Err(error) => {
@@ -121,8 +123,9 @@ async fn build(
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (log_commands, reader) = (log.commands(), log.reader());
     let (image, hard) = (published.image.borrow().clone(), log.hard());
-    note_lost_writes(&config, &hard, log.was_closed).await?;
+    let witnesses = check_disk(runtime, &config, stored, &log).await?;
     let (identity, past) = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
+    let vote_guard = vote_guard(&config, &past, &witnesses, &hard.get().await, identity != stored);
     config.form &= identity.directory == stored.directory;
     let id = ReplicaId { node: identity.node_id, directory: identity.directory };
     let settings = Arc::new(raft_config(&config, &past)?);
@@ -147,8 +150,10 @@ async fn build(
         room,
         lost_writes: hard.get().await.lost_writes,
         hard,
-        vote_guard: Mutex::new(past.knows_members().then(VoteGuard::default)),
+        vote_guard: Mutex::new(vote_guard),
         past,
+        witnesses,
+        tokens: Mutex::default(),
         diverged: false.into(),
         forked: watch::Sender::new(false),
         is_active: watch::Sender::new(false),
@@ -195,13 +200,32 @@ async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -
     Ok(true)
 }
 
-/// Stores whether the machine failed since the last registration. Unsynced writes of all logs are lost then.
-async fn note_lost_writes(config: &Config, hard: &HardState, was_closed: bool) -> Result<(), Error> {
+/// Opens the witnesses, and stores whether the logs may have lost their newest records: in a failure of the machine since the
+/// last registration, or by a restore.
+async fn check_disk(
+    runtime: &Runtime,
+    config: &Config,
+    identity: FolderIdentity,
+    log: &LogStore,
+) -> Result<Witnesses, Error> {
+    let (witnesses, hard) = (Witnesses::open(runtime, config, identity, log.last_index().is_some()).await, log.hard());
+    if let Some(first) = witnesses.all.first() {
+        hard.witness.get_or_init(|| first.clone());
+    }
     let update = hard.update(|stored| {
-        stored.lost_writes |= !was_closed && stored.boot.is_some() && stored.boot != config.boot_id;
+        let has_failed = !log.was_closed && stored.boot.is_some() && stored.boot != config.boot_id;
+        stored.lost_writes |= has_failed || witnesses.is_restored;
         stored.boot.clone_from(&config.boot_id);
     });
-    update.await.while_at("write", &config.data_dir)
+    update.await.while_at("write", &config.data_dir).map(|()| witnesses)
+}
+
+/// Returns the limits of a restarted member. A member that `is_new` has made no promises that it could have forgotten.
+fn vote_guard(config: &Config, past: &Past, witnesses: &Witnesses, stored: &Stored, is_new: bool) -> Option<VoteGuard> {
+    let is_current = witnesses.is_current() && stored.deposit.is_none();
+    let is_trusted = config.trusts_disk && !witnesses.is_restored;
+    let support = if is_new || past.is_accepted || is_current || is_trusted { Support::Any } else { Support::Nobody };
+    past.knows_members().then(|| VoteGuard::new(support))
 }
 
 pub(crate) fn check_cluster(

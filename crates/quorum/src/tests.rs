@@ -10,6 +10,7 @@ mod log_model;
 mod network;
 mod repair;
 mod restart;
+mod snapshots;
 mod state;
 mod suite;
 

@@ -6,25 +6,25 @@
 //! - The candidate has answered, and remembers nothing that this disk lacks.
 //! - No voter that answers has a newer log than the candidate. Its newest entries may have been committed with this member.
 //!
-//! Nothing protects entries that only absent members have. But the member does not vote twice in a term that they remember:
-//! before an election without them, it raises its term to the number of seconds since 2025. A cluster holds less than one
-//! election per second, so no earlier election has reached that term.
+//! `unconfirmed_disk.rs` protects entries that only absent members have. Even if a snapshot is confirmed by mistake, the member
+//! does not vote twice in a term that they remember: before an election without them, it raises its term to the number of
+//! seconds since 2025. A cluster holds less than one election per second, so no earlier election has reached that term.
 //! An absent member then loses every election, and can see what was overwritten.
 
 use crate::error::DiskContext;
 use crate::hard_state::Stored;
 use crate::raft_types::{LogPosition, ReplicaId, Vote, log_id};
-use crate::restored_folder::Past;
+use crate::unconfirmed_disk::{DiskWait, Support};
 use crate::{Error, Handle};
 use millstream_types::BrokerId;
 use openraft::raft::VoteRequest;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Duration of a stalled election after which the member votes by Raft's rules alone. The member may not know the address of
-/// the candidate, or the voter with the newest log may be unable to win.
+/// Duration of a stalled election after which the member no longer compares the logs of the running voters. It may not know the
+/// address of the candidate, or the voter with the newest log may be unable to win.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Time without a refused candidate that ends a stall. Candidates ask again after an election timeout.
 const STALL_GAP: Duration = Duration::from_secs(4);
@@ -41,11 +41,18 @@ pub(crate) struct Round {
     pub has_leader: bool,
     /// Set if a member remembers more than the disk had at the start.
     pub has_forgotten: bool,
+    /// Last log entry of each member that has answered.
+    pub log_ends: BTreeMap<ReplicaId, LogPosition>,
+    /// Last log entry of a controller that has a majority without this member.
+    pub controller_log_end: Option<LogPosition>,
+    /// Set if the token of the last stop has confirmed the disk.
+    pub confirms_disk: bool,
 }
 
 /// Decides on the votes of a restarted member. Pure: the caller passes the time.
 #[derive(Debug, Default)]
 pub(crate) struct VoteGuard {
+    pub support: Support,
     round: Round,
     /// Times of the first and the latest refusal in a stalled election.
     stall: Option<(Duration, Duration)>,
@@ -54,14 +61,19 @@ pub(crate) struct VoteGuard {
 }
 
 impl VoteGuard {
+    pub(crate) fn new(support: Support) -> Self {
+        Self { support, ..Self::default() }
+    }
+
     /// Returns whether the member may vote for another member, whose log ends at `last`.
     pub(crate) fn allows(&mut self, candidate: ReplicaId, last: Option<LogPosition>, now: Duration) -> bool {
-        self.round.answered.contains(&candidate) && last >= self.round.newest || self.is_stalled(now)
+        self.support.covers(last)
+            && (self.round.answered.contains(&candidate) && last >= self.round.newest || self.is_stalled(now))
     }
 
     /// Returns whether the member may be a candidate. Without a majority that answers, it could not win.
     fn allows_own(&mut self, has_majority: bool, last: Option<LogPosition>, now: Duration) -> bool {
-        has_majority && (last >= self.round.newest || self.is_stalled(now))
+        has_majority && self.support.covers(last) && (last >= self.round.newest || self.is_stalled(now))
     }
 
     /// Notes a refusal. Returns whether refusals have lasted for too long.
@@ -75,20 +87,23 @@ impl VoteGuard {
 
 impl Handle {
     /// Asks the other members again and again. Returns only with an error, or if they show that the data folder is old.
-    pub(crate) async fn guard_votes(&self, past: &Past) -> Error {
+    pub(crate) async fn guard_votes(&self, stored_voters: &[ReplicaId]) -> Error {
         let shared = self.shared();
         let unused_term = u64::try_from(shared.runtime.clock.now().0 / 1_000 - FIRST_TERM_AT).unwrap_or(0);
+        let (claimant, mut wait) = (shared.runtime.random.next_u64(), DiskWait::default());
         loop {
-            let round = past.ask_again(self).await;
+            let (round, confirms_disk) = tokio::join!(shared.past.ask_again(self), self.claim_token(claimant));
+            let round = Round { confirms_disk, ..round };
             let has_heard_leader = shared.vote_guard.lock().as_ref().is_none_or(|guard| guard.has_heard_leader);
             if round.has_forgotten && !has_heard_leader {
                 let (stored, path) = (shared.hard.update(Stored::note_outdated).await, &shared.config.data_dir);
                 return stored.while_at("write", path).err().unwrap_or_else(|| Error::Outdated { path: path.clone() });
             }
+            self.widen_support(&round, stored_voters, &mut wait).await;
             let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
             let present = voters.iter().filter(|voter| **voter == self.replica_id() || round.answered.contains(voter));
             let present = present.count();
-            let has_majority = present * 2 > voters.len();
+            let has_majority = present * 2 > voters.len() && self.support() != Support::Nobody;
             let lacks_voters = has_majority && present < voters.len() && !has_heard_leader && !round.has_leader;
             if lacks_voters && !self.raise_term(unused_term).await {
                 shared.runtime.clock.sleep(PAUSE).await;

@@ -104,6 +104,11 @@ const LONG: &[Check] = &[
         &[("MILLSTREAM_SEEDS", "2000")],
         &["cargo", "test", "--workspace", "--lib", "view_equals_query"],
     ),
+    long(
+        "all-snapshots",
+        &[("MILLSTREAM_SEEDS", "300")],
+        &["cargo", "test", "--workspace", "--lib", "random_restores"],
+    ),
     long("all-log", &[("MODEL_SEEDS", "10000")], &["cargo", "test", "--workspace", "--test", "model"]),
     long("all-compaction", &[("MODEL_SEEDS", "10000")], &["cargo", "test", "--workspace", "--test", "compaction"]),
     long("all-busy", &[("MILLSTREAM_BUSY_SECONDS", "30")], &["cargo", "test", "--workspace", "--test", "failover"]),

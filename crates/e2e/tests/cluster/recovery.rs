@@ -69,6 +69,26 @@ fn restore(node: &mut Node) {
     run_program(Command::new("cp").arg("-a").arg(node.folder().join("backup")).arg(node.data()), "");
 }
 
+fn take_snapshot(node: &Node) {
+    node.signal("STOP");
+    // Like a snapshot of the disk, a hard link keeps the birth time that reveals copies. The node never writes into that file.
+    let script = r#"cp -a "$0" "$1" && ln -f "$0/metadata/quorum-state" "$1/metadata/quorum-state""#;
+    run_program(Command::new("sh").args(["-c", script]).arg(node.data()).arg(node.folder().join("snapshot")), "");
+    node.signal("CONT");
+}
+
+fn restore_snapshot(node: &mut Node) {
+    node.kill();
+    std::fs::remove_dir_all(node.data()).unwrap();
+    std::fs::rename(node.folder().join("snapshot"), node.data()).unwrap();
+}
+
+fn until_logged(log: &Path, text: &str) {
+    eventually(&format!("the log has `{text}`"), PATIENCE, || {
+        std::fs::read_to_string(log).ok()?.contains(text).then_some(())
+    });
+}
+
 /// Waits until the first node is in sync and has the same records on its disk as the second one.
 fn until_copied(cluster: &Cluster) {
     cluster.until_in_sync(3);
@@ -134,9 +154,14 @@ fn a_wiped_first_node_forms_no_second_cluster() {
 }
 
 #[test]
-fn members_restart_although_another_cluster_runs_at_their_join_address() {
+fn a_wiped_node_forms_another_cluster_only_on_request_and_the_others_still_restart() {
     let mut cluster = killed_at_once();
-    std::fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
+    let data = cluster.nodes[0].data();
+    std::fs::remove_dir_all(&data).unwrap();
+    // No member runs that could call the wiped node.
+    let error = refusal(&["--data-dir", data.to_str().unwrap()]);
+    assert!(error.contains("was a member of cluster") && error.contains("cluster init"), "{error}");
+    run_program(Command::new(binary()).args(["cluster", "init"]).arg(&data), "");
     cluster.nodes[0].restart();
     restart_all(&mut cluster.nodes[1..]);
     until_records(&cluster.nodes[1], 1);
@@ -167,9 +192,7 @@ fn a_node_beyond_localhost_forms_a_cluster_only_once_and_on_request() {
 
 /// Waits until the node in `folder` has asked for `cluster init`, and runs that command.
 fn init_when_asked(folder: &Path) {
-    let asks =
-        || std::fs::read_to_string(folder.join("node.log")).ok()?.contains("millstream cluster init").then_some(());
-    eventually("the node asks for `cluster init`", PATIENCE, asks);
+    until_logged(&folder.join("node.log"), "millstream cluster init");
     // A node that does not wait has formed its cluster after this time, and the command fails.
     std::thread::sleep(Duration::from_secs(2));
     run_program(Command::new(binary()).args(["cluster", "init"]).arg(folder.join("data")), "");
@@ -179,21 +202,62 @@ fn init_when_asked(folder: &Path) {
 fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
     let mut cluster = node_with_a_record(&[]);
     cluster.grow(3, &[]);
-    let (data, snapshot) = (cluster.nodes[0].data(), cluster.nodes[0].folder().join("snapshot"));
-    cluster.nodes[0].signal("STOP");
-    // Like a snapshot of the disk, a hard link keeps the birth time that reveals copies. The node never writes into that file.
-    let script = r#"cp -a "$0" "$1" && ln -f "$0/metadata/quorum-state" "$1/metadata/quorum-state""#;
-    run_program(Command::new("sh").args(["-c", script]).arg(&data).arg(&snapshot), "");
-    cluster.nodes[0].signal("CONT");
+    take_snapshot(&cluster.nodes[0]);
     cluster.until_in_sync(3);
     produce(&cluster.nodes[0], "2\n");
     cluster.nodes[1..].iter_mut().for_each(|node| assert!(node.stop()));
-    cluster.nodes[0].kill();
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&snapshot, &data).unwrap();
+    restore_snapshot(&mut cluster.nodes[0]);
     restart_all(&mut cluster.nodes);
     until_copied(&cluster);
     assert_eq!(cluster.nodes[0].ok(&["topic", "consume", "numbers"]).lines().count(), 2);
+}
+
+#[test]
+fn a_disk_snapshot_that_lacks_only_records_waits_for_the_node_that_has_them() {
+    let mut cluster = node_with_a_record(&["broker.session.timeout.ms=60000"]);
+    cluster.grow(3, &["broker.session.timeout.ms=60000"]);
+    assert!(cluster.nodes[2].stop());
+    // The metadata do not change after the snapshot.
+    produce(&cluster.nodes[0], "2\n");
+    take_snapshot(&cluster.nodes[1]);
+    produce(&cluster.nodes[0], "3\n");
+    cluster.nodes[..2].iter().for_each(|node| node.signal("STOP"));
+    cluster.nodes[0].kill();
+    restore_snapshot(&mut cluster.nodes[1]);
+    let log = cluster.nodes[1].folder().join("node.log");
+    let (first, others) = cluster.nodes.split_at_mut(1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| restart_all(others));
+        until_logged(&log, "was restored, so the node waits for voters that may have newer data: 1.");
+        first[0].restart();
+    });
+    until_records(&cluster.nodes[1], 3);
+}
+
+#[test]
+fn with_a_dead_machine_an_orderly_reboot_is_automatic_and_a_crash_needs_a_confirmation() {
+    let mut cluster = node_with_a_record(&[]);
+    // Without a witness, every restart is like a reboot.
+    cluster.grow(3, &["cluster.witness.dir="]);
+    cluster.nodes[0].kill();
+    until_first_is_replaced(&cluster);
+    let [_, second, third] = &mut cluster.nodes[..] else { unreachable!() };
+    assert!(third.stop());
+    third.restart();
+    until_records(third, 1);
+
+    third.kill();
+    let data = third.data();
+    std::thread::scope(|scope| {
+        scope.spawn(|| third.restart());
+        eventually("the status names the next step", PATIENCE, || {
+            second.ok(&["cluster", "status"]).contains("millstream cluster confirm-disk").then_some(())
+        });
+        eventually("the node accepts the confirmation", PATIENCE, || {
+            second.run_if_alive(&["cluster", "confirm-disk", data.to_str().unwrap()])
+        });
+    });
+    until_records(third, 1);
 }
 
 #[test]
@@ -255,8 +319,7 @@ fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
     let (http, log, data) = (first.http.clone(), first.folder().join("node.log"), first.data());
     std::thread::scope(|scope| {
         scope.spawn(|| first.restart());
-        let asks = || std::fs::read_to_string(&log).unwrap().contains("may have joined its cluster").then_some(());
-        eventually("the node asks for acceptance", PATIENCE, asks);
+        until_logged(&log, "may have joined its cluster");
         let probes = [probe(&http, "/healthz"), probe(&http, "/readyz")];
         let status = Command::new(binary()).args(["cluster", "--http", &http, "status"]).output().unwrap();
         run_program(Command::new(binary()).args(["cluster", "accept-copy"]).arg(&data), "");

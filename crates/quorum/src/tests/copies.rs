@@ -37,6 +37,7 @@ async fn grown_after_a_snapshot(runtime: &Runtime) -> (Cluster, Arc<SimDisk>) {
     let mut cluster = Cluster { net, nodes };
     cluster.has_voters(runtime, &[1, 2, 3]).await;
     kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
+    cluster.net.reboot(1);
     cluster.nodes[0].ask(topic("since", 1)).await.unwrap();
     (cluster, snapshot)
 }
@@ -193,14 +194,20 @@ async fn killed_with_a_snapshot(runtime: &Runtime, restarts: bool) -> (Arc<Net>,
     nodes[0].ask(topic("since", 1)).await.unwrap();
     kill(&net, nodes.remove(1), &disks[2]).await;
     let first = kill(&net, nodes.remove(0), &disks[0]).await;
+    net.reboot(3);
     (net, [first, second, snapshot])
+}
+
+/// Returns settings with which a snapshot takes part in majorities after a reboot.
+fn trusting(net: &Arc<Net>, node: i32) -> Config {
+    Config { trusts_disk: true, ..settings(net, node) }
 }
 
 /// Starts the nodes after these delays in milliseconds, and checks that all of them get the topic `since`.
 async fn start_all(runtime: &Runtime, (net, disks): &(Arc<Net>, [Arc<SimDisk>; 3]), delays: [u64; 3]) {
     let starts = (1..).zip(disks).zip(delays).map(|((node, disk), delay)| async move {
         runtime.clock.sleep(Duration::from_millis(delay)).await;
-        start_node(runtime, net, settings(net, node), disk).await
+        start_node(runtime, net, trusting(net, node), disk).await
     });
     let nodes = tokio::time::timeout(MINUTE * 3, futures::future::join_all(starts)).await.unwrap();
     assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["since"]), "{delays:?}");
@@ -246,6 +253,25 @@ fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
 }
 
 #[test]
+fn the_witness_keeps_a_snapshot_from_before_the_cluster_from_serving_alone() {
+    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        let (net, disks) = (Arc::new(Net::default()), disks());
+        let first = start_node(&runtime, &net, settings(&net, 1), &disks[0]).await;
+        let snapshot = released(&disks[0]);
+        let second = start_node(&runtime, &net, settings(&net, 2), &disks[1]).await;
+        kill(&net, second, &disks[1]).await;
+        kill(&net, first, &disks[0]).await;
+        let mut start = std::pin::pin!(start_node(&runtime, &net, settings(&net, 1), &snapshot));
+        assert!(tokio::time::timeout(WAITING, &mut start).await.is_err());
+        accept_copy(&*snapshot, Path::new(DATA)).await.unwrap();
+        let accepted = start.await;
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+        let later = kill(&net, accepted, &snapshot).await;
+        tokio::time::timeout(WAITING, start_node(&runtime, &net, settings(&net, 1), &later)).await.unwrap();
+    });
+}
+
+#[test]
 fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
     let disks = disks();
     life(1, &disks[0], async |runtime| {
@@ -255,6 +281,8 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
         // Node 3 moves to an address that node 2 has never seen.
         moved.node_id = millstream_types::BrokerId(3);
         let third = kill(&net, cluster.nodes.remove(1), &disks[2]).await;
+        // The node stays on its machine.
+        moved.witness_store = settings(&net, 3).witness_store;
         let own = Runtime { disk: third, tasks: Tasks::new(), ..runtime.clone() };
         let third = Service::open(&own, moved).await.unwrap();
         net.connect(4, &third);
@@ -265,7 +293,7 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
 }
 
 #[test]
-fn a_node_whose_committed_entries_were_overwritten_stays_out() {
+fn a_node_whose_committed_entries_a_trusted_snapshot_has_overwritten_stays_out() {
     for elections in 0..4 {
         life(elections, &Arc::new(SimDisk::new()), async |runtime| {
             let disks = disks();
@@ -281,7 +309,8 @@ fn a_node_whose_committed_entries_were_overwritten_stays_out() {
             has(&runtime, &nodes[0], &["since"]).await;
             kill(&net, nodes.remove(1), &disks[2]).await;
             net.isolate(1);
-            let start = |(node, disk)| start_node(&runtime, &net, settings(&net, node), disk);
+            net.reboot(3);
+            let start = |(node, disk)| start_node(&runtime, &net, trusting(&net, node), disk);
             let others = futures::future::join_all([(2, &second), (3, &snapshot)].map(start)).await;
             assert!(others[0].state().term > nodes[0].state().term, "no term has two leaders");
             net.heal();

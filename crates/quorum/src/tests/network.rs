@@ -1,12 +1,12 @@
 //! Network between the nodes of a test, in memory.
 
 use super::config;
-use crate::{Config, Error, Handle, Inbound, Peers, Service};
+use crate::{Config, EarlyCalls, Error, Handle, Inbound, Peers, Service};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{CLUSTER_LISTENER, Listener};
 use millstream_peer::Error as CallError;
-use millstream_runtime::{Runtime, SimDisk, Tasks};
+use millstream_runtime::{Runtime, SimDisk, Tasks, WitnessStore};
 use millstream_types::{BrokerId, ClusterId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,11 @@ pub struct Net {
     processes: Mutex<(u64, BTreeMap<String, u64>, BTreeSet<u64>)>,
     /// Calls whose answers get lost.
     pub deaf_to: Mutex<Option<u16>>,
+    /// Calls that do not arrive.
+    pub blocked: Mutex<Vec<u16>>,
+    early_calls: Mutex<BTreeMap<String, EarlyCalls>>,
+    /// Memory of each node's machine.
+    memories: Mutex<BTreeMap<i32, Arc<SimDisk>>>,
 }
 
 /// Connection of one process to the network.
@@ -58,9 +63,17 @@ impl Net {
         Wire { net: self.clone(), own, process }
     }
 
-    /// Makes the latest process at an address appear dead to the other nodes.
-    fn end(&self, address: &str) {
+    /// Erases the memory of a machine whose node does not run.
+    pub fn reboot(&self, node: i32) {
+        self.memories.lock().remove(&node);
+    }
+
+    /// Makes the latest process of a node appear dead to the other nodes, and to its machine.
+    pub fn end(&self, node: i32) {
+        let address = &address(node);
         self.nodes.lock().remove(address);
+        self.early_calls.lock().remove(address);
+        self.memories.lock().entry(node).and_modify(|memory| *memory = Arc::new(memory.after_power_cut(|len| len)));
         let mut processes = self.processes.lock();
         let process = processes.1[address];
         processes.2.insert(process);
@@ -80,8 +93,11 @@ impl Peers for Wire {
             Err(CallError::Lost { address: to.to_owned(), reason: "time ran out".to_owned() })
         };
         let Self { net, own, process } = self;
-        if net.is_cut([own, to]) || net.processes.lock().2.contains(process) {
+        if net.is_cut([own, to]) || net.processes.lock().2.contains(process) || net.blocked.lock().contains(&api) {
             return late.await;
+        }
+        if let Some(answer) = net.early_calls.lock().get(to).and_then(|calls| calls.answer(api)) {
+            return Ok(answer);
         }
         let node = net.nodes.lock().get(to).cloned();
         let node =
@@ -113,6 +129,9 @@ pub fn settings(net: &Arc<Net>, node: i32) -> Config {
     settings.seeds = if node == 1 { Vec::new() } else { vec![address(1)] };
     settings.cluster_id = Some(ClusterId(uuid::Uuid::from_u128(77)));
     settings.peers = Arc::new(net.wire(address(node)));
+    net.early_calls.lock().insert(address(node), settings.early_calls.clone());
+    let memory = net.memories.lock().entry(node).or_default().clone();
+    settings.witness_store = Some(WitnessStore { disk: memory, folder: "/".into(), boot_id: "boot".to_owned() });
     (settings.snapshot_entries, settings.kept_entries, settings.segment_bytes_max) = (40, 5, 4 << 10);
     settings
 }
@@ -130,7 +149,7 @@ pub async fn start_node(runtime: &Runtime, net: &Arc<Net>, settings: Config, dis
 
 /// Ends the process of a node like `kill -9`, and returns its disk.
 pub async fn kill(net: &Arc<Net>, handle: Handle, disk: &SimDisk) -> Arc<SimDisk> {
-    net.end(&address(handle.node_id().0));
+    net.end(handle.node_id().0);
     let disk = Arc::new(disk.after_power_cut(|len| len));
     // The old process can write to the old disk only.
     let _ = handle.stop().await;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 /// Number of elections that wait for the controller together.
 const ELECTIONS_AT_ONCE: usize = 64;
 const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
+const UNCONFIRMED: &str = "it can't rule out a restored disk, so writes wait: start the missing voters, or run `millstream cluster confirm-disk` on its machine";
 
 /// Describes every registered node.
 pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
@@ -30,6 +31,9 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         let answers = quorum.answers(BrokerId(row.node)).await;
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
             "some partitions are offline until this node has finished its start".clone_into(&mut row.at_risk);
+        }
+        if answers && row.at_risk == NO_MAJORITY && quorum.is_unconfirmed(BrokerId(row.node)).await {
+            UNCONFIRMED.clone_into(&mut row.at_risk);
         }
         let cluster_address = cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
         NodeStatus { row, cluster_address, answers }

@@ -137,7 +137,7 @@ async fn advertised(runtime: &Runtime, settings: &ClusterSettings, bound: Socket
 }
 
 /// Reads the identity of an existing data folder. The quorum reports a damaged file.
-async fn folder_identity(disk: &dyn Disk, data_dir: &Path) -> Option<FolderIdentity> {
+pub(super) async fn folder_identity(disk: &dyn Disk, data_dir: &Path) -> Option<FolderIdentity> {
     let content = disk.read(&data_dir.join(FolderIdentity::FILE)).await.ok()?;
     FolderIdentity::parse(&content).ok()
 }

@@ -57,11 +57,13 @@ impl Services for NodeServices {
             return topic.append(&body).await.map(|()| Bytes::new());
         }
         let quorum = self.quorum.read().clone();
-        let Some(quorum) = quorum else {
+        if quorum.is_none() {
             self.early_calls.note(api);
-            return Err("the node is still starting".to_owned());
-        };
-        quorum.handle(api, body).await
+        }
+        if let Some(answer) = self.early_calls.answer(api) {
+            return Ok(answer);
+        }
+        quorum.ok_or("the node is still starting")?.handle(api, body).await
     }
 
     fn kafka(&self, stream: Stream, from: SocketAddr) {

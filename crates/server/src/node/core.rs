@@ -5,7 +5,7 @@ use crate::adapters::controller::{QuorumController, follow};
 use crate::adapters::known_cluster::KnownCluster;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
-use crate::cluster::{Links, cluster_ports};
+use crate::cluster::{Links, cluster_ports, local_members, witness_store};
 use crate::kinds::tier::Cold;
 use crate::node::following::DynamicListener;
 use crate::node::{advertised, copied_folders};
@@ -78,7 +78,7 @@ impl Core {
             others: settings.other_dirs.clone(),
             identity: quorum.identity(),
         };
-        let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?;
+        let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?.with_witnesses(quorum.witnesses());
         copied_folders::renew(&*runtime.disk, settings).await;
         let deps = PartitionDeps {
             runtime: runtime.clone(),
@@ -231,6 +231,9 @@ async fn enter(
     config.rack.clone_from(&settings.rack);
     config.unfence = Unfence::WhenTold;
     config.boot_id = boot_id();
+    config.other_dirs.clone_from(&settings.other_dirs);
+    config.witness_store = witness_store(runtime, settings);
+    config.trusts_disk = settings.cluster.trusts_disk;
     config.static_configs.clone_from(&settings.broker);
     config.cluster_id = Some(links.cluster_id);
     config.directory = links.directory;
@@ -248,7 +251,11 @@ async fn enter(
         links.services.serve_quorum(quorum.inbound());
         Ok(())
     };
-    QuorumService::start_with(runtime, config, connect).await
+    let quorum = QuorumService::start_with::<Error, _>(runtime, config, connect).await?;
+    if links.bound.ip().is_loopback() {
+        local_members::add_when_joined(runtime, &quorum, &settings.data_dir);
+    }
+    Ok(quorum)
 }
 
 /// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.

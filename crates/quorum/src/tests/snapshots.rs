@@ -1,0 +1,311 @@
+//! Restored disk snapshots that nobody has marked, and reboots that look the same, while other voters are absent.
+
+use super::network::{Net, settings};
+use super::{DATA, life, topic};
+use crate::unconfirmed_disk::{Support, waiting_file};
+use crate::{Config, Error, Handle, Service, wire};
+use millstream_runtime::{Disk, Runtime, SimDisk, Tasks};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Simulated time after which a node counts as waiting. It is longer than the patience of `vote_guard.rs`.
+const WAITING: Duration = Duration::from_secs(20);
+
+struct Machine {
+    disk: Arc<SimDisk>,
+    /// Tasks and quorum of the running process.
+    process: Option<(Tasks, Arc<Mutex<Option<Handle>>>)>,
+}
+
+/// Three machines whose nodes start in the background.
+struct Machines {
+    runtime: Runtime,
+    net: Arc<Net>,
+    all: [Machine; 3],
+    trusts_disk: bool,
+    acknowledged: BTreeSet<String>,
+    asked: u128,
+}
+
+fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
+    life(seed, &Arc::new(SimDisk::new()), async |runtime| {
+        let all = [(); 3].map(|()| Machine { disk: Arc::new(SimDisk::new()), process: None });
+        let mut machines =
+            Machines { runtime, net: Arc::default(), all, trusts_disk: false, acknowledged: BTreeSet::new(), asked: 0 };
+        machines.expect_all_changes().await;
+        test(&mut machines).await;
+    });
+}
+
+impl Machines {
+    fn machine(&mut self, node: i32) -> &mut Machine {
+        &mut self.all[usize::try_from(node - 1).unwrap()]
+    }
+
+    fn handle(&mut self, node: i32) -> Option<Handle> {
+        self.machine(node).process.as_ref()?.1.lock().clone()
+    }
+
+    fn start(&mut self, node: i32) {
+        if self.machine(node).process.is_some() {
+            return;
+        }
+        let (tasks, slot, net) = (Tasks::new(), Arc::new(Mutex::new(None)), self.net.clone());
+        let own = Runtime { disk: self.machine(node).disk.clone(), tasks: tasks.clone(), ..self.runtime.clone() };
+        let config = Config { trusts_disk: self.trusts_disk, ..settings(&net, node) };
+        self.machine(node).process = Some((tasks.clone(), slot.clone()));
+        tasks.spawn_until_stopped("start", async move {
+            let connect = |handle: Handle| {
+                net.connect(node, &handle);
+                *slot.lock() = Some(handle);
+                std::future::ready(Ok::<_, Error>(()))
+            };
+            // Like a service manager, the test starts the node again after an error.
+            while Service::start_with(&own, config.clone(), &connect).await.is_err() {
+                own.clock.sleep(Duration::from_secs(1)).await;
+            }
+        });
+    }
+
+    async fn kill(&mut self, node: i32) {
+        let handle = self.handle(node);
+        let Some((tasks, _)) = self.machine(node).process.take() else { return };
+        self.net.end(node);
+        self.machine(node).disk = self.snapshot(node);
+        tasks.stop();
+        if let Some(handle) = handle {
+            // The old process can write to the old disk only.
+            let _ = handle.stop().await;
+        }
+    }
+
+    async fn stop(&mut self, node: i32) {
+        let handle = self.handle(node).unwrap();
+        handle.deposit_token().await;
+        handle.stop().await.unwrap();
+        self.machine(node).process.as_ref().unwrap().1.lock().take();
+        self.kill(node).await;
+    }
+
+    fn snapshot(&mut self, node: i32) -> Arc<SimDisk> {
+        Arc::new(self.machine(node).disk.after_power_cut(|len| len))
+    }
+
+    async fn restore(&mut self, node: i32, snapshot: &SimDisk) {
+        self.kill(node).await;
+        self.machine(node).disk = Arc::new(snapshot.after_power_cut(|len| len));
+    }
+
+    /// Asks a node for a new topic. Returns whether the change was acknowledged within `limit`.
+    async fn change(&mut self, node: i32, limit: Duration) -> bool {
+        self.asked += 1;
+        let (name, id) = (format!("topic-{}", self.asked), self.asked);
+        let deadline = self.runtime.clock.elapsed() + limit;
+        while self.runtime.clock.elapsed() < deadline {
+            if let Some(handle) = self.handle(node).filter(|handle| handle.broker_epoch().is_some()) {
+                let asked = tokio::time::timeout(limit, handle.ask(topic(&name, id))).await;
+                return matches!(asked, Ok(Ok(_))) && self.acknowledged.insert(name);
+            }
+            self.pause(100).await;
+        }
+        false
+    }
+
+    /// Heals the network, starts all nodes, and waits until each is a voter with all acknowledged changes.
+    async fn expect_all_changes(&mut self) {
+        self.net.heal();
+        (1..=3).for_each(|node| self.start(node));
+        for _ in 0..120 {
+            self.pause(1_000).await;
+            let handles = [1, 2, 3].map(|node| self.handle(node));
+            let is_complete = |handle: &Handle| {
+                let (image, state) = (handle.image(), handle.state());
+                let is_settled = state.voters.len() == 3 && state.learners.is_empty() && !state.is_changing;
+                let is_running = handle.broker_epoch().is_some() && image.brokers().all(|broker| !broker.fenced);
+                is_settled && is_running && self.acknowledged.iter().all(|name| image.topic_named(name).is_some())
+            };
+            if handles.iter().all(|handle| handle.as_ref().is_some_and(is_complete)) {
+                return;
+            }
+        }
+        let states = [1, 2, 3].map(|node| self.handle(node).map(|one| (one.state(), one.support(), one.health())));
+        panic!("the nodes do not run with {:?}: {states:#?}", self.acknowledged);
+    }
+
+    async fn pause(&self, ms: u64) {
+        self.runtime.clock.sleep(Duration::from_millis(ms)).await;
+    }
+
+    /// Leaves a change on node 1 only: node 2 has missed it, and node 3 is restored to a snapshot from before it. All are killed.
+    async fn restore_third_behind_first(&mut self) {
+        let snapshot = self.snapshot(3);
+        self.kill(2).await;
+        assert!(self.change(1, WAITING).await);
+        self.restore(3, &snapshot).await;
+        self.kill(1).await;
+    }
+
+    /// Kills node 1, and stops node 3 cleanly after the first one is fenced.
+    async fn stop_third_without_first(&mut self) {
+        self.kill(1).await;
+        self.pause(10_000).await;
+        self.stop(3).await;
+    }
+}
+
+#[test]
+fn a_snapshot_waits_for_the_absent_voter_with_or_without_a_reboot() {
+    for (reboots, trusts_disk) in [(false, false), (true, false), (false, true)] {
+        with_machines(1, async |machines| {
+            machines.restore_third_behind_first().await;
+            if reboots {
+                machines.net.reboot(3);
+            }
+            machines.trusts_disk = trusts_disk;
+            (2..=3).for_each(|node| machines.start(node));
+            assert!(!machines.change(2, WAITING).await);
+            machines.expect_all_changes().await;
+        });
+    }
+}
+
+#[test]
+fn a_snapshot_does_not_follow_a_leader_that_was_replaced() {
+    with_machines(1, async |machines| {
+        let snapshot = machines.snapshot(3);
+        machines.net.isolate(1);
+        machines.pause(10_000).await;
+        assert!(machines.change(2, WAITING).await);
+        machines.restore(3, &snapshot).await;
+        machines.kill(2).await;
+        machines.net.reboot(3);
+        machines.net.heal();
+        machines.start(3);
+        assert!(!machines.change(1, WAITING).await);
+        machines.expect_all_changes().await;
+    });
+}
+
+#[test]
+fn two_restarted_processes_continue_without_the_third_node() {
+    with_machines(1, async |machines| {
+        for node in 1..=3 {
+            machines.kill(node).await;
+        }
+        (2..=3).for_each(|node| machines.start(node));
+        assert!(machines.change(2, WAITING).await);
+    });
+}
+
+#[test]
+fn after_a_power_failure_two_nodes_need_a_confirmation_or_the_setting() {
+    for trusts_disk in [false, true] {
+        with_machines(1, async |machines| {
+            for node in 1..=3 {
+                machines.kill(node).await;
+                machines.net.reboot(node);
+            }
+            machines.trusts_disk = trusts_disk;
+            (2..=3).for_each(|node| machines.start(node));
+            for node in (2..=3).filter(|_| !trusts_disk) {
+                assert!(!machines.change(2, WAITING).await);
+                // `confirm_disk` does this after a check of the folder's lock, which simulated disks lack.
+                machines.machine(node).disk.remove_file(&waiting_file(Path::new(DATA))).await.unwrap();
+            }
+            assert!(machines.change(2, WAITING).await);
+        });
+    }
+}
+
+#[test]
+fn an_orderly_reboot_needs_no_third_node() {
+    with_machines(1, async |machines| {
+        machines.stop_third_without_first().await;
+        machines.net.reboot(3);
+        machines.start(3);
+        assert!(machines.change(3, WAITING).await);
+    });
+}
+
+#[test]
+fn the_witness_counts_only_after_the_keeper_of_the_token_has_ended() {
+    with_machines(1, async |machines| {
+        machines.stop_third_without_first().await;
+        machines.net.isolate(2);
+        [1, 3].into_iter().for_each(|node| machines.start(node));
+        assert!(!machines.change(3, WAITING).await, "node 2 would confirm a snapshot that lacks this change");
+        machines.kill(2).await;
+        machines.net.heal();
+        assert!(machines.change(3, WAITING).await);
+    });
+}
+
+#[test]
+fn a_token_confirms_one_start_only() {
+    with_machines(1, async |machines| {
+        machines.stop_third_without_first().await;
+        let snapshot = machines.snapshot(3);
+        // Node 2 answers the claim, but does not hear of the registration, which would reveal the snapshot too.
+        *machines.net.blocked.lock() = vec![wire::APPEND, wire::FORWARD];
+        machines.net.reboot(3);
+        machines.start(3);
+        machines.pause(500).await;
+        assert_eq!(machines.handle(3).unwrap().support(), Support::Any);
+        machines.restore(3, &snapshot).await;
+        machines.net.blocked.lock().clear();
+        machines.net.reboot(3);
+        machines.start(3);
+        assert!(!machines.change(3, WAITING).await);
+        machines.expect_all_changes().await;
+    });
+}
+
+#[test]
+fn rebooted_nodes_do_not_wait_for_a_node_that_waits_on_a_copy() {
+    with_machines(1, async |machines| {
+        let copy = machines.machine(3).disk.copied();
+        assert!(machines.change(1, WAITING).await);
+        machines.restore(3, &copy).await;
+        for node in 1..=2 {
+            machines.kill(node).await;
+            machines.net.reboot(node);
+        }
+        machines.expect_all_changes().await;
+    });
+}
+
+#[test]
+fn acknowledged_changes_survive_random_restores_of_one_disk() {
+    let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
+    let mut total = 0;
+    for seed in 0..seeds {
+        with_machines(seed, async |machines| {
+            let (random, restored) = (machines.runtime.random.clone(), i32::try_from(seed % 3).unwrap() + 1);
+            let mut snapshot = machines.snapshot(restored);
+            for _ in 0..30 {
+                let node = i32::try_from(random.below(3)).unwrap() + 1;
+                match random.below(12) {
+                    0 => machines.kill(node).await,
+                    1 | 2 => {
+                        machines.restore(restored, &snapshot).await;
+                        if random.below(2) == 0 {
+                            machines.net.reboot(restored);
+                        }
+                    }
+                    3 => snapshot = machines.snapshot(restored),
+                    4 | 5 => machines.net.isolate(node),
+                    6 | 7 => machines.net.heal(),
+                    _ => (1..=3).filter(|other| *other != node).for_each(|other| machines.start(other)),
+                }
+                machines.change(node, Duration::from_secs(4)).await;
+            }
+            eprintln!("seed {seed}");
+            machines.expect_all_changes().await;
+            total += machines.acknowledged.len();
+        });
+    }
+    assert!(total as u64 > seeds * 2, "only {total} changes were acknowledged");
+}

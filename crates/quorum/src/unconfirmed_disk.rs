@@ -1,0 +1,244 @@
+//! Keeps a restarted member out of every majority while its disk may be a restored snapshot.
+//!
+//! A snapshot can lack entries that the member has acknowledged. If the other members that have them are absent, a majority
+//! with this member would overwrite them. The member therefore takes part at once only if its disk is confirmed:
+//!
+//! - by the witness in the machine's memory, after a restart of the process ([`Witness`]);
+//! - by the voter with which it left a token at a clean stop (`deposit.rs`);
+//! - by an operator ([`confirm_disk`]), or by [`Config::trusts_disk`].
+//!
+//! Otherwise it waits for a controller that has a majority without it, or for answers from so many voters that every majority
+//! contains one of them. The newest of their logs has all committed entries, and the member supports no older one.
+
+use crate::error::DiskContext;
+use crate::hard_state::Stored;
+use crate::raft_types::{LogPosition, ReplicaId};
+use crate::service::FOLDER;
+use crate::vote_guard::Round;
+use crate::{Config, Error, Handle, identity};
+use millstream_runtime::{Disk, FolderState, OpenMode, Runtime, Witness};
+use millstream_types::FolderIdentity;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// File in the quorum's folder while the node waits. An operator confirms the disk by removing it, so that no confirmation
+/// can outlast the wait.
+const WAITING: &str = "disk-unconfirmed";
+/// Interval between log messages while the node waits.
+const REPORT: Duration = Duration::from_secs(5);
+
+/// Declares that the data folder of a waiting node is not a restored snapshot. The node continues.
+///
+/// # Errors
+/// No node waits on the folder, or the folder can't be written.
+pub async fn confirm_disk(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
+    let path = waiting_file(data_dir);
+    let is_waiting = disk.exists(&path).await.while_at("look for", &path)?
+        && matches!(identity::lock(disk, data_dir).await, Err(Error::FolderInUse { .. }));
+    if !is_waiting {
+        return Err(Error::NotWaiting { path: data_dir.to_owned() });
+    }
+    disk.remove_file(&path).await.while_at("remove", &path)
+}
+
+pub(crate) fn waiting_file(data_dir: &Path) -> PathBuf {
+    data_dir.join(FOLDER).join(WAITING)
+}
+
+/// Witnesses of the node's data folders, and their findings at the start.
+#[derive(Default)]
+pub(crate) struct Witnesses {
+    /// One for each data folder, in the order of the settings. Empty without a store.
+    pub all: Vec<Arc<Witness>>,
+    /// Set if one of the folders lacks writes that this machine has seen.
+    pub is_restored: bool,
+}
+
+impl Witnesses {
+    pub(crate) async fn open(runtime: &Runtime, config: &Config, identity: FolderIdentity, has_log: bool) -> Self {
+        let mut witnesses = Self::default();
+        let Some(store) = &config.witness_store else { return witnesses };
+        for folder in std::iter::once(&config.data_dir).chain(&config.other_dirs) {
+            let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.clone());
+            let place = crate::frame::crc32c(absolute.as_os_str().as_encoded_bytes());
+            let name = format!("{}-{}-{place:08x}", identity.cluster_id, identity.node_id);
+            let witness = Witness::open(runtime, store, folder, &name).await;
+            // An empty folder is a new or missing disk, which other checks notice.
+            let is_used = has_log && runtime.disk.exists(&folder.join(FolderIdentity::FILE)).await.unwrap_or(false);
+            if is_used && witness.state() == FolderState::Restored {
+                tracing::warn!(folder = %folder.display(), "the data folder lacks writes that this machine has seen, so it was restored");
+                witnesses.is_restored = true;
+            }
+            witnesses.all.push(Arc::new(witness));
+        }
+        witnesses
+    }
+
+    /// Returns whether the node's disk has everything that its last process wrote.
+    pub(crate) fn is_current(&self) -> bool {
+        !self.is_restored && self.all.first().is_some_and(|first| first.state() == FolderState::Current)
+    }
+
+    async fn start(&self) {
+        for witness in &self.all {
+            witness.start().await;
+        }
+    }
+}
+
+/// Starts the witnesses once the node has caught up with a cluster. A single node has no use for them.
+pub(crate) async fn start_witnesses(quorum: Handle) {
+    let (shared, mut images) = (quorum.shared(), quorum.watch());
+    let was_restored = shared.witnesses.all.iter().any(|witness| witness.state() == FolderState::Restored);
+    // The handle keeps both senders alive.
+    let _ = shared.broker_epoch.subscribe().wait_for(Option::is_some).await.map(drop);
+    let _ = images.wait_for(|image| was_restored || image.brokers().nth(1).is_some()).await.map(drop);
+    shared.witnesses.start().await;
+}
+
+/// Logs that a restarted member may support with a vote or an acknowledgement.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Support {
+    /// The disk is confirmed.
+    #[default]
+    Any,
+    /// Too few voters have answered to rule out entries that the member has forgotten.
+    Nobody,
+    /// Logs that reach this entry.
+    AtLeast(LogPosition),
+}
+
+impl Support {
+    /// Returns the support that the answers of `round` justify for an unconfirmed disk.
+    fn after(round: &Round, voters: &[ReplicaId]) -> Self {
+        let logs: Vec<LogPosition> = voters.iter().filter_map(|voter| round.log_ends.get(voter).copied()).collect();
+        let is_in_every_majority = logs.len() >= voters.len().div_ceil(2);
+        let newest = round.controller_log_end.or(logs.into_iter().max().filter(|_| is_in_every_majority));
+        newest.map_or(Self::Nobody, Self::AtLeast)
+    }
+
+    /// Returns whether the member may vote for a log that ends at `last`.
+    pub(crate) fn covers(self, last: Option<LogPosition>) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Nobody => false,
+            Self::AtLeast(newest) => last >= Some(newest),
+        }
+    }
+
+    /// Returns whether the member may follow a leader. A leader of an earlier term may have missed its replacement.
+    pub(crate) fn covers_leader(self, term: u64) -> bool {
+        self.covers(Some((term, u64::MAX)))
+    }
+}
+
+/// Wait of a member that supports nobody.
+#[derive(Default)]
+pub(crate) struct DiskWait {
+    has_file: bool,
+    reported_at: Option<Duration>,
+}
+
+impl Handle {
+    /// Witnesses of the data folders, in the order of the settings. Writers of records must advance them.
+    #[must_use]
+    pub fn witnesses(&self) -> &[Arc<Witness>] {
+        &self.shared().witnesses.all
+    }
+
+    pub(crate) fn support(&self) -> Support {
+        self.shared().vote_guard.lock().as_ref().map_or(Support::Any, |guard| guard.support)
+    }
+
+    /// Widens the support of a member as far as a round of answers, or a confirmation of its disk, allows.
+    pub(crate) async fn widen_support(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait) {
+        let shared = self.shared();
+        let (disk, path) = (&*shared.runtime.disk, waiting_file(&shared.config.data_dir));
+        let is_confirmed = round.confirms_disk || wait.has_file && !disk.exists(&path).await.unwrap_or(true);
+        let support = match self.support() {
+            Support::Any => return,
+            _ if is_confirmed => {
+                tracing::info!("the data folder is confirmed; the node takes part in majorities");
+                shared.witnesses.start().await;
+                Support::Any
+            }
+            Support::Nobody => Support::after(round, voters),
+            support @ Support::AtLeast(_) => support,
+        };
+        if let Some(guard) = &mut *shared.vote_guard.lock() {
+            guard.support = support;
+        }
+        if support != Support::Any && !wait.has_file {
+            wait.has_file = disk.open(&path, OpenMode::Append).await.is_ok();
+        }
+        if support == Support::Nobody {
+            self.report_unconfirmed(round, voters, wait);
+        }
+    }
+
+    /// Stores that the node has registered, and therefore has all committed entries.
+    pub(crate) async fn note_caught_up(&self) -> Result<(), Error> {
+        let shared = self.shared();
+        // The file exists only after a wait, and counts only during one.
+        let _ = shared.runtime.disk.remove_file(&waiting_file(&shared.config.data_dir)).await;
+        let stored = shared.hard.update(|stored| (stored.lost_writes, stored.deposit) = (false, None)).await;
+        stored.while_at("write", &shared.config.data_dir)
+    }
+
+    /// Keeps a restored folder from serving as the only voter, because more voters may have joined after its snapshot.
+    pub(crate) async fn check_only_voter(&self) -> Result<(), Error> {
+        let (shared, path) = (self.shared(), &self.shared().config.data_dir);
+        if !shared.witnesses.is_restored || shared.past.is_accepted {
+            return Ok(());
+        }
+        shared.hard.update(Stored::note_outdated).await.while_at("write", path)?;
+        Err(Error::Outdated { path: path.clone() })
+    }
+
+    fn report_unconfirmed(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait) {
+        let (shared, now) = (self.shared(), self.shared().runtime.clock.elapsed());
+        if wait.reported_at.is_some_and(|at| now - at < REPORT) {
+            return;
+        }
+        wait.reported_at = Some(now);
+        let is_missing = |voter: &&ReplicaId| **voter != self.replica_id() && !round.log_ends.contains_key(voter);
+        let missing: Vec<String> = voters.iter().filter(is_missing).map(|voter| voter.node.to_string()).collect();
+        let (missing, folder) = (missing.join(", "), shared.config.data_dir.display());
+        if shared.witnesses.is_restored {
+            tracing::warn!(
+                "the data folder {folder} was restored, so the node waits for voters that may have newer data: {missing}. Start them. If they are gone for good, `millstream cluster confirm-disk {folder}` continues without their data"
+            );
+        } else {
+            tracing::warn!(
+                "the node can't tell whether its data folder {folder} was restored from a snapshot, so it waits for more voters: {missing}. Start them. If they stay down and the folder was not restored, run `millstream cluster confirm-disk {folder}` on this machine"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn support(voters: u64, answers: &[(u64, LogPosition)]) -> Support {
+        let log_ends = answers.iter().map(|(member, last)| (ReplicaId::from(*member), *last)).collect();
+        Support::after(&Round { log_ends, ..Round::default() }, &(1..=voters).map(ReplicaId::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn the_answers_must_include_a_voter_of_every_majority() {
+        assert_eq!(support(2, &[(2, (1, 5))]), Support::AtLeast((1, 5)));
+        assert_eq!(support(3, &[(2, (1, 5)), (4, (1, 5))]), Support::Nobody, "node 4 is no voter");
+        assert_eq!(support(3, &[(2, (1, 5)), (3, (2, 4))]), Support::AtLeast((2, 4)));
+        assert_eq!(support(5, &[(2, (1, 5)), (3, (1, 5))]), Support::Nobody);
+        assert_eq!(support(5, &[(2, (1, 5)), (3, (1, 6)), (5, (1, 5))]), Support::AtLeast((1, 6)));
+    }
+
+    #[test]
+    fn older_logs_and_leaders_of_earlier_terms_get_no_support() {
+        let support = Support::AtLeast((3, 20));
+        assert!(support.covers(Some((3, 20))) && support.covers(Some((4, 1))) && support.covers_leader(3));
+        assert!(!support.covers(Some((3, 19))) && !support.covers(None) && !support.covers_leader(2));
+    }
+}
