@@ -1,7 +1,6 @@
 //! Interface of the quorum for other services: the image, decisions and the registration of this broker.
 
 use crate::controller::{Controller, Job, Reply, Wait, is_applied};
-use crate::deposit::Tokens;
 use crate::hard_state::HardState;
 use crate::inbound::{Inbound, Incoming};
 use crate::log_store::LogReader;
@@ -80,8 +79,6 @@ pub(crate) struct Shared {
     /// State of the disk at the start.
     pub past: Past,
     pub witnesses: Witnesses,
-    /// Tokens that stopped members have left here.
-    pub tokens: Mutex<Tokens>,
     /// Set until a restarted member has registered.
     pub vote_guard: Mutex<Option<VoteGuard>>,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,

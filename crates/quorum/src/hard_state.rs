@@ -5,7 +5,6 @@
 //! restore overwrites files in place or skips unchanged ones.
 
 use crate::Error;
-use crate::deposit::Deposit;
 use crate::error::DiskContext;
 use crate::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
@@ -53,9 +52,6 @@ pub(crate) struct Stored {
     /// Set after the node has started on a copy without becoming a new member.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_served_as_copy: bool,
-    /// Token that the last clean stop has left with another voter, until the node has registered again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deposit: Option<Deposit>,
 }
 
 /// State of a data folder that is a copy.
@@ -173,7 +169,6 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             birth: None,
             copied: None,
             has_served_as_copy: false,
-            deposit: None,
         })
     }
 }

@@ -56,7 +56,6 @@ impl Inbound {
                 answer(self.0.note_heartbeat(beat))
             }
             wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?))),
-            wire::TOKEN => answer(Ok::<_, String>(self.0.shared().tokens.lock().answer(from_json(&body)?))),
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }

@@ -18,7 +18,6 @@
 mod config;
 mod controller;
 mod copied_folder;
-mod deposit;
 mod description;
 mod entry_codec;
 mod error;

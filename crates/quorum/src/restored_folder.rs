@@ -158,8 +158,6 @@ pub(crate) struct Past {
     pub was_always_alone: bool,
     /// Set if an operator has accepted the folder, whatever it lacks.
     pub is_accepted: bool,
-    /// Set if the last process closed the log.
-    pub was_closed: bool,
 }
 
 /// Summary of the other members' answers.
@@ -190,16 +188,7 @@ impl Past {
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
         let unconfirmed = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
-        Self {
-            own,
-            stored,
-            addresses,
-            unconfirmed,
-            is_alone,
-            was_always_alone,
-            is_accepted: false,
-            was_closed: log.was_closed,
-        }
+        Self { own, stored, addresses, unconfirmed, is_alone, was_always_alone, is_accepted: false }
     }
 
     /// Last term of the previous process on this node. This process makes no decisions in it.
@@ -236,7 +225,6 @@ impl Past {
                 .filter_map(|answer| answer.member.or(answer.waiting).zip(log_end(answer)))
                 .collect(),
             controller_log_end: answers.iter().find(|answer| answer.decides_without).and_then(log_end),
-            confirms_disk: false,
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
             has_leader: answers.iter().any(|answer| answer.is_leader),
             newest: answers.iter().filter_map(|answer| answer.last_entry).max(),

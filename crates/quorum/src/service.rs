@@ -4,7 +4,6 @@ use crate::controller::{Controller, Job, QUEUE_LEN};
 use crate::copied_folder::{FolderCheck, Returns};
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
-use crate::hard_state::Stored;
 use crate::heartbeat::{return_when_fenced, send_heartbeats};
 use crate::identity::{Expected, establish, lock, renew};
 use crate::keeper::{keep_members, keep_sessions};
@@ -115,6 +114,8 @@ async fn build(
     let dir = config.data_dir.join(FOLDER);
     let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
     let patient = Arc::new(PatientDisk { disk: runtime.disk.clone(), room: room.clone() });
+    // A witness must not wait for free space, because appends of records wait for it.
+    let plain = runtime;
     let runtime = &Runtime { disk: patient, ..runtime.clone() };
     let empty = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
     let published = Published { image: watch::Sender::new(Arc::new(empty)), progress: watch::Sender::default() };
@@ -123,9 +124,9 @@ async fn build(
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (log_commands, reader) = (log.commands(), log.reader());
     let (image, hard) = (published.image.borrow().clone(), log.hard());
-    let witnesses = check_disk(runtime, &config, stored, &log).await?;
+    let witnesses = check_disk(plain, &config, stored, &log).await?;
     let (identity, past) = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
-    let vote_guard = vote_guard(&config, &past, &witnesses, &hard.get().await, identity != stored);
+    let vote_guard = vote_guard(&config, &past, &witnesses, identity != stored);
     config.form &= identity.directory == stored.directory;
     let id = ReplicaId { node: identity.node_id, directory: identity.directory };
     let settings = Arc::new(raft_config(&config, &past)?);
@@ -153,7 +154,6 @@ async fn build(
         vote_guard: Mutex::new(vote_guard),
         past,
         witnesses,
-        tokens: Mutex::default(),
         diverged: false.into(),
         forked: watch::Sender::new(false),
         is_active: watch::Sender::new(false),
@@ -208,23 +208,25 @@ async fn check_disk(
     identity: FolderIdentity,
     log: &LogStore,
 ) -> Result<Witnesses, Error> {
-    let (witnesses, hard) = (Witnesses::open(runtime, config, identity, log.last_index().is_some()).await, log.hard());
+    let (hard, has_log) = (log.hard(), log.last_index().is_some());
+    let witnesses = Witnesses::open(runtime, config, identity, has_log).await;
     if let Some(first) = witnesses.all.first() {
         hard.witness.get_or_init(|| first.clone());
     }
     let update = hard.update(|stored| {
-        let has_failed = !log.was_closed && stored.boot.is_some() && stored.boot != config.boot_id;
-        stored.lost_writes |= has_failed || witnesses.is_restored;
+        let has_rebooted = stored.boot.is_some() && stored.boot != config.boot_id;
+        // A snapshot of a running node looks like the disk of a killed process.
+        let is_doubtful = has_rebooted || has_log && !witnesses.confirm(config);
+        stored.lost_writes |= !log.was_closed && is_doubtful || witnesses.is_restored;
         stored.boot.clone_from(&config.boot_id);
     });
     update.await.while_at("write", &config.data_dir).map(|()| witnesses)
 }
 
 /// Returns the limits of a restarted member. A member that `is_new` has made no promises that it could have forgotten.
-fn vote_guard(config: &Config, past: &Past, witnesses: &Witnesses, stored: &Stored, is_new: bool) -> Option<VoteGuard> {
-    let is_current = witnesses.is_current() && stored.deposit.is_none();
-    let is_trusted = config.trusts_disk && !witnesses.is_restored;
-    let support = if is_new || past.is_accepted || is_current || is_trusted { Support::Any } else { Support::Nobody };
+fn vote_guard(config: &Config, past: &Past, witnesses: &Witnesses, is_new: bool) -> Option<VoteGuard> {
+    let is_confirmed = is_new || past.is_accepted || witnesses.confirm(config);
+    let support = if is_confirmed { Support::Any } else { Support::Nobody };
     past.knows_members().then(|| VoteGuard::new(support))
 }
 

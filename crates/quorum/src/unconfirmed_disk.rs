@@ -1,11 +1,8 @@
 //! Keeps a restarted member out of every majority while its disk may be a restored snapshot.
 //!
 //! A snapshot can lack entries that the member has acknowledged. If the other members that have them are absent, a majority
-//! with this member would overwrite them. The member therefore takes part at once only if its disk is confirmed:
-//!
-//! - by the witness in the machine's memory, after a restart of the process ([`Witness`]);
-//! - by the voter with which it left a token at a clean stop (`deposit.rs`);
-//! - by an operator ([`confirm_disk`]), or by [`Config::trusts_disk`].
+//! with this member would overwrite them. The member therefore takes part at once only if its disk is confirmed: by the
+//! [`Witness`] in the machine's memory, by an operator ([`confirm_disk`]), or by [`Config::trusts_disk`].
 //!
 //! Otherwise it waits for a controller that has a majority without it, or for answers from so many voters that every majority
 //! contains one of them. The newest of their logs has all committed entries, and the member supports no older one.
@@ -53,12 +50,14 @@ pub(crate) struct Witnesses {
     pub all: Vec<Arc<Witness>>,
     /// Set if one of the folders lacks writes that this machine has seen.
     pub is_restored: bool,
+    /// Set if every folder has all writes of the last process.
+    is_current: bool,
 }
 
 impl Witnesses {
     pub(crate) async fn open(runtime: &Runtime, config: &Config, identity: FolderIdentity, has_log: bool) -> Self {
-        let mut witnesses = Self::default();
-        let Some(store) = &config.witness_store else { return witnesses };
+        let Some(store) = &config.witness_store else { return Self::default() };
+        let mut witnesses = Self { is_current: true, ..Self::default() };
         for folder in std::iter::once(&config.data_dir).chain(&config.other_dirs) {
             let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.clone());
             let place = crate::frame::crc32c(absolute.as_os_str().as_encoded_bytes());
@@ -66,6 +65,7 @@ impl Witnesses {
             let witness = Witness::open(runtime, store, folder, &name).await;
             // An empty folder is a new or missing disk, which other checks notice.
             let is_used = has_log && runtime.disk.exists(&folder.join(FolderIdentity::FILE)).await.unwrap_or(false);
+            witnesses.is_current &= !is_used || witness.state() == FolderState::Current;
             if is_used && witness.state() == FolderState::Restored {
                 tracing::warn!(folder = %folder.display(), "the data folder lacks writes that this machine has seen, so it was restored");
                 witnesses.is_restored = true;
@@ -75,9 +75,9 @@ impl Witnesses {
         witnesses
     }
 
-    /// Returns whether the node's disk has everything that its last process wrote.
-    pub(crate) fn is_current(&self) -> bool {
-        !self.is_restored && self.all.first().is_some_and(|first| first.state() == FolderState::Current)
+    /// Returns whether the node's disk counts as having everything that its last process wrote.
+    pub(crate) fn confirm(&self, config: &Config) -> bool {
+        self.is_current || config.trusts_disk && !self.is_restored
     }
 
     async fn start(&self) {
@@ -151,28 +151,35 @@ impl Handle {
         self.shared().vote_guard.lock().as_ref().map_or(Support::Any, |guard| guard.support)
     }
 
+    /// Lets an operator confirm the disk from here on, unless it is confirmed.
+    pub(crate) async fn await_confirmation(&self, wait: &mut DiskWait) {
+        let shared = self.shared();
+        if !wait.has_file && self.support() != Support::Any {
+            let path = waiting_file(&shared.config.data_dir);
+            wait.has_file = shared.runtime.disk.open(&path, OpenMode::Append).await.is_ok();
+        }
+    }
+
     /// Widens the support of a member as far as a round of answers, or a confirmation of its disk, allows.
     pub(crate) async fn widen_support(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait) {
-        let shared = self.shared();
-        let (disk, path) = (&*shared.runtime.disk, waiting_file(&shared.config.data_dir));
-        let is_confirmed = round.confirms_disk || wait.has_file && !disk.exists(&path).await.unwrap_or(true);
+        let (shared, justified) = (self.shared(), Support::after(round, voters));
+        let path = waiting_file(&shared.config.data_dir);
         let support = match self.support() {
             Support::Any => return,
-            _ if is_confirmed => {
+            _ if wait.has_file && !shared.runtime.disk.exists(&path).await.unwrap_or(true) => {
                 tracing::info!("the data folder is confirmed; the node takes part in majorities");
                 shared.witnesses.start().await;
                 Support::Any
             }
-            Support::Nobody => Support::after(round, voters),
+            Support::Nobody => justified,
             support @ Support::AtLeast(_) => support,
         };
         if let Some(guard) = &mut *shared.vote_guard.lock() {
             guard.support = support;
         }
-        if support != Support::Any && !wait.has_file {
-            wait.has_file = disk.open(&path, OpenMode::Append).await.is_ok();
-        }
-        if support == Support::Nobody {
+        self.await_confirmation(wait).await;
+        // The voter with the newest log may have answered once, and then died.
+        if support != Support::Any && justified == Support::Nobody {
             self.report_unconfirmed(round, voters, wait);
         }
     }
@@ -182,7 +189,7 @@ impl Handle {
         let shared = self.shared();
         // The file exists only after a wait, and counts only during one.
         let _ = shared.runtime.disk.remove_file(&waiting_file(&shared.config.data_dir)).await;
-        let stored = shared.hard.update(|stored| (stored.lost_writes, stored.deposit) = (false, None)).await;
+        let stored = shared.hard.update(|stored| stored.lost_writes = false).await;
         stored.while_at("write", &shared.config.data_dir)
     }
 
@@ -203,15 +210,16 @@ impl Handle {
         }
         wait.reported_at = Some(now);
         let is_missing = |voter: &&ReplicaId| **voter != self.replica_id() && !round.log_ends.contains_key(voter);
-        let missing: Vec<String> = voters.iter().filter(is_missing).map(|voter| voter.node.to_string()).collect();
-        let (missing, folder) = (missing.join(", "), shared.config.data_dir.display());
+        let missing: Vec<String> =
+            voters.iter().filter(is_missing).map(|voter| format!("node {}", voter.node)).collect();
+        let (missing, folder) = (missing.join(" and "), shared.config.data_dir.display());
         if shared.witnesses.is_restored {
             tracing::warn!(
-                "the data folder {folder} was restored, so the node waits for voters that may have newer data: {missing}. Start them. If they are gone for good, `millstream cluster confirm-disk {folder}` continues without their data"
+                "the data folder {folder} was restored, so this node waits for {missing}, which may have newer data. Start the missing nodes. If they are gone for good, `millstream cluster confirm-disk {folder}` continues without their data"
             );
         } else {
             tracing::warn!(
-                "the node can't tell whether its data folder {folder} was restored from a snapshot, so it waits for more voters: {missing}. Start them. If they stay down and the folder was not restored, run `millstream cluster confirm-disk {folder}` on this machine"
+                "this node can't tell whether its data folder {folder} was restored from a snapshot, so it waits for {missing}. Start the missing nodes. If they stay down or have lost their disks, and this folder was not restored, run `millstream cluster confirm-disk {folder}` on this machine"
             );
         }
     }

@@ -45,8 +45,6 @@ pub(crate) struct Round {
     pub log_ends: BTreeMap<ReplicaId, LogPosition>,
     /// Last log entry of a controller that has a majority without this member.
     pub controller_log_end: Option<LogPosition>,
-    /// Set if the token of the last stop has confirmed the disk.
-    pub confirms_disk: bool,
 }
 
 /// Decides on the votes of a restarted member. Pure: the caller passes the time.
@@ -90,10 +88,10 @@ impl Handle {
     pub(crate) async fn guard_votes(&self, stored_voters: &[ReplicaId]) -> Error {
         let shared = self.shared();
         let unused_term = u64::try_from(shared.runtime.clock.now().0 / 1_000 - FIRST_TERM_AT).unwrap_or(0);
-        let (claimant, mut wait) = (shared.runtime.random.next_u64(), DiskWait::default());
+        let mut wait = DiskWait::default();
+        self.await_confirmation(&mut wait).await;
         loop {
-            let (round, confirms_disk) = tokio::join!(shared.past.ask_again(self), self.claim_token(claimant));
-            let round = Round { confirms_disk, ..round };
+            let round = shared.past.ask_again(self).await;
             let has_heard_leader = shared.vote_guard.lock().as_ref().is_none_or(|guard| guard.has_heard_leader);
             if round.has_forgotten && !has_heard_leader {
                 let (stored, path) = (shared.hard.update(Stored::note_outdated).await, &shared.config.data_dir);

@@ -3,9 +3,12 @@
 //! A restored disk snapshot looks like the real disk, but it has an older counter than the memory. The comparison is possible
 //! until the machine reboots. Neither file is synced, because the page cache lasts just as long.
 //!
+//! An equal counter confirms the folder only on the same mount. After an unmount, the disk may be a snapshot that has the counter
+//! but lacks other unsynced pages, or it may have served on another machine.
+//!
 //! ```text
 //! <data folder>/millstream.witness   counter u64
-//! <store>/<name>                     counter u64 | boot id
+//! <store>/<name>                     counter u64 | mount id u64 | boot id
 //! ```
 
 use crate::{Disk, DiskFile, OpenMode, Runtime};
@@ -34,18 +37,35 @@ pub enum FolderState {
     Current,
     /// The folder lacks writes that the machine has seen.
     Restored,
-    /// The machine has no counter of the folder's last process.
+    /// The machine has no counter of the folder's last process, or the disk was mounted again.
     Unknown,
 }
 
 impl FolderState {
-    const fn of(on_disk: u64, in_memory: Option<u64>) -> Self {
+    const fn of(on_disk: Count, in_memory: Option<Count>) -> Self {
         match in_memory {
-            Some(in_memory) if on_disk < in_memory => Self::Restored,
+            Some(seen) if on_disk.writes < seen.writes => Self::Restored,
             // A process can die between its two writes.
-            Some(in_memory) if on_disk - in_memory <= 1 => Self::Current,
+            Some(seen) if on_disk.writes - seen.writes <= 1 && on_disk.mount_id == seen.mount_id => Self::Current,
             _ => Self::Unknown,
         }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Count {
+    writes: u64,
+    /// [`Disk::mount_id`] of the folder, or 0.
+    mount_id: u64,
+}
+
+impl Count {
+    /// Parses a file of the store. Returns `None` for another boot.
+    fn parse(content: &[u8], boot_id: &str) -> Option<Self> {
+        let (writes, rest) = content.split_first_chunk()?;
+        let (mount_id, rest) = rest.split_first_chunk()?;
+        let count = Self { writes: u64::from_be_bytes(*writes), mount_id: u64::from_be_bytes(*mount_id) };
+        (rest == boot_id.as_bytes()).then_some(count)
     }
 }
 
@@ -63,8 +83,8 @@ pub struct Witness {
 }
 
 struct Counter {
-    value: u64,
-    /// Number of the last call that `value` covers.
+    count: Count,
+    /// Number of the last call that `count` covers.
     covered: u64,
     /// File in the data folder, and file in the store.
     files: Option<[Arc<dyn DiskFile>; 2]>,
@@ -75,13 +95,18 @@ impl Witness {
     /// Compares the counter of `folder` with the one that the store has under `name`. The witness of a current folder is started.
     pub async fn open(runtime: &Runtime, store: &WitnessStore, folder: &Path, name: &str) -> Self {
         let (path, stored_path) = (folder.join(FILE), store.folder.join(name));
-        let on_disk = read(&*runtime.disk, &path, "").await.unwrap_or(0);
-        let in_memory = read(&*store.disk, &stored_path, &store.boot_id).await;
-        let state = FolderState::of(on_disk, in_memory);
-        // A new series starts at the time in microseconds, so that no other copy of the folder has one of its values.
-        let now = u64::try_from(runtime.clock.now().0).unwrap_or(0).saturating_mul(1_000);
-        let new_series = now.max(on_disk.max(in_memory.unwrap_or(0)).saturating_add(2));
-        let value = if state == FolderState::Current { on_disk } else { new_series };
+        let content = runtime.disk.read(&path).await.unwrap_or_default();
+        let mut count = Count {
+            writes: content.first_chunk().map_or(0, |writes| u64::from_be_bytes(*writes)),
+            mount_id: runtime.disk.mount_id(folder).await.unwrap_or(0),
+        };
+        let in_memory = Count::parse(&store.disk.read(&stored_path).await.unwrap_or_default(), &store.boot_id);
+        let state = FolderState::of(count, in_memory);
+        if state != FolderState::Current {
+            // A new series starts at the time in microseconds, so that no other copy of the folder has one of its values.
+            let now = u64::try_from(runtime.clock.now().0).unwrap_or(0).saturating_mul(1_000);
+            count.writes = now.max(count.writes.max(in_memory.map_or(0, |seen| seen.writes)).saturating_add(2));
+        }
         Self {
             disk: runtime.disk.clone(),
             path,
@@ -90,7 +115,7 @@ impl Witness {
             state,
             is_started: AtomicBool::new(state == FolderState::Current),
             calls: AtomicU64::new(0),
-            counter: Mutex::new(Counter { value, covered: 0, files: None, has_failed: false }),
+            counter: Mutex::new(Counter { count, covered: 0, files: None, has_failed: false }),
         }
     }
 
@@ -132,9 +157,10 @@ impl Witness {
     }
 
     async fn write(&self, counter: &mut Counter) -> io::Result<()> {
-        counter.value = counter.value.wrapping_add(1);
-        let mut content = BytesMut::with_capacity(8 + self.store.boot_id.len());
-        content.put_u64(counter.value);
+        counter.count.writes = counter.count.writes.wrapping_add(1);
+        let mut content = BytesMut::with_capacity(16 + self.store.boot_id.len());
+        content.put_u64(counter.count.writes);
+        content.put_u64(counter.count.mount_id);
         content.put_slice(self.store.boot_id.as_bytes());
         let content: Bytes = content.freeze();
         let [on_disk, in_memory] = match &mut counter.files {
@@ -147,13 +173,6 @@ impl Witness {
         on_disk.append_at(0, &[content.slice(..8)]).await?;
         in_memory.append_at(0, &[content]).await
     }
-}
-
-/// Returns the counter in a file, if `suffix` follows it.
-async fn read(disk: &dyn Disk, path: &Path, suffix: &str) -> Option<u64> {
-    let content = disk.read(path).await.ok()?;
-    let (counter, rest) = content.split_first_chunk()?;
-    (rest == suffix.as_bytes()).then(|| u64::from_be_bytes(*counter))
 }
 
 #[cfg(test)]
@@ -179,7 +198,7 @@ mod tests {
         witness.advance().await;
         assert_eq!(open(&disk, &memory, "first").await.state(), FolderState::Unknown, "it was not started");
         witness.start().await;
-        let snapshot = Arc::new(disk.copied());
+        let snapshot = Arc::new(disk.after_power_cut(|len| len));
         assert_eq!(open(&snapshot, &memory, "first").await.state(), FolderState::Current);
         // A witness that finds a current folder continues by itself.
         open(&disk, &memory, "first").await.advance().await;
@@ -197,11 +216,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn another_mount_is_never_current() {
+        let (disk, memory) = (new_disk().await, new_disk().await);
+        let witness = open(&disk, &memory, "first").await;
+        witness.start().await;
+        let mounted = Arc::new(disk.copied());
+        assert_eq!(open(&mounted, &memory, "first").await.state(), FolderState::Unknown);
+        witness.advance().await;
+        assert_eq!(open(&mounted, &memory, "first").await.state(), FolderState::Restored);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_write_that_was_not_counted_confirms_no_snapshot() {
         let (disk, memory) = (new_disk().await, new_disk().await);
         let witness = open(&disk, &memory, "first").await;
         witness.start().await;
-        let snapshot = Arc::new(disk.copied());
+        let snapshot = Arc::new(disk.after_power_cut(|len| len));
         disk.set_fault(Some(Fault::Full));
         witness.advance().await;
         assert_eq!(open(&snapshot, &memory, "first").await.state(), FolderState::Unknown);

@@ -149,7 +149,6 @@ impl Node {
     pub async fn stop(self) -> Result<(), Error> {
         self.core.resign().await;
         // The connections to the other nodes end before the quorum stops.
-        self.core.quorum.deposit_token().await;
         self.core.quorum.hand_over().await;
         // Responses with the rows of a query would otherwise use up the time that connections have to finish.
         self.home.cancel_queries();

@@ -172,6 +172,13 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         }
         Verb::AcceptLoss => {
             let elected = rows(client.call(Method::POST, "/v1/cluster/accept-loss", &json!({})).await?);
+            if elected.is_empty() {
+                return say(
+                    node.output,
+                    "no offline partition has a running replica; nothing was changed",
+                    &Value::Null,
+                );
+            }
             print(node.output, &["topic", "partition", "leader"], &elected)
         }
         Verb::Remove { id } => {

@@ -228,14 +228,14 @@ fn a_disk_snapshot_that_lacks_only_records_waits_for_the_node_that_has_them() {
     let (first, others) = cluster.nodes.split_at_mut(1);
     std::thread::scope(|scope| {
         scope.spawn(|| restart_all(others));
-        until_logged(&log, "was restored, so the node waits for voters that may have newer data: 1.");
+        until_logged(&log, "was restored, so this node waits for node 1, which may have newer data");
         first[0].restart();
     });
     until_records(&cluster.nodes[1], 3);
 }
 
 #[test]
-fn with_a_dead_machine_an_orderly_reboot_is_automatic_and_a_crash_needs_a_confirmation() {
+fn a_reboot_while_another_machine_is_dead_needs_a_confirmation() {
     let mut cluster = node_with_a_record(&[]);
     // Without a witness, every restart is like a reboot.
     cluster.grow(3, &["cluster.witness.dir="]);
@@ -243,10 +243,6 @@ fn with_a_dead_machine_an_orderly_reboot_is_automatic_and_a_crash_needs_a_confir
     until_first_is_replaced(&cluster);
     let [_, second, third] = &mut cluster.nodes[..] else { unreachable!() };
     assert!(third.stop());
-    third.restart();
-    until_records(third, 1);
-
-    third.kill();
     let data = third.data();
     std::thread::scope(|scope| {
         scope.spawn(|| third.restart());

@@ -22,8 +22,6 @@ pub struct Net {
     processes: Mutex<(u64, BTreeMap<String, u64>, BTreeSet<u64>)>,
     /// Calls whose answers get lost.
     pub deaf_to: Mutex<Option<u16>>,
-    /// Calls that do not arrive.
-    pub blocked: Mutex<Vec<u16>>,
     early_calls: Mutex<BTreeMap<String, EarlyCalls>>,
     /// Memory of each node's machine.
     memories: Mutex<BTreeMap<i32, Arc<SimDisk>>>,
@@ -93,7 +91,7 @@ impl Peers for Wire {
             Err(CallError::Lost { address: to.to_owned(), reason: "time ran out".to_owned() })
         };
         let Self { net, own, process } = self;
-        if net.is_cut([own, to]) || net.processes.lock().2.contains(process) || net.blocked.lock().contains(&api) {
+        if net.is_cut([own, to]) || net.processes.lock().2.contains(process) {
             return late.await;
         }
         if let Some(answer) = net.early_calls.lock().get(to).and_then(|calls| calls.answer(api)) {

@@ -2,8 +2,8 @@
 
 use super::network::{Net, settings};
 use super::{DATA, life, topic};
-use crate::unconfirmed_disk::{Support, waiting_file};
-use crate::{Config, Error, Handle, Service, wire};
+use crate::unconfirmed_disk::waiting_file;
+use crate::{Config, Error, Handle, Service};
 use millstream_runtime::{Disk, Runtime, SimDisk, Tasks};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -82,14 +82,6 @@ impl Machines {
         }
     }
 
-    async fn stop(&mut self, node: i32) {
-        let handle = self.handle(node).unwrap();
-        handle.deposit_token().await;
-        handle.stop().await.unwrap();
-        self.machine(node).process.as_ref().unwrap().1.lock().take();
-        self.kill(node).await;
-    }
-
     fn snapshot(&mut self, node: i32) -> Arc<SimDisk> {
         Arc::new(self.machine(node).disk.after_power_cut(|len| len))
     }
@@ -146,13 +138,6 @@ impl Machines {
         assert!(self.change(1, WAITING).await);
         self.restore(3, &snapshot).await;
         self.kill(1).await;
-    }
-
-    /// Kills node 1, and stops node 3 cleanly after the first one is fenced.
-    async fn stop_third_without_first(&mut self) {
-        self.kill(1).await;
-        self.pause(10_000).await;
-        self.stop(3).await;
     }
 }
 
@@ -221,45 +206,17 @@ fn after_a_power_failure_two_nodes_need_a_confirmation_or_the_setting() {
 }
 
 #[test]
-fn an_orderly_reboot_needs_no_third_node() {
+fn a_killed_node_reports_lost_writes_unless_its_witness_confirms_the_disk() {
     with_machines(1, async |machines| {
-        machines.stop_third_without_first().await;
-        machines.net.reboot(3);
-        machines.start(3);
-        assert!(machines.change(3, WAITING).await);
-    });
-}
-
-#[test]
-fn the_witness_counts_only_after_the_keeper_of_the_token_has_ended() {
-    with_machines(1, async |machines| {
-        machines.stop_third_without_first().await;
-        machines.net.isolate(2);
-        [1, 3].into_iter().for_each(|node| machines.start(node));
-        assert!(!machines.change(3, WAITING).await, "node 2 would confirm a snapshot that lacks this change");
-        machines.kill(2).await;
-        machines.net.heal();
-        assert!(machines.change(3, WAITING).await);
-    });
-}
-
-#[test]
-fn a_token_confirms_one_start_only() {
-    with_machines(1, async |machines| {
-        machines.stop_third_without_first().await;
-        let snapshot = machines.snapshot(3);
-        // Node 2 answers the claim, but does not hear of the registration, which would reveal the snapshot too.
-        *machines.net.blocked.lock() = vec![wire::APPEND, wire::FORWARD];
-        machines.net.reboot(3);
-        machines.start(3);
-        machines.pause(500).await;
-        assert_eq!(machines.handle(3).unwrap().support(), Support::Any);
-        machines.restore(3, &snapshot).await;
-        machines.net.blocked.lock().clear();
-        machines.net.reboot(3);
-        machines.start(3);
-        assert!(!machines.change(3, WAITING).await);
-        machines.expect_all_changes().await;
+        // A new container has no witness, although the boot id is the same.
+        for has_witness in [true, false] {
+            machines.kill(3).await;
+            if !has_witness {
+                machines.net.reboot(3);
+            }
+            machines.expect_all_changes().await;
+            assert_eq!(machines.handle(3).unwrap().shared().lost_writes, !has_witness);
+        }
     });
 }
 

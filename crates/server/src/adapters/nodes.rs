@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Number of elections that wait for the controller together.
 const ELECTIONS_AT_ONCE: usize = 64;
 const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
-const UNCONFIRMED: &str = "it can't rule out a restored disk, so writes wait: start the missing voters, or run `millstream cluster confirm-disk` on its machine";
+const UNCONFIRMED: &str = "it can't rule out a restored disk, so writes wait: start the missing voters, or run `millstream cluster confirm-disk DATA_FOLDER` on its machine";
 
 /// Describes every registered node.
 pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {

@@ -91,7 +91,7 @@ impl Founder<'_> {
             return Ok(());
         }
         let reason = format!(
-            "the data folder {folder} has no data, but was a member of cluster {cluster}, which still has data in {other}. To return to that cluster, start its other nodes, and start this one with --join and the CLUSTER_ADDRESS of one of them. It joins under a new id; then run `millstream cluster remove` with the old one. To form a separate cluster, run `millstream cluster init {folder}` first",
+            "the data folder {folder} has no data, but was a member of cluster {cluster}, which still has data in {other}. To return to that cluster, start its other nodes, and start this one with --join and the CLUSTER_ADDRESS that `millstream cluster status --http HOST:PORT` shows for one of them. It joins under a new id; then that status names the old id to remove. To form a separate cluster, run `millstream cluster init {folder}` first",
             folder = data_dir.display(),
             other = other.display()
         );
