@@ -107,6 +107,10 @@ fn registrations(image: &Image, log: &LogReader) -> BTreeMap<BrokerId, Registrat
     brokers
 }
 
+pub(crate) fn has_several_brokers(image: &Image, log: &LogReader) -> bool {
+    registrations(image, log).len() > 1
+}
+
 /// Facts on the disk of a starting member.
 #[derive(Debug, Clone, Copy, Default)]
 struct Stored {

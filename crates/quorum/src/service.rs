@@ -11,7 +11,7 @@ use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::restored_folder::{Past, forked, has_data};
+use crate::restored_folder::{Past, forked, has_data, has_several_brokers};
 use crate::state_machine::{Published, StateMachine};
 use crate::unconfirmed_disk::{Support, Witnesses, start_witnesses};
 use crate::vote_guard::VoteGuard;
@@ -124,7 +124,7 @@ async fn build(
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (log_commands, reader) = (log.commands(), log.reader());
     let (image, hard) = (published.image.borrow().clone(), log.hard());
-    let witnesses = check_disk(plain, &config, stored, &log).await?;
+    let witnesses = check_disk(plain, &config, stored, &log, &image).await?;
     let (identity, past) = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
     let vote_guard = vote_guard(&config, &past, &witnesses, identity != stored);
     config.form &= identity.directory == stored.directory;
@@ -207,16 +207,17 @@ async fn check_disk(
     config: &Config,
     identity: FolderIdentity,
     log: &LogStore,
+    image: &Image,
 ) -> Result<Witnesses, Error> {
-    let (hard, has_log) = (log.hard(), log.last_index().is_some());
-    let witnesses = Witnesses::open(runtime, config, identity, has_log).await;
+    let (hard, is_in_cluster) = (log.hard(), has_several_brokers(image, &log.reader()));
+    let witnesses = Witnesses::open(runtime, config, identity, log.last_index().is_some()).await;
     if let Some(first) = witnesses.all.first() {
         hard.witness.get_or_init(|| first.clone());
     }
     let update = hard.update(|stored| {
         let has_rebooted = stored.boot.is_some() && stored.boot != config.boot_id;
         // A snapshot of a running node looks like the disk of a killed process.
-        let is_doubtful = has_rebooted || has_log && !witnesses.confirm(config);
+        let is_doubtful = has_rebooted || is_in_cluster && !witnesses.confirm(config);
         stored.lost_writes |= !log.was_closed && is_doubtful || witnesses.is_restored;
         stored.boot.clone_from(&config.boot_id);
     });
