@@ -1,6 +1,6 @@
 //! Interface of the quorum for other services: the image, decisions and the registration of this broker.
 
-use crate::controller::{Controller, Job, Reply, Wait, is_applied};
+use crate::controller::{Controller, Job, Wait, is_applied};
 use crate::hard_state::HardState;
 use crate::inbound::{Inbound, Incoming};
 use crate::log_store::LogReader;
@@ -19,6 +19,7 @@ use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, FolderIden
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
+use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -211,8 +212,9 @@ impl Handle {
         let committed = self.image();
         let (answer, wait) = shared.controller.lock().decide(term, &committed, decide, permit)?;
         let applied = async {
-            match wait {
-                Wait::Applied(reply) => self.applied(term, reply).await,
+            match wait.await.map_err(|_| self.dropped())? {
+                Wait::Applied(reply) => outcome_of(reply.await.map_err(|_| self.stopped())?),
+                Wait::Answered(answer) => outcome_of(answer),
                 Wait::Proposals(count) => self.proposals_applied(term, count).await,
             }
         };
@@ -372,18 +374,9 @@ impl Handle {
         }
     }
 
-    async fn applied(&self, term: u64, reply: Reply) -> Result<(), Error> {
-        let failure = match reply.await {
-            Ok(Ok(response)) if is_applied(response.data) => return Ok(()),
-            Ok(Ok(_) | Err(ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_))) => {
-                Error::Superseded
-            }
-            Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => Error::Unknown,
-            Ok(Err(ClientWriteError::ChangeMembershipError(error))) => Error::Stopped { reason: error.to_string() },
-            Err(_) => self.stopped(),
-        };
-        self.0.controller.lock().abandon(term);
-        Err(failure)
+    /// Returns the error of a decision that was dropped from the queue.
+    fn dropped(&self) -> Error {
+        if self.0.proposals.is_closed() || self.health().is_err() { self.stopped() } else { Error::Superseded }
     }
 
     async fn proposals_applied(&self, term: u64, count: u64) -> Result<(), Error> {
@@ -408,6 +401,17 @@ impl Handle {
 
     pub(crate) fn stopped(&self) -> Error {
         self.health().err().unwrap_or_else(|| Error::Stopped { reason: "this node is stopping".into() })
+    }
+}
+
+fn outcome_of(answer: ClientWriteResult<TypeConfig>) -> Result<(), Error> {
+    match answer {
+        Ok(response) if is_applied(response.data) => Ok(()),
+        Ok(_) | Err(ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_)) => {
+            Err(Error::Superseded)
+        }
+        Err(ClientWriteError::LogEntryDiscarded(_)) => Err(Error::Unknown),
+        Err(ClientWriteError::ChangeMembershipError(error)) => Err(Error::Stopped { reason: error.to_string() }),
     }
 }
 

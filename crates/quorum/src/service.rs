@@ -1,6 +1,6 @@
 //! Startup of a quorum node: data folder, log and Raft library.
 
-use crate::controller::{Controller, Job, QUEUE_LEN};
+use crate::controller::{Controller, QUEUE_LEN, propose};
 use crate::copied_folder::{FolderCheck, Returns};
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
@@ -135,9 +135,8 @@ async fn build(
     let raft = RaftRuntime::scope(seed, Raft::new(id, settings, network, log, machine)).await;
     let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
     let (proposals, queue) = mpsc::channel(QUEUE_LEN);
-    tasks.spawn_until_stopped("metadata-proposals", propose(raft.clone(), queue));
     tasks.spawn_until_stopped("metadata-clock", tick_while_needed(raft.clone()));
-    Ok(Handle::new(Shared {
+    let handle = Handle::new(Shared {
         runtime: runtime.clone(),
         tasks: tasks.clone(),
         config,
@@ -162,7 +161,9 @@ async fn build(
         incoming: Mutex::default(),
         broker_epoch: watch::Sender::new(None),
         lock: Mutex::new(Some(lock)),
-    }))
+    });
+    tasks.spawn_until_stopped("metadata-proposals", propose(handle.clone(), queue));
+    Ok(handle)
 }
 
 /// Returns the identity under which the node starts, and the state of its disk. The identity is a new one if the folder may
@@ -284,18 +285,6 @@ async fn tick_while_needed(raft: Raft<TypeConfig, StateMachine>) {
             raft.runtime_config().tick(is_ticking);
         }
         if metrics.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Passes proposals to the Raft library in the order of their decisions.
-async fn propose(raft: Raft<TypeConfig, StateMachine>, mut queue: mpsc::Receiver<Job>) {
-    while let Some(Job { proposal, responder }) = queue.recv().await {
-        let leader = proposal.term;
-        // A failure drops the responder, which notifies the caller.
-        if let Err(error) = raft.write(proposal).with_leader(leader).responder(responder).await {
-            tracing::warn!(%error, "the metadata log accepts no more proposals");
             return;
         }
     }

@@ -8,6 +8,7 @@ mod copies;
 mod faults;
 mod log_model;
 mod network;
+mod rejections;
 mod repair;
 mod restart;
 mod snapshots;

@@ -239,6 +239,7 @@ fn acknowledged_changes_survive_random_restores_of_one_disk() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     let mut total = 0;
     for seed in 0..seeds {
+        eprintln!("seed {seed}");
         with_machines(seed, async |machines| {
             let (random, restored) = (machines.runtime.random.clone(), i32::try_from(seed % 3).unwrap() + 1);
             let mut snapshot = machines.snapshot(restored);
@@ -259,7 +260,6 @@ fn acknowledged_changes_survive_random_restores_of_one_disk() {
                 }
                 machines.change(node, Duration::from_secs(4)).await;
             }
-            eprintln!("seed {seed}");
             machines.expect_all_changes().await;
             total += machines.acknowledged.len();
         });
