@@ -195,7 +195,7 @@ impl FolderCheck<'_> {
                     continue;
                 }
             };
-            let recalled = Recalled::while_waiting(past.own, self.log.reader().last_position());
+            let recalled = Recalled::while_waiting(past.own);
             *self.config.early_calls.recalled.lock() = wire::to_json(&recalled).ok();
             if evidence.answers.has_forgotten {
                 self.store(Stored::note_outdated).await?;

@@ -65,17 +65,14 @@ pub(crate) struct Recalled {
     /// Last log entry of the answering member, if it is a voter.
     #[serde(default)]
     last_entry: Option<LogPosition>,
-    /// The same for any member. Its log may lack the entry that has made it a voter.
-    #[serde(default)]
-    log_end: Option<LogPosition>,
     /// The answering member, if it waits on a copy of its data folder and takes no part in elections.
     #[serde(default)]
     waiting: Option<ReplicaId>,
 }
 
 impl Recalled {
-    pub(crate) fn while_waiting(member: ReplicaId, log_end: Option<LogPosition>) -> Self {
-        Self { waiting: Some(member), log_end, ..Self::default() }
+    pub(crate) fn while_waiting(member: ReplicaId) -> Self {
+        Self { waiting: Some(member), ..Self::default() }
     }
 }
 
@@ -222,13 +219,11 @@ impl Past {
             let registered = answer.memory.registered.filter(|(_, known)| !is_same_series(*known, process));
             stored.has_forgotten(&Memory { registered, ..answer.memory })
         };
-        let log_end = |answer: &Recalled| answer.log_end.or(answer.last_entry);
+        let log_end = |answer: &Recalled| Some((answer.member.or(answer.waiting)?.node, answer.last_entry));
+        let controller = answers.iter().find(|answer| answer.decides_without);
         Round {
-            log_ends: answers
-                .iter()
-                .filter_map(|answer| answer.member.or(answer.waiting).zip(log_end(answer)))
-                .collect(),
-            controller_log_end: answers.iter().find(|answer| answer.decides_without).and_then(log_end),
+            log_ends: answers.iter().filter_map(log_end).filter(|(node, _)| *node != self.own.node).collect(),
+            controller_log_end: controller.and_then(|answer| answer.last_entry),
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
             has_leader: answers.iter().any(|answer| answer.is_leader),
             newest: answers.iter().filter_map(|answer| answer.last_entry).max(),
@@ -326,6 +321,8 @@ impl Handle {
         let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
         let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
         let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
+        // The list is empty until the Raft library has published its first state.
+        let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
         let is_settled = self.leading_now().is_some() && !self.state().is_changing;
         Recalled {
             memory: self.memory_of(member),
@@ -334,8 +331,7 @@ impl Handle {
             is_last_in_sync,
             member: Some(own),
             is_leader: self.leading_now().is_some(),
-            last_entry: shared.log.last_position().filter(|_| shared.raft.voter_ids().any(|voter| voter == own)),
-            log_end: shared.log.last_position(),
+            last_entry: shared.log.last_position().filter(|_| voters.is_empty() || voters.contains(&own)),
             waiting: None,
         }
     }

@@ -112,7 +112,8 @@ pub(crate) enum Support {
 impl Support {
     /// Returns the support that the answers of `round` justify for an unconfirmed disk.
     fn after(round: &Round, voters: &[ReplicaId]) -> Self {
-        let logs: Vec<LogPosition> = voters.iter().filter_map(|voter| round.log_ends.get(voter).copied()).collect();
+        let log_end = |voter: &ReplicaId| Some(round.log_ends.get(&voter.node)?.unwrap_or_default());
+        let logs: Vec<LogPosition> = voters.iter().filter_map(log_end).collect();
         let is_in_every_majority = logs.len() >= voters.len().div_ceil(2);
         let newest = round.controller_log_end.or(logs.into_iter().max().filter(|_| is_in_every_majority));
         newest.map_or(Self::Nobody, Self::AtLeast)
@@ -209,7 +210,7 @@ impl Handle {
             return;
         }
         wait.reported_at = Some(now);
-        let is_missing = |voter: &&ReplicaId| **voter != self.replica_id() && !round.log_ends.contains_key(voter);
+        let is_missing = |voter: &&ReplicaId| voter.node != self.node_id() && !round.log_ends.contains_key(&voter.node);
         let missing: Vec<String> =
             voters.iter().filter(is_missing).map(|voter| format!("node {}", voter.node)).collect();
         let (missing, folder) = (missing.join(" and "), shared.config.data_dir.display());
@@ -230,7 +231,7 @@ mod tests {
     use super::*;
 
     fn support(voters: u64, answers: &[(u64, LogPosition)]) -> Support {
-        let log_ends = answers.iter().map(|(member, last)| (ReplicaId::from(*member), *last)).collect();
+        let log_ends = answers.iter().map(|(member, last)| (ReplicaId::from(*member).node, Some(*last))).collect();
         Support::after(&Round { log_ends, ..Round::default() }, &(1..=voters).map(ReplicaId::from).collect::<Vec<_>>())
     }
 

@@ -41,8 +41,9 @@ pub(crate) struct Round {
     pub has_leader: bool,
     /// Set if a member remembers more than the disk had at the start.
     pub has_forgotten: bool,
-    /// Last log entry of each member that has answered.
-    pub log_ends: BTreeMap<ReplicaId, LogPosition>,
+    /// Last log entry of each node that has answered. `None` if its log does not count: the node is no voter, waits on a copy, or
+    /// is returning under a new directory id.
+    pub log_ends: BTreeMap<BrokerId, Option<LogPosition>>,
     /// Last log entry of a controller that has a majority without this member.
     pub controller_log_end: Option<LogPosition>,
 }

@@ -1,6 +1,6 @@
 //! Restored disk snapshots that nobody has marked, and reboots that look the same, while other voters are absent.
 
-use super::network::{Net, settings};
+use super::network::{Net, address, settings};
 use super::{DATA, life, topic};
 use crate::unconfirmed_disk::waiting_file;
 use crate::{Config, Error, Handle, Service};
@@ -26,6 +26,8 @@ struct Machines {
     net: Arc<Net>,
     all: [Machine; 3],
     trusts_disk: bool,
+    /// Further `--join` addresses of all nodes.
+    seeds: Vec<String>,
     acknowledged: BTreeSet<String>,
     asked: u128,
 }
@@ -33,8 +35,15 @@ struct Machines {
 fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
     life(seed, &Arc::new(SimDisk::new()), async |runtime| {
         let all = [(); 3].map(|()| Machine { disk: Arc::new(SimDisk::new()), process: None });
-        let mut machines =
-            Machines { runtime, net: Arc::default(), all, trusts_disk: false, acknowledged: BTreeSet::new(), asked: 0 };
+        let mut machines = Machines {
+            runtime,
+            net: Arc::default(),
+            all,
+            trusts_disk: false,
+            seeds: Vec::new(),
+            acknowledged: BTreeSet::new(),
+            asked: 0,
+        };
         machines.expect_all_changes().await;
         test(&mut machines).await;
     });
@@ -55,7 +64,8 @@ impl Machines {
         }
         let (tasks, slot, net) = (Tasks::new(), Arc::new(Mutex::new(None)), self.net.clone());
         let own = Runtime { disk: self.machine(node).disk.clone(), tasks: tasks.clone(), ..self.runtime.clone() };
-        let config = Config { trusts_disk: self.trusts_disk, ..settings(&net, node) };
+        let mut config = Config { trusts_disk: self.trusts_disk, ..settings(&net, node) };
+        config.seeds.extend(self.seeds.iter().cloned());
         self.machine(node).process = Some((tasks.clone(), slot.clone()));
         tasks.spawn_until_stopped("start", async move {
             let connect = |handle: Handle| {
@@ -235,6 +245,36 @@ fn rebooted_nodes_do_not_wait_for_a_node_that_waits_on_a_copy() {
 }
 
 #[test]
+fn rebooted_nodes_do_not_wait_for_a_node_that_returns_under_a_new_directory_id() {
+    with_machines(1, async |machines| {
+        let (copy, old) = (machines.machine(3).disk.copied(), machines.handle(3).unwrap().replica_id());
+        machines.restore(3, &copy).await;
+        machines.pause(5_000).await;
+        let own = Runtime { disk: machines.machine(3).disk.clone(), tasks: Tasks::new(), ..machines.runtime.clone() };
+        let renewed = Service::open(&own, settings(&machines.net, 3)).await.unwrap();
+        assert_ne!(renewed.replica_id(), old);
+        renewed.stop().await.unwrap();
+        for node in 1..=2 {
+            machines.kill(node).await;
+            machines.net.reboot(node);
+        }
+        machines.expect_all_changes().await;
+    });
+}
+
+#[test]
+fn a_node_that_joins_its_own_address_does_not_count_its_own_answer() {
+    with_machines(1, async |machines| {
+        machines.restore_third_behind_first().await;
+        machines.net.reboot(3);
+        machines.seeds = (1..=3).map(address).collect();
+        (2..=3).for_each(|node| machines.start(node));
+        assert!(!machines.change(2, WAITING).await);
+        machines.expect_all_changes().await;
+    });
+}
+
+#[test]
 fn acknowledged_changes_survive_random_restores_of_one_disk() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     let mut total = 0;
@@ -245,8 +285,12 @@ fn acknowledged_changes_survive_random_restores_of_one_disk() {
             let mut snapshot = machines.snapshot(restored);
             for _ in 0..30 {
                 let node = i32::try_from(random.below(3)).unwrap() + 1;
-                match random.below(12) {
+                match random.below(13) {
                     0 => machines.kill(node).await,
+                    12 => {
+                        machines.kill(node).await;
+                        machines.net.reboot(node);
+                    }
                     1 | 2 => {
                         machines.restore(restored, &snapshot).await;
                         if random.below(2) == 0 {
