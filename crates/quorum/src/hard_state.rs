@@ -43,6 +43,9 @@ pub(crate) struct Stored {
     /// Set from the first start after a power failure until the controller knows of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_writes: bool,
+    /// Set from a start with lost writes on an unconfirmed disk until the node may lead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unconfirmed_logs: bool,
     /// [`Disk::birth`] of the file that this state was written to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     birth: Option<u64>,
@@ -166,6 +169,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             diverged: false,
             forked: false,
             lost_writes: false,
+            has_unconfirmed_logs: false,
             birth: None,
             copied: None,
             has_served_as_copy: false,

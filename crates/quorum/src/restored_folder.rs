@@ -68,6 +68,9 @@ pub(crate) struct Recalled {
     /// The answering member, if it waits on a copy of its data folder and takes no part in elections.
     #[serde(default)]
     waiting: Option<ReplicaId>,
+    /// Voters according to the answering member.
+    #[serde(default)]
+    voters: Vec<ReplicaId>,
 }
 
 impl Recalled {
@@ -221,7 +224,9 @@ impl Past {
         };
         let log_end = |answer: &Recalled| Some((answer.member.or(answer.waiting)?.node, answer.last_entry));
         let controller = answers.iter().find(|answer| answer.decides_without);
+        let newest = answers.iter().max_by_key(|answer| answer.last_entry);
         Round {
+            newest_voters: newest.map(|answer| answer.voters.clone()).unwrap_or_default(),
             log_ends: answers.iter().filter_map(log_end).filter(|(node, _)| *node != self.own.node).collect(),
             controller_log_end: controller.and_then(|answer| answer.last_entry),
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
@@ -333,6 +338,7 @@ impl Handle {
             is_leader: self.leading_now().is_some(),
             last_entry: shared.log.last_position().filter(|_| voters.is_empty() || voters.contains(&own)),
             waiting: None,
+            voters,
         }
     }
 

@@ -220,6 +220,7 @@ async fn check_disk(
         // A snapshot of a running node looks like the disk of a killed process.
         let is_doubtful = has_rebooted || is_in_cluster && !witnesses.confirm(config);
         stored.lost_writes |= !log.was_closed && is_doubtful || witnesses.is_restored;
+        stored.has_unconfirmed_logs |= stored.lost_writes && is_in_cluster && !witnesses.confirm(config);
         stored.boot.clone_from(&config.boot_id);
     });
     update.await.while_at("write", &config.data_dir).map(|()| witnesses)

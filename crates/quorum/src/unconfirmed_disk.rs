@@ -13,8 +13,10 @@ use crate::raft_types::{LogPosition, ReplicaId};
 use crate::service::FOLDER;
 use crate::vote_guard::Round;
 use crate::{Config, Error, Handle, identity};
+use millstream_metadata::AwaitedBrokers;
 use millstream_runtime::{Disk, FolderState, OpenMode, Runtime, Witness};
-use millstream_types::FolderIdentity;
+use millstream_types::{BrokerId, FolderIdentity};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,8 @@ use std::time::Duration;
 /// File in the quorum's folder while the node waits. An operator confirms the disk by removing it, so that no confirmation
 /// can outlast the wait.
 const WAITING: &str = "disk-unconfirmed";
+/// Pause between two checks for the reports of absent replicas.
+const PAUSE: Duration = Duration::from_millis(100);
 /// Interval between log messages while the node waits.
 const REPORT: Duration = Duration::from_secs(5);
 
@@ -77,7 +81,11 @@ impl Witnesses {
 
     /// Returns whether the node's disk counts as having everything that its last process wrote.
     pub(crate) fn confirm(&self, config: &Config) -> bool {
-        self.is_current || config.trusts_disk && !self.is_restored
+        self.is_current || self.trusts(config)
+    }
+
+    const fn trusts(&self, config: &Config) -> bool {
+        config.trusts_disk && !self.is_restored
     }
 
     async fn start(&self) {
@@ -112,10 +120,12 @@ pub(crate) enum Support {
 impl Support {
     /// Returns the support that the answers of `round` justify for an unconfirmed disk.
     fn after(round: &Round, voters: &[ReplicaId]) -> Self {
-        let log_end = |voter: &ReplicaId| Some(round.log_ends.get(&voter.node)?.unwrap_or_default());
-        let logs: Vec<LogPosition> = voters.iter().filter_map(log_end).collect();
-        let is_in_every_majority = logs.len() >= voters.len().div_ceil(2);
-        let newest = round.controller_log_end.or(logs.into_iter().max().filter(|_| is_in_every_majority));
+        let is_in_every_majority = |voters: &[ReplicaId]| {
+            voters.iter().filter(|voter| round.log_ends.contains_key(&voter.node)).count() >= voters.len().div_ceil(2)
+        };
+        let is_enough = is_in_every_majority(voters) && is_in_every_majority(&round.newest_voters);
+        let newest = round.log_ends.values().map(|last| last.unwrap_or_default()).max().filter(|_| is_enough);
+        let newest = round.controller_log_end.or(newest);
         newest.map_or(Self::Nobody, Self::AtLeast)
     }
 
@@ -170,10 +180,12 @@ impl Handle {
             _ if wait.has_file && !shared.runtime.disk.exists(&path).await.unwrap_or(true) => {
                 tracing::info!("the data folder is confirmed; the node takes part in majorities");
                 shared.witnesses.start().await;
+                self.confirm_logs().await;
                 Support::Any
             }
-            Support::Nobody => justified,
-            support @ Support::AtLeast(_) => support,
+            earlier if justified == Support::Nobody => earlier,
+            // The newest entry of an earlier round may have been uncommitted, and be gone now.
+            _ => justified,
         };
         if let Some(guard) = &mut *shared.vote_guard.lock() {
             guard.support = support;
@@ -194,6 +206,40 @@ impl Handle {
         stored.while_at("write", &shared.config.data_dir)
     }
 
+    /// Waits until all replicas, also absent ones, have reported the partitions that this node would lead on an unconfirmed disk.
+    /// An absent replica may have left the eligible ones after a failure of its own, and still have more records.
+    pub(crate) async fn wait_for_absent_replicas(&self) {
+        let shared = self.shared();
+        let is_exempt =
+            shared.past.is_accepted || shared.witnesses.trusts(&shared.config) || self.state().voters.len() < 2;
+        if is_exempt || !shared.hard.get().await.has_unconfirmed_logs {
+            return;
+        }
+        let (disk, clock, path) = (&*shared.runtime.disk, &shared.runtime.clock, waiting_file(&shared.config.data_dir));
+        let (mut has_file, mut reported_at) = (false, None);
+        loop {
+            let missing = AwaitedBrokers::of(&self.image(), self.node_id()).reporters;
+            if missing.is_empty() || has_file && !disk.exists(&path).await.unwrap_or(true) {
+                break;
+            }
+            has_file = has_file || disk.open(&path, OpenMode::Append).await.is_ok();
+            if reported_at.is_none_or(|at| clock.elapsed() - at >= REPORT) {
+                reported_at = Some(clock.elapsed());
+                self.report_missing(&missing);
+            }
+            clock.sleep(PAUSE).await;
+        }
+        // The file is gone after a confirmation.
+        let _ = disk.remove_file(&path).await;
+    }
+
+    /// Stores that the node may lead with the logs that it has.
+    pub(crate) async fn confirm_logs(&self) {
+        if let Err(error) = self.shared().hard.update(|stored| stored.has_unconfirmed_logs = false).await {
+            tracing::warn!(%error, "could not store that the logs are confirmed; the node may wait for absent replicas");
+        }
+    }
+
     /// Keeps a restored folder from serving as the only voter, because more voters may have joined after its snapshot.
     pub(crate) async fn check_only_voter(&self) -> Result<(), Error> {
         let (shared, path) = (self.shared(), &self.shared().config.data_dir);
@@ -205,14 +251,19 @@ impl Handle {
     }
 
     fn report_unconfirmed(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait) {
-        let (shared, now) = (self.shared(), self.shared().runtime.clock.elapsed());
+        let now = self.shared().runtime.clock.elapsed();
         if wait.reported_at.is_some_and(|at| now - at < REPORT) {
             return;
         }
         wait.reported_at = Some(now);
         let is_missing = |voter: &&ReplicaId| voter.node != self.node_id() && !round.log_ends.contains_key(&voter.node);
-        let missing: Vec<String> =
-            voters.iter().filter(is_missing).map(|voter| format!("node {}", voter.node)).collect();
+        let missing: BTreeSet<_> =
+            voters.iter().chain(&round.newest_voters).filter(is_missing).map(|voter| voter.node).collect();
+        self.report_missing(&missing);
+    }
+
+    fn report_missing(&self, missing: &BTreeSet<BrokerId>) {
+        let (shared, missing) = (self.shared(), missing.iter().map(|node| format!("node {node}")).collect::<Vec<_>>());
         let (missing, folder) = (missing.join(" and "), shared.config.data_dir.display());
         if shared.witnesses.is_restored {
             tracing::warn!(
@@ -242,6 +293,14 @@ mod tests {
         assert_eq!(support(3, &[(2, (1, 5)), (3, (2, 4))]), Support::AtLeast((2, 4)));
         assert_eq!(support(5, &[(2, (1, 5)), (3, (1, 5))]), Support::Nobody);
         assert_eq!(support(5, &[(2, (1, 5)), (3, (1, 6)), (5, (1, 5))]), Support::AtLeast((1, 6)));
+    }
+
+    #[test]
+    fn voters_that_have_joined_after_the_snapshot_count_too() {
+        let voters = |count: u64| (1..=count).map(ReplicaId::from).collect::<Vec<_>>();
+        let log_ends = [2, 3].map(|node| (BrokerId(node), Some((1, 5)))).into();
+        let round = Round { log_ends, newest_voters: voters(5), ..Round::default() };
+        assert_eq!(Support::after(&round, &voters(3)), Support::Nobody);
     }
 
     #[test]

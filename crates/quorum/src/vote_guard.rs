@@ -44,6 +44,8 @@ pub(crate) struct Round {
     /// Last log entry of each node that has answered. `None` if its log does not count: the node is no voter, waits on a copy, or
     /// is returning under a new directory id.
     pub log_ends: BTreeMap<BrokerId, Option<LogPosition>>,
+    /// Voters according to the newest log. More of them may have joined since a snapshot was made.
+    pub newest_voters: Vec<ReplicaId>,
     /// Last log entry of a controller that has a majority without this member.
     pub controller_log_end: Option<LogPosition>,
 }

@@ -235,6 +235,39 @@ fn a_disk_snapshot_that_lacks_only_records_waits_for_the_node_that_has_them() {
 }
 
 #[test]
+fn among_five_nodes_a_snapshot_waits_for_an_absent_replica_that_is_not_eligible() {
+    let mut cluster = node_with_a_record(&[]);
+    cluster.grow(3, &[]);
+    cluster.nodes[0].ok(&["topic", "alter", "numbers", "--config", "min.insync.replicas=2"]);
+    cluster.grow(5, &[]);
+    eventually("all nodes vote", PATIENCE, || {
+        let rows = json_lines(&cluster.nodes[0].ok(&["cluster", "status", "-o", "json"]));
+        rows.iter().all(|row| row["voter"] == true).then_some(())
+    });
+    take_snapshot(&cluster.nodes[0]);
+    cluster.until_in_sync(5);
+    cluster.nodes[2].kill();
+    produce(&cluster.nodes[0], "2\n");
+    cluster.nodes[..2].iter().for_each(|node| node.signal("STOP"));
+    cluster.nodes[1].kill();
+    restore_snapshot(&mut cluster.nodes[0]);
+    cluster.nodes[2].restart();
+    // Without its witness, the second node reports lost writes, so that only the first one stays eligible.
+    cluster.nodes[1].restart_with("cluster.witness.dir=");
+    assert!(cluster.nodes[1].stop());
+    let log = cluster.nodes[0].folder().join("node.log");
+    let (first, others) = cluster.nodes.split_at_mut(1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| first[0].restart());
+        // The node stays fenced. Otherwise it would lead within this time.
+        until_logged(&log, "so it was restored");
+        std::thread::sleep(Duration::from_secs(3));
+        others[0].restart();
+    });
+    until_records(&cluster.nodes[2], 2);
+}
+
+#[test]
 fn a_reboot_while_another_machine_is_dead_needs_a_confirmation() {
     let mut cluster = node_with_a_record(&[]);
     // Without a witness, every restart is like a reboot.
