@@ -95,8 +95,8 @@ pub trait Disk: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns a number that changes when the file system of `path` is mounted again, but not in a new mount namespace.
-    /// `None` if the file system has no such number.
+    /// Returns a number that changes when the file system of `path` is mounted again. It may also change in a new mount
+    /// namespace. `None` if the file system has no such number, or if other machines can use it while it is mounted here.
     async fn mount_id(&self, _path: &Path) -> Option<u64> {
         None
     }

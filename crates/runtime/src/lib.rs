@@ -7,6 +7,7 @@ mod clock;
 mod compute;
 mod disk;
 mod folder_lock;
+mod mount_id;
 mod random;
 mod real_disk;
 mod reserve;

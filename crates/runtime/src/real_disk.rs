@@ -176,15 +176,7 @@ impl Disk for RealDisk {
 
     async fn mount_id(&self, path: &Path) -> Option<u64> {
         let path = path.to_owned();
-        let find = move || {
-            let device = std::fs::metadata(path)?.dev();
-            let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-            let link = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}"))?;
-            // These file systems create their folder in sysfs at each mount, and sysfs does not reuse inode numbers.
-            let folder = |kind| Path::new("/sys/fs").join(kind).join(link.file_name()?).metadata().ok();
-            Ok(["ext4", "xfs", "f2fs"].into_iter().find_map(folder).map(|folder| folder.ino()))
-        };
-        blocking(find).await.ok()?
+        blocking(move || Ok(crate::mount_id::mount_id(&path))).await.ok()?
     }
 
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {

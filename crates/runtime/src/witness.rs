@@ -4,7 +4,7 @@
 //! until the machine reboots. Neither file is synced, because the page cache lasts just as long.
 //!
 //! An equal counter confirms the folder only on the same mount. After an unmount, the disk may be a snapshot that has the counter
-//! but lacks other unsynced pages, or it may have served on another machine.
+//! but lacks other unsynced pages, or it may have served on another machine. A folder without a mount id is never confirmed.
 //!
 //! ```text
 //! <data folder>/millstream.witness   counter u64
@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Mutex;
 
 const FILE: &str = "millstream.witness";
+const NO_MOUNT_ID: u64 = u64::MAX;
 
 /// Folder for witnesses. It must be in memory (tmpfs), so that no disk snapshot contains it.
 #[derive(Clone)]
@@ -37,7 +38,7 @@ pub enum FolderState {
     Current,
     /// The folder lacks writes that the machine has seen.
     Restored,
-    /// The machine has no counter of the folder's last process, or the disk was mounted again.
+    /// The machine has no counter of the folder's last process, or the disk may have been mounted again.
     Unknown,
 }
 
@@ -45,6 +46,7 @@ impl FolderState {
     const fn of(on_disk: Count, in_memory: Option<Count>) -> Self {
         match in_memory {
             Some(seen) if on_disk.writes < seen.writes => Self::Restored,
+            _ if on_disk.mount_id == NO_MOUNT_ID => Self::Unknown,
             // A process can die between its two writes.
             Some(seen) if on_disk.writes - seen.writes <= 1 && on_disk.mount_id == seen.mount_id => Self::Current,
             _ => Self::Unknown,
@@ -55,7 +57,7 @@ impl FolderState {
 #[derive(Debug, Clone, Copy)]
 struct Count {
     writes: u64,
-    /// [`Disk::mount_id`] of the folder, or 0.
+    /// [`Disk::mount_id`] of the folder, or [`NO_MOUNT_ID`].
     mount_id: u64,
 }
 
@@ -98,7 +100,7 @@ impl Witness {
         let content = runtime.disk.read(&path).await.unwrap_or_default();
         let mut count = Count {
             writes: content.first_chunk().map_or(0, |writes| u64::from_be_bytes(*writes)),
-            mount_id: runtime.disk.mount_id(folder).await.unwrap_or(0),
+            mount_id: runtime.disk.mount_id(folder).await.unwrap_or(NO_MOUNT_ID),
         };
         let in_memory = Count::parse(&store.disk.read(&stored_path).await.unwrap_or_default(), &store.boot_id);
         let state = FolderState::of(count, in_memory);
@@ -224,6 +226,13 @@ mod tests {
         assert_eq!(open(&mounted, &memory, "first").await.state(), FolderState::Unknown);
         witness.advance().await;
         assert_eq!(open(&mounted, &memory, "first").await.state(), FolderState::Restored);
+    }
+
+    #[test]
+    fn a_folder_without_a_mount_id_is_never_current() {
+        let count = |writes| Count { writes, mount_id: NO_MOUNT_ID };
+        assert_eq!(FolderState::of(count(7), Some(count(7))), FolderState::Unknown);
+        assert_eq!(FolderState::of(count(6), Some(count(7))), FolderState::Restored);
     }
 
     #[tokio::test(start_paused = true)]
