@@ -16,7 +16,7 @@ use crate::{Config, Error, Handle, wire};
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
 use millstream_runtime::{Disk, EntryKind};
-use millstream_types::{BrokerEpoch, BrokerId, DirectoryId};
+use millstream_types::{BrokerEpoch, BrokerId, DirectoryId, FolderIdentity};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
@@ -107,10 +107,6 @@ fn registrations(image: &Image, log: &LogReader) -> BTreeMap<BrokerId, Registrat
     brokers
 }
 
-pub(crate) fn has_several_brokers(image: &Image, log: &LogReader) -> bool {
-    registrations(image, log).len() > 1
-}
-
 /// Facts on the disk of a starting member.
 #[derive(Debug, Clone, Copy, Default)]
 struct Stored {
@@ -156,6 +152,8 @@ pub(crate) struct Past {
     addresses: Vec<String>,
     /// Last process, if its registration is not on this disk.
     unconfirmed: Option<Uuid>,
+    /// Set if the folder's log names several brokers.
+    pub is_in_cluster: bool,
     /// Set if the folder has a log that names no other broker.
     pub is_alone: bool,
     /// Set if, according to the folder, no node has ever joined. A removed node could still call.
@@ -176,8 +174,10 @@ pub(crate) struct Answers {
 }
 
 impl Past {
-    pub(crate) async fn read(config: &Config, own: ReplicaId, log: &LogStore, image: &Image) -> Self {
+    pub(crate) async fn read(config: &Config, identity: FolderIdentity, log: &LogStore, image: &Image) -> Self {
+        let own = ReplicaId { node: identity.node_id, directory: identity.directory };
         let mut brokers = registrations(image, &log.reader());
+        let is_in_cluster = brokers.len() > 1;
         let registration = brokers.remove(&own.node);
         let (registered, directory) = registration.as_ref().map(|own| (own.epoch, own.directory)).unzip();
         // With another directory id, the node is already on its way back into its cluster.
@@ -192,7 +192,7 @@ impl Past {
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
         let unconfirmed = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
-        Self { own, stored, addresses, unconfirmed, is_alone, was_always_alone, is_accepted: false }
+        Self { own, stored, addresses, unconfirmed, is_in_cluster, is_alone, was_always_alone, is_accepted: false }
     }
 
     /// Last term of the previous process on this node. This process makes no decisions in it.
@@ -231,7 +231,6 @@ impl Past {
             controller_log_end: controller.and_then(|answer| answer.last_entry),
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
             has_leader: answers.iter().any(|answer| answer.is_leader),
-            newest: answers.iter().filter_map(|answer| answer.last_entry).max(),
             has_forgotten: !self.is_accepted && answers.iter().any(is_forgotten),
         }
     }

@@ -10,8 +10,8 @@ use crate::keeper::{keep_members, keep_sessions};
 use crate::log_store::LogStore;
 use crate::network::Network;
 use crate::patient_disk::{FreeSpace, PatientDisk};
-use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
-use crate::restored_folder::{Past, forked, has_data, has_several_brokers};
+use crate::raft_types::{RaftRuntime, TypeConfig};
+use crate::restored_folder::{Past, forked, has_data};
 use crate::state_machine::{Published, StateMachine};
 use crate::unconfirmed_disk::{Support, Witnesses, start_witnesses};
 use crate::vote_guard::VoteGuard;
@@ -124,15 +124,15 @@ async fn build(
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (log_commands, reader) = (log.commands(), log.reader());
     let (image, hard) = (published.image.borrow().clone(), log.hard());
-    let witnesses = check_disk(plain, &config, stored, &log, &image).await?;
-    let (identity, past) = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &image).await?;
+    let mut past = Past::read(&config, stored, &log, &image).await;
+    let witnesses = check_disk(plain, &config, stored, &log, past.is_in_cluster).await?;
+    let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut past).await?;
     let vote_guard = vote_guard(&config, &past, &witnesses, identity != stored);
     config.form &= identity.directory == stored.directory;
-    let id = ReplicaId { node: identity.node_id, directory: identity.directory };
     let settings = Arc::new(raft_config(&config, &past)?);
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
     let seed = runtime.random.next_u64();
-    let raft = RaftRuntime::scope(seed, Raft::new(id, settings, network, log, machine)).await;
+    let raft = RaftRuntime::scope(seed, Raft::new(past.own, settings, network, log, machine)).await;
     let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
     let (proposals, queue) = mpsc::channel(QUEUE_LEN);
     tasks.spawn_until_stopped("metadata-clock", tick_while_needed(raft.clone()));
@@ -166,25 +166,23 @@ async fn build(
     Ok(handle)
 }
 
-/// Returns the identity under which the node starts, and the state of its disk. The identity is a new one if the folder may
-/// have forgotten something.
+/// Returns the identity under which the node starts, and notes it in `past`. The identity is a new one if the folder may have
+/// forgotten something.
 async fn check_folder(
     check: FolderCheck<'_>,
     stored: FolderIdentity,
-    image: &Image,
-) -> Result<(FolderIdentity, Past), Error> {
+    past: &mut Past,
+) -> Result<FolderIdentity, Error> {
     let FolderCheck { runtime, config, log } = check;
     if log.hard().get().await.forked {
         return Err(forked(config));
     }
-    let own = ReplicaId { node: stored.node_id, directory: stored.directory };
-    let mut past = Past::read(config, own, log, image).await;
-    let is_new = has_lost_metadata(runtime, config, log).await? || check.wait(&past).await? == Returns::AsNewMember;
+    let is_new = has_lost_metadata(runtime, config, log).await? || check.wait(past).await? == Returns::AsNewMember;
     let identity =
         if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
     past.own.directory = identity.directory;
     past.is_accepted = check.is_accepted().await?;
-    check.finish().await.map(|()| (identity, past))
+    check.finish().await.map(|()| identity)
 }
 
 /// Returns whether the node has to copy all metadata from its cluster. Starting with empty metadata instead would set aside
@@ -208,9 +206,9 @@ async fn check_disk(
     config: &Config,
     identity: FolderIdentity,
     log: &LogStore,
-    image: &Image,
+    is_in_cluster: bool,
 ) -> Result<Witnesses, Error> {
-    let (hard, is_in_cluster) = (log.hard(), has_several_brokers(image, &log.reader()));
+    let hard = log.hard();
     let witnesses = Witnesses::open(runtime, config, identity, log.last_index().is_some()).await;
     if let Some(first) = witnesses.all.first() {
         hard.witness.get_or_init(|| first.clone());

@@ -8,6 +8,7 @@
 //! contains one of them. The newest of their logs has all committed entries, and the member supports no older one.
 
 use crate::error::DiskContext;
+use crate::handle::Shared;
 use crate::hard_state::Stored;
 use crate::raft_types::{LogPosition, ReplicaId};
 use crate::service::FOLDER;
@@ -144,11 +145,47 @@ impl Support {
     }
 }
 
-/// Wait of a member that supports nobody.
-#[derive(Default)]
-pub(crate) struct DiskWait {
+/// Wait for absent nodes, which an operator can end with [`confirm_disk`].
+pub(crate) struct DiskWait<'a> {
+    shared: &'a Shared,
+    path: PathBuf,
     has_file: bool,
     reported_at: Option<Duration>,
+}
+
+impl<'a> DiskWait<'a> {
+    pub(crate) fn new(shared: &'a Shared) -> Self {
+        Self { shared, path: waiting_file(&shared.config.data_dir), has_file: false, reported_at: None }
+    }
+
+    /// Lets an operator confirm the disk from here on. After a disk error, the next call tries again.
+    pub(crate) async fn allow_confirmation(&mut self) {
+        self.has_file = self.has_file || self.shared.runtime.disk.open(&self.path, OpenMode::Append).await.is_ok();
+    }
+
+    async fn is_confirmed(&self) -> bool {
+        self.has_file && !self.shared.runtime.disk.exists(&self.path).await.unwrap_or(true)
+    }
+
+    /// Logs which nodes are missing, at most once per [`REPORT`].
+    fn report(&mut self, missing: &BTreeSet<BrokerId>) {
+        let now = self.shared.runtime.clock.elapsed();
+        if self.reported_at.is_some_and(|at| now - at < REPORT) {
+            return;
+        }
+        self.reported_at = Some(now);
+        let missing = missing.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
+        let folder = self.shared.config.data_dir.display();
+        if self.shared.witnesses.is_restored {
+            tracing::warn!(
+                "the data folder {folder} was restored, so this node waits for {missing}, which may have newer data. Start the missing nodes. If they are gone for good, `millstream cluster confirm-disk {folder}` continues without their data"
+            );
+        } else {
+            tracing::warn!(
+                "this node can't tell whether its data folder {folder} was restored from a snapshot, so it waits for {missing}. Start the missing nodes. If they stay down or have lost their disks, and this folder was not restored, run `millstream cluster confirm-disk {folder}` on this machine"
+            );
+        }
+    }
 }
 
 impl Handle {
@@ -162,22 +199,12 @@ impl Handle {
         self.shared().vote_guard.lock().as_ref().map_or(Support::Any, |guard| guard.support)
     }
 
-    /// Lets an operator confirm the disk from here on, unless it is confirmed.
-    pub(crate) async fn await_confirmation(&self, wait: &mut DiskWait) {
-        let shared = self.shared();
-        if !wait.has_file && self.support() != Support::Any {
-            let path = waiting_file(&shared.config.data_dir);
-            wait.has_file = shared.runtime.disk.open(&path, OpenMode::Append).await.is_ok();
-        }
-    }
-
     /// Widens the support of a member as far as a round of answers, or a confirmation of its disk, allows.
-    pub(crate) async fn widen_support(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait) {
+    pub(crate) async fn widen_support(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait<'_>) {
         let (shared, justified) = (self.shared(), Support::after(round, voters));
-        let path = waiting_file(&shared.config.data_dir);
         let support = match self.support() {
             Support::Any => return,
-            _ if wait.has_file && !shared.runtime.disk.exists(&path).await.unwrap_or(true) => {
+            _ if wait.is_confirmed().await => {
                 tracing::info!("the data folder is confirmed; the node takes part in majorities");
                 shared.witnesses.start().await;
                 self.confirm_logs().await;
@@ -190,10 +217,14 @@ impl Handle {
         if let Some(guard) = &mut *shared.vote_guard.lock() {
             guard.support = support;
         }
-        self.await_confirmation(wait).await;
+        if support == Support::Any {
+            return;
+        }
+        wait.allow_confirmation().await;
         // The voter with the newest log may have answered once, and then died.
-        if support != Support::Any && justified == Support::Nobody {
-            self.report_unconfirmed(round, voters, wait);
+        if justified == Support::Nobody {
+            let nodes = voters.iter().chain(&round.newest_voters).map(|voter| voter.node);
+            wait.report(&nodes.filter(|node| *node != self.node_id() && !round.log_ends.contains_key(node)).collect());
         }
     }
 
@@ -215,22 +246,18 @@ impl Handle {
         if is_exempt || !shared.hard.get().await.has_unconfirmed_logs {
             return;
         }
-        let (disk, clock, path) = (&*shared.runtime.disk, &shared.runtime.clock, waiting_file(&shared.config.data_dir));
-        let (mut has_file, mut reported_at) = (false, None);
+        let mut wait = DiskWait::new(shared);
         loop {
             let missing = AwaitedBrokers::of(&self.image(), self.node_id()).reporters;
-            if missing.is_empty() || has_file && !disk.exists(&path).await.unwrap_or(true) {
+            if missing.is_empty() || wait.is_confirmed().await {
                 break;
             }
-            has_file = has_file || disk.open(&path, OpenMode::Append).await.is_ok();
-            if reported_at.is_none_or(|at| clock.elapsed() - at >= REPORT) {
-                reported_at = Some(clock.elapsed());
-                self.report_missing(&missing);
-            }
-            clock.sleep(PAUSE).await;
+            wait.allow_confirmation().await;
+            wait.report(&missing);
+            shared.runtime.clock.sleep(PAUSE).await;
         }
         // The file is gone after a confirmation.
-        let _ = disk.remove_file(&path).await;
+        let _ = shared.runtime.disk.remove_file(&wait.path).await;
     }
 
     /// Stores that the node may lead with the logs that it has.
@@ -248,32 +275,6 @@ impl Handle {
         }
         shared.hard.update(Stored::note_outdated).await.while_at("write", path)?;
         Err(Error::Outdated { path: path.clone() })
-    }
-
-    fn report_unconfirmed(&self, round: &Round, voters: &[ReplicaId], wait: &mut DiskWait) {
-        let now = self.shared().runtime.clock.elapsed();
-        if wait.reported_at.is_some_and(|at| now - at < REPORT) {
-            return;
-        }
-        wait.reported_at = Some(now);
-        let is_missing = |voter: &&ReplicaId| voter.node != self.node_id() && !round.log_ends.contains_key(&voter.node);
-        let missing: BTreeSet<_> =
-            voters.iter().chain(&round.newest_voters).filter(is_missing).map(|voter| voter.node).collect();
-        self.report_missing(&missing);
-    }
-
-    fn report_missing(&self, missing: &BTreeSet<BrokerId>) {
-        let (shared, missing) = (self.shared(), missing.iter().map(|node| format!("node {node}")).collect::<Vec<_>>());
-        let (missing, folder) = (missing.join(" and "), shared.config.data_dir.display());
-        if shared.witnesses.is_restored {
-            tracing::warn!(
-                "the data folder {folder} was restored, so this node waits for {missing}, which may have newer data. Start the missing nodes. If they are gone for good, `millstream cluster confirm-disk {folder}` continues without their data"
-            );
-        } else {
-            tracing::warn!(
-                "this node can't tell whether its data folder {folder} was restored from a snapshot, so it waits for {missing}. Start the missing nodes. If they stay down or have lost their disks, and this folder was not restored, run `millstream cluster confirm-disk {folder}` on this machine"
-            );
-        }
     }
 }
 

@@ -35,8 +35,6 @@ const FIRST_TERM_AT: i64 = 1_735_689_600;
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub answered: BTreeSet<ReplicaId>,
-    /// Last entry of the newest log among the voters that have answered.
-    pub newest: Option<LogPosition>,
     /// Set if one of the members that have answered is the leader.
     pub has_leader: bool,
     /// Set if a member remembers more than the disk had at the start.
@@ -48,6 +46,13 @@ pub(crate) struct Round {
     pub newest_voters: Vec<ReplicaId>,
     /// Last log entry of a controller that has a majority without this member.
     pub controller_log_end: Option<LogPosition>,
+}
+
+impl Round {
+    /// Returns the last entry of the newest log among the voters that have answered.
+    fn newest(&self) -> Option<LogPosition> {
+        self.log_ends.values().copied().max().flatten()
+    }
 }
 
 /// Decides on the votes of a restarted member. Pure: the caller passes the time.
@@ -69,12 +74,12 @@ impl VoteGuard {
     /// Returns whether the member may vote for another member, whose log ends at `last`.
     pub(crate) fn allows(&mut self, candidate: ReplicaId, last: Option<LogPosition>, now: Duration) -> bool {
         self.support.covers(last)
-            && (self.round.answered.contains(&candidate) && last >= self.round.newest || self.is_stalled(now))
+            && (self.round.answered.contains(&candidate) && last >= self.round.newest() || self.is_stalled(now))
     }
 
     /// Returns whether the member may be a candidate. Without a majority that answers, it could not win.
     fn allows_own(&mut self, has_majority: bool, last: Option<LogPosition>, now: Duration) -> bool {
-        has_majority && self.support.covers(last) && (last >= self.round.newest || self.is_stalled(now))
+        has_majority && self.support.covers(last) && (last >= self.round.newest() || self.is_stalled(now))
     }
 
     /// Notes a refusal. Returns whether refusals have lasted for too long.
@@ -91,8 +96,10 @@ impl Handle {
     pub(crate) async fn guard_votes(&self, stored_voters: &[ReplicaId]) -> Error {
         let shared = self.shared();
         let unused_term = u64::try_from(shared.runtime.clock.now().0 / 1_000 - FIRST_TERM_AT).unwrap_or(0);
-        let mut wait = DiskWait::default();
-        self.await_confirmation(&mut wait).await;
+        let mut wait = DiskWait::new(shared);
+        if self.support() != Support::Any {
+            wait.allow_confirmation().await;
+        }
         loop {
             let round = shared.past.ask_again(self).await;
             let has_heard_leader = shared.vote_guard.lock().as_ref().is_none_or(|guard| guard.has_heard_leader);
@@ -144,7 +151,8 @@ mod tests {
     const NEWEST: Option<LogPosition> = Some((3, 20));
 
     fn guard() -> VoteGuard {
-        let round = Round { answered: [ReplicaId::from(1)].into(), newest: NEWEST, ..Round::default() };
+        let (answered, log_ends) = ([ReplicaId::from(1)].into(), [(BrokerId(1), NEWEST)].into());
+        let round = Round { answered, log_ends, ..Round::default() };
         VoteGuard { round, ..VoteGuard::default() }
     }
 
