@@ -96,7 +96,7 @@ pub trait Disk: Send + Sync + 'static {
     }
 
     /// Returns a number that changes when the file system of `path` is mounted again. It may also change in a new mount
-    /// namespace. `None` if the file system has no such number, or if other machines can use it while it is mounted here.
+    /// namespace. `None` if the file system has no such number, or if its content can be replaced while it stays mounted.
     async fn mount_id(&self, _path: &Path) -> Option<u64> {
         None
     }

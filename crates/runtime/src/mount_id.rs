@@ -1,12 +1,14 @@
 //! Number that shows whether a local file system has stayed mounted on this machine. See [`crate::Disk::mount_id`].
+//!
+//! Btrfs and ZFS get no number, because a snapshot can replace a folder without a new mount. Network and FUSE file systems get
+//! none, because another machine can use them while they stay mounted here.
 
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Values of `statfs.f_type` of ext4, XFS, F2FS, Btrfs, ZFS, bcachefs and OverlayFS. A network or FUSE file system is not among
-/// them, because another machine can use it while it stays mounted here.
-const LOCAL: [u32; 7] = [0xef53, 0x5846_5342, 0xf2f5_2010, 0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e, 0x794c_7630];
+/// Values of `statfs.f_type`.
+const OVERLAYFS: u32 = 0x794c_7630;
 const TMPFS: u32 = 0x0102_1994;
 /// `STATX_MNT_ID_UNIQUE` of Linux 6.8: a mount id that is not reused until the machine reboots.
 const UNIQUE_MOUNT_ID: StatxFlags = StatxFlags::from_bits_retain(0x4000);
@@ -16,8 +18,8 @@ pub(crate) fn mount_id(path: &Path) -> Option<u64> {
     match u32::try_from(rustix::fs::statfs(path).ok()?.f_type).ok()? {
         // Its files end with the mount.
         TMPFS => Some(0),
-        kind if LOCAL.contains(&kind) => sysfs_inode(path).or_else(|| unique_mount_id(path)),
-        _ => None,
+        OVERLAYFS => unique_mount_id(path),
+        _ => sysfs_inode(path),
     }
 }
 
