@@ -242,7 +242,9 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
 /// Compacts a log. Returns whether to look for another one immediately.
 async fn clean(shared: &Arc<Shared>, due: &Due) -> bool {
     let partition = due.handle.0.clone();
-    let (owned, dirty) = (shared.clone(), due.dirty);
+    // A replica that missed a tombstone would keep the deleted key, and one that missed a marker would end its transaction with
+    // the producer's next marker.
+    let (owned, dirty) = (shared.clone(), Dirty { keeps_expired: lacks_a_replica(&partition), ..due.dirty });
     let work = {
         let partition = partition.clone();
         async move {
@@ -268,6 +270,12 @@ async fn clean(shared: &Arc<Shared>, due: &Due) -> bool {
             true
         }
     }
+}
+
+fn lacks_a_replica(partition: &Partition) -> bool {
+    let replica = partition.replica.lock();
+    let assignment = replica.assignment();
+    assignment.isr.len() < assignment.replicas.len()
 }
 
 fn last_records(partition: &Partition) -> BTreeMap<ProducerId, LastRecord> {

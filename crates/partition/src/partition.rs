@@ -67,6 +67,8 @@ pub(crate) struct Partition {
     pub(crate) tiered_to: AtomicI64,
     /// First local offset of the leader, as this follower last heard it.
     pub(crate) leader_local_start: AtomicI64,
+    /// Set while the log has records from before it was opened. Its disk may have been restored from an old copy.
+    pub(crate) has_earlier_records: AtomicBool,
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
 }
@@ -123,6 +125,7 @@ impl Partition {
             high_watermark,
             closed: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            has_earlier_records: AtomicBool::new(checkpointed_bytes > 0),
             counted_damage: AtomicI64::new(0),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
             leader_local_start: AtomicI64::new(Offset::ZERO.0),

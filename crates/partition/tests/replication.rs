@@ -5,6 +5,8 @@
 
 #[path = "replication/cluster.rs"]
 mod cluster;
+#[path = "replication/compaction.rs"]
+mod compaction;
 #[path = "replication/history.rs"]
 mod history;
 #[path = "partitions/node.rs"]
@@ -103,7 +105,7 @@ async fn a_late_fetch_makes_the_current_session_name_its_position_again() {
 fn transactional(producer: i64, epoch: i16, sequence: i32, value: &str) -> Batch {
     let mut builder =
         BatchBuilder::new(Codec::None).producer(ProducerId(producer), ProducerEpoch(epoch), sequence).transactional();
-    builder.push(TimestampMs(1_000), None, Some(value.as_bytes()), []);
+    builder.push(TimestampMs(1_000), Some(value.as_bytes()), Some(value.as_bytes()), []);
     builder.build(Offset(0), LeaderEpoch(0)).unwrap()
 }
 

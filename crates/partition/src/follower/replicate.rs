@@ -39,7 +39,7 @@ pub(super) async fn apply(
             truncate(partition, position, EpochEnd { epoch, end_offset }).await
         }
         Err(ReplicaRefused::OutOfRange { log_start }) if log_start != position.offset => {
-            restart(partition, position, log_start).await
+            restart(partition, position, log_start, "the leader has deleted the next records of this replica").await
         }
         Err(refused) => Err(Failure::Refused(refused)),
     }
@@ -52,6 +52,10 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
     let (batches, damage) = if records.is_empty() { (Vec::new(), None) } else { check_stored(records) };
     if let Some(batch) = batches.iter().find(|batch| batch.partition_leader_epoch() > position.leader_epoch) {
         return Err(Failure::Epoch { leader: position.leader_epoch, batch: batch.partition_leader_epoch() });
+    }
+    if may_lack_tombstones(partition, position, &batches).await.map_err(|error| failed(partition, error, 0))? {
+        let reason = "the leader may have removed tombstones that this old replica lacks";
+        return restart(partition, position, log_start, reason).await;
     }
     if !batches.is_empty() {
         let turn = writer::pause(partition).await;
@@ -71,6 +75,28 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
         Some(damage) => Err(Failure::Damaged(damage)),
         None => Ok(()),
     }
+}
+
+/// Returns whether compaction has removed some of the records that follow a log older than `delete.retention.ms`.
+///
+/// Compaction keeps tombstones and transaction markers while a replica is out of sync. A replica can therefore lack them only if
+/// it was in sync, and was restored from an old copy afterwards.
+async fn may_lack_tombstones(
+    partition: &Partition,
+    position: FetchPosition,
+    batches: &[Batch],
+) -> Result<bool, LogError> {
+    let Some(last) = batches.last().filter(|_| partition.has_earlier_records.load(Ordering::Acquire)) else {
+        return Ok(false);
+    };
+    let records: i64 = batches.iter().map(|batch| i64::from(batch.record_count())).sum();
+    if records >= last.next_offset() - position.offset {
+        return Ok(false);
+    }
+    let config = partition.log.config();
+    let expired_until = partition.runtime.clock.now().0.saturating_sub(config.delete_retention_ms);
+    let newest = partition.log.offset_of_max_timestamp().await?;
+    Ok(config.compact && newest.is_none_or(|(_, timestamp)| timestamp.0 <= expired_until))
 }
 
 /// Checks that the replica still follows in the same epoch and that its log still ends at the position. The caller holds
@@ -173,16 +199,21 @@ pub(super) async fn remove_after_missing(partition: &Arc<Partition>) -> Result<(
     removed
 }
 
-/// Deletes all records and restarts the log at the leader's log start offset, because the leader has already deleted
-/// the records that this follower needs next.
-async fn restart(partition: &Arc<Partition>, position: FetchPosition, log_start: Offset) -> Result<(), Failure> {
+/// Deletes all records and restarts the log at the leader's log start offset.
+async fn restart(
+    partition: &Arc<Partition>,
+    position: FetchPosition,
+    log_start: Offset,
+    reason: &str,
+) -> Result<(), Failure> {
     let turn = writer::pause(partition).await;
     let restarted = async {
         check_position(partition, position)?;
-        tracing::info!(partition = %partition.name, log_end = %position.offset, %log_start, "the leader has deleted the next records of this replica; copying its log from the start");
+        tracing::info!(partition = %partition.name, log_end = %position.offset, %log_start, "{reason}; copying its log from the start");
         let _files = partition.producer_files.write().await;
         let restarted = async {
             partition.log.reset(log_start).await?;
+            partition.has_earlier_records.store(false, Ordering::Release);
             reload(partition).await
         };
         restarted.await.map_err(|error| failed(partition, error, 0))

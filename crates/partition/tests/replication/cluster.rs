@@ -88,6 +88,10 @@ impl Cluster {
         &self.disks[&broker]
     }
 
+    pub fn replace_disk(&mut self, broker: BrokerId, disk: SimDisk) {
+        self.disks.insert(broker, Arc::new(disk));
+    }
+
     /// Starts a broker on its disk.
     pub async fn run(&mut self, broker: BrokerId) {
         self.run_over(broker, self.disks[&broker].clone()).await;

@@ -38,6 +38,8 @@ pub struct Dirty {
     pub cleanable_bytes: u64,
     /// Time by which the oldest dirty record exceeds `max.compaction.lag.ms`, or 0.
     pub overdue_ms: i64,
+    /// Keeps tombstones and transaction markers beyond their delete horizon. The caller sets it while a replica may lack them.
+    pub keeps_expired: bool,
 }
 
 impl Dirty {
@@ -82,6 +84,7 @@ pub(crate) fn assess(log: &LogFacts<'_>, config: &TopicConfig, now: TimestampMs)
         clean_bytes: bytes(&closed[..clean_to]),
         cleanable_bytes: if first_dirty >= until { 0 } else { bytes(&closed[dirty_from..first_kept]) },
         overdue_ms: overdue(dirty, config.max_compaction_lag_ms, now),
+        keeps_expired: false,
     }
 }
 
@@ -227,7 +230,7 @@ mod tests {
                 last_stable: Offset(case.last_stable),
                 cleaned_to: case.cleaned_to.map(Offset),
             };
-            let Dirty { first_dirty, until, clean_bytes, cleanable_bytes, overdue_ms } =
+            let Dirty { first_dirty, until, clean_bytes, cleanable_bytes, overdue_ms, .. } =
                 assess(&facts, &config, TimestampMs(case.now));
             assert_eq!(
                 (first_dirty.0, until.0, clean_bytes, cleanable_bytes, overdue_ms),
@@ -246,6 +249,7 @@ mod tests {
             clean_bytes,
             cleanable_bytes,
             overdue_ms,
+            keeps_expired: false,
         };
         assert!(!dirty(50, 50, 0).is_due(0.5) && dirty(50, 51, 0).is_due(0.5));
         assert!(dirty(99, 1, 1).is_due(0.5) && !dirty(99, 0, 1).is_due(0.5));

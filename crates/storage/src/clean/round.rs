@@ -1,4 +1,4 @@
-//! Decides which batches and records a round of compaction keeps. These are Kafka's rules.
+//! Decides which batches and records a round of compaction keeps. These are Kafka's rules, except for [`Round::keeps_expired`].
 
 use super::keys::KeyMap;
 use millstream_record::RecordRef;
@@ -41,6 +41,8 @@ pub(crate) struct Verdict {
 pub(crate) struct Round<'a> {
     pub keys: &'a KeyMap,
     pub now: TimestampMs,
+    /// See [`super::Dirty::keeps_expired`].
+    pub keeps_expired: bool,
     /// End offset of the round's last segment.
     pub until: Offset,
     pub producers: &'a BTreeMap<ProducerId, LastRecord>,
@@ -49,9 +51,8 @@ pub(crate) struct Round<'a> {
 impl Round<'_> {
     /// Decides about a batch.
     pub fn verdict(&self, batch: &BatchFacts) -> Verdict {
-        let horizon_passed = batch.horizon.is_some_and(|horizon| horizon <= self.now);
         Verdict {
-            drops_records: batch.is_spent && (!batch.is_control || horizon_passed),
+            drops_records: batch.is_spent && (!batch.is_control || self.has_expired(batch.horizon)),
             stays_empty: self.is_last_of_producer(batch) || batch.last + 1 == self.until,
             needs_horizon: batch.is_spent && batch.is_control,
         }
@@ -74,8 +75,11 @@ impl Round<'_> {
         }
         let Some(key) = record.key else { return false };
         let is_latest = self.keys.get(key).is_none_or(|last| record.offset >= last);
-        let is_seen = record.value.is_some() || horizon.is_none_or(|horizon| self.now < horizon);
-        is_latest && is_seen
+        is_latest && (record.value.is_some() || !self.has_expired(horizon))
+    }
+
+    fn has_expired(&self, horizon: Option<TimestampMs>) -> bool {
+        !self.keeps_expired && horizon.is_some_and(|horizon| horizon <= self.now)
     }
 }
 
@@ -98,7 +102,7 @@ mod tests {
     /// Evaluates a record with this offset, key, value and delete horizon.
     fn keeps(offset: i64, key: Option<&str>, value: Option<&str>, horizon: Option<i64>) -> bool {
         let (keys, producers) = (keys(), BTreeMap::new());
-        let round = Round { keys: &keys, now: NOW, until: Offset(200), producers: &producers };
+        let round = Round { keys: &keys, now: NOW, keeps_expired: false, until: Offset(200), producers: &producers };
         let mut builder = BatchBuilder::new(Codec::None);
         builder.push(TimestampMs(1), key.map(str::as_bytes), value.map(str::as_bytes), []);
         let mut kept = None;
@@ -141,7 +145,7 @@ mod tests {
     fn verdict(batch: BatchFacts, last: Option<LastRecord>) -> (bool, bool, bool) {
         let keys = keys();
         let producers = last.map(|last| (P, last)).into_iter().collect();
-        let round = Round { keys: &keys, now: NOW, until: Offset(200), producers: &producers };
+        let round = Round { keys: &keys, now: NOW, keeps_expired: false, until: Offset(200), producers: &producers };
         let Verdict { drops_records, stays_empty, needs_horizon } = round.verdict(&batch);
         (drops_records, stays_empty, needs_horizon)
     }

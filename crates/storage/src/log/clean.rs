@@ -92,7 +92,7 @@ impl Log {
         let config = begun.config.clone();
         let mut cleaner = Cleaner::new(pace, budget, &config, dirty.first_dirty);
         let Ok(keys) = self.map_keys(&mut cleaner, &begun, dirty.first_dirty).await? else { return Ok(None) };
-        let round = Round { keys: &keys, now, until: dirty.until, producers };
+        let round = Round { keys: &keys, now, keeps_expired: dirty.keeps_expired, until: dirty.until, producers };
         if self.rewrite_all(&mut cleaner, &begun, &round).await?.is_err() {
             return Ok(None);
         }

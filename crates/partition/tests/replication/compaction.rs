@@ -1,0 +1,94 @@
+//! Replicas that return after the leader's tombstones and transaction markers have expired.
+
+use crate::cluster::{A, B, Cluster, T, content, until};
+use crate::{committed, end};
+use millstream_record::{BatchBuilder, Codec, Limits, split};
+use millstream_replica::Acks;
+use millstream_txn::Outcome;
+use millstream_types::{BrokerId, LeaderEpoch, Offset, TimestampMs};
+use std::time::Duration;
+
+const OPTIONS: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "500"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("delete.retention.ms", "1000"),
+];
+
+async fn put(cluster: &Cluster, key: &str, value: Option<&str>, timestamp: TimestampMs) {
+    let mut builder = BatchBuilder::new(Codec::None);
+    builder.push(timestamp, Some(key.as_bytes()), value.map(str::as_bytes), []);
+    cluster.append(A, builder.build(Offset(0), LeaderEpoch(0)).unwrap(), Acks::All).await.unwrap();
+}
+
+/// Compacts the leader's log until everything that it had before has passed its delete horizon.
+async fn expire(cluster: &Cluster, timestamp: TimestampMs) {
+    for _ in 0..3 {
+        for _ in 0..10 {
+            put(cluster, "filler", Some("filler"), timestamp).await;
+        }
+        cluster.partitions(A).clean_now().await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
+/// Returns whether the last record of the key has a value, or `None` if the log has no record of it.
+async fn has_value(cluster: &Cluster, broker: BrokerId, key: &str) -> Option<bool> {
+    let mut found = None;
+    for batch in split(content(&cluster.on(broker, T)).await).unwrap() {
+        let read = batch.each(&Limits::default(), |record| {
+            if record.key == Some(key.as_bytes()) {
+                found = Some(record.value.is_some());
+            }
+        });
+        read.unwrap();
+    }
+    found
+}
+
+async fn catch_up(cluster: &mut Cluster) {
+    cluster.run(B).await;
+    let end = |broker| cluster.on(broker, T).bounds().log_end;
+    until("the follower has caught up", || async { end(B) == end(A) }).await;
+    cluster.elect(A, &[A, B]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tombstones_and_markers_wait_for_a_replica_that_is_out_of_sync() {
+    // With timestamps from the future, the follower does not take its log for an old one.
+    let options = [&OPTIONS[..], &[("message.timestamp.after.max.ms", "9223372036854775807")]].concat();
+    let (mut cluster, future) = (Cluster::start(&[A, B], &options).await, TimestampMs(i64::MAX / 2));
+    put(&cluster, "deleted", Some("old"), future).await;
+    crate::write(&cluster, A, 1, 0, "aborted").await;
+    cluster.stop(B).await;
+    cluster.elect(A, &[A]).await;
+    put(&cluster, "deleted", None, future).await;
+    end(&cluster, A, 1, 1, Outcome::Abort).await;
+    expire(&cluster, future).await;
+    catch_up(&mut cluster).await;
+    assert_eq!(has_value(&cluster, B, "deleted").await, Some(false));
+    expire(&cluster, future).await;
+    assert_eq!(has_value(&cluster, A, "deleted").await, None, "all replicas have the tombstone");
+    cluster.elect(B, &[A, B]).await;
+    let bounds = cluster.on(B, T).bounds();
+    assert_eq!(bounds.last_stable, bounds.log_end);
+    assert!(!committed(&cluster, B).await.0.contains(&"aborted".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_replica_does_not_bring_back_a_deleted_key() {
+    let (mut cluster, past) = (Cluster::start(&[A, B], &OPTIONS).await, TimestampMs(1_000));
+    put(&cluster, "kept", Some("old"), past).await;
+    put(&cluster, "deleted", Some("old"), past).await;
+    cluster.on(B, T).log().flush().await.unwrap();
+    let snapshot = cluster.disk(B).after_power_cut(|len| len);
+    put(&cluster, "deleted", None, past).await;
+    expire(&cluster, past).await;
+    assert_eq!(has_value(&cluster, A, "deleted").await, None);
+    cluster.stop(B).await;
+    cluster.elect(A, &[A]).await;
+    cluster.replace_disk(B, snapshot);
+    catch_up(&mut cluster).await;
+    assert_eq!(has_value(&cluster, B, "deleted").await, None);
+    assert_eq!(has_value(&cluster, B, "kept").await, Some(true));
+}
