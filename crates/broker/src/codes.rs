@@ -316,6 +316,7 @@ impl From<millstream_quorum::Error> for Failure {
             | E::OldCopy { .. }
             | E::Outdated { .. }
             | E::Forked { .. }
+            | E::Removed { .. }
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }

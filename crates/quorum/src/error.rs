@@ -44,6 +44,11 @@ pub enum Error {
     /// A majority that included an undetected disk snapshot has overwritten entries that this node has committed.
     #[error("the other nodes have continued without changes that are committed in the data folder {path}, because one of them was restored from a snapshot while this node was away. Some acknowledged records may exist only in this folder, so keep it: Kafka's kafka-dump-log.sh reads its files. To return to the cluster, start this node with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
     Forked { path: PathBuf, node: BrokerId },
+    /// An operator has removed this node while it was paused or cut off.
+    #[error(
+        "node {node} was removed from its cluster with `millstream cluster remove`, and stops. If it is started again, it joins without its replicas"
+    )]
+    Removed { node: BrokerId },
     /// A member that has started later than this node remembers a newer state of it. The quorum must be opened again.
     #[error("the data folder {path} is an old copy, because another node remembers a later state of this one", path = path.display())]
     Outdated { path: PathBuf },
@@ -99,7 +104,7 @@ impl Error {
             Self::NewerFormat { .. } | Self::WrongFolder { .. } | Self::NoClusterId { .. } | Self::NotJoined { .. } => {
                 ErrorKind::Invalid
             }
-            Self::FolderInUse { .. } | Self::NotWaiting { .. } => ErrorKind::Conflict,
+            Self::FolderInUse { .. } | Self::NotWaiting { .. } | Self::Removed { .. } => ErrorKind::Conflict,
             Self::NotLeader { .. } => ErrorKind::NotLeader,
             Self::Unknown | Self::NoMajority { .. } => ErrorKind::Timeout,
         }

@@ -156,7 +156,7 @@ impl Handle {
         }
     }
 
-    /// Notes a heartbeat. Returns whether this controller has a majority.
+    /// Notes a heartbeat. Returns whether this controller has a majority, and the sender still belongs to its cluster.
     pub(crate) fn note_heartbeat(&self, beat: BrokerHeartbeat) -> Result<bool, Error> {
         let shared = self.shared();
         let term = shared.raft.as_leader().map_err(|_| Error::Superseded)?.leader_id().term;
@@ -167,7 +167,7 @@ impl Handle {
         let mut sessions = shared.sessions.lock();
         sessions.begin(term);
         sessions.heartbeat(beat.broker, beat.epoch, shared.runtime.clock.elapsed());
-        Ok(has_majority)
+        Ok(has_majority && self.image().broker(beat.broker).is_some())
     }
 
     /// Returns whether another process of the registering broker is alive. A process that has the same data folder *and*

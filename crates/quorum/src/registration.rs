@@ -136,6 +136,9 @@ impl Handle {
             Some(leader) => {
                 tracing::info!(%leader, asked, "waiting until the cluster's controller has added this node")
             }
+            None if asked.is_empty() => {
+                tracing::warn!("this node knows no member of its cluster yet; start it with --join HOST:PORT of one");
+            }
             None => {
                 tracing::info!(asked, voters, "waiting for the cluster's controller; a majority of the voters must run")
             }

@@ -30,6 +30,8 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(1);
 /// Timeout for asking a controller that another member has named. It runs, but may be busy.
 const CONTROLLER_LIMIT: Duration = Duration::from_secs(5);
+/// Interval at which a node without a majority asks whether it was removed.
+const REMOVAL_CHECK: Duration = Duration::from_secs(1);
 
 /// Facts that one member remembers of another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,9 @@ pub(crate) struct Recalled {
     /// Voters according to the answering member.
     #[serde(default)]
     voters: Vec<ReplicaId>,
+    /// Newest broker epoch that the answering member has applied, if its image has no broker with the asking node's id.
+    #[serde(default)]
+    unregistered_at: Option<BrokerEpoch>,
 }
 
 impl Recalled {
@@ -307,12 +312,31 @@ impl Handle {
         Err(forked(&shared.config))
     }
 
-    /// Returns [`Error::Forked`] once the cluster has overwritten entries that this node has committed. The node must stop then,
-    /// because it would serve partitions by metadata that no other node has.
-    pub async fn until_forked(&self) -> Error {
-        // The handle keeps the sender alive.
-        let _ = self.shared().forked.subscribe().wait_for(|is_forked| *is_forked).await;
-        forked(&self.shared().config)
+    /// Returns [`Error::Forked`] once the cluster has overwritten entries that this node has committed, or [`Error::Removed`]. The
+    /// node must stop then, because it would serve partitions by metadata that no other node has.
+    pub async fn until_excluded(&self) -> Error {
+        let mut is_forked = self.shared().forked.subscribe();
+        tokio::select! {
+            biased;
+            // The handle keeps the sender alive.
+            _ = is_forked.wait_for(|is_forked| *is_forked) => forked(&self.shared().config),
+            () = self.until_removed() => Error::Removed { node: self.node_id() },
+        }
+    }
+
+    /// Asks the members while this node has no majority. No controller calls a node that was removed while it was paused or cut off.
+    async fn until_removed(&self) {
+        let shared = self.shared();
+        // A single node needs no timer. The handle keeps the sender alive.
+        let _ = self.watch().wait_for(|image| image.brokers().nth(1).is_some()).await.map(drop);
+        loop {
+            shared.runtime.clock.sleep(REMOVAL_CHECK).await;
+            let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else { continue };
+            let answers = memories(&*shared.config.peers, &self.other_addresses(), self.replica_id(), LIMIT).await;
+            if answers.iter().any(|answer| answer.unregistered_at >= Some(epoch)) {
+                return;
+            }
+        }
     }
 
     pub(crate) fn old_copy(&self) -> Error {
@@ -329,6 +353,7 @@ impl Handle {
         let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
         let is_settled = self.leading_now().is_some() && !self.state().is_changing;
         Recalled {
+            unregistered_at: image.broker(member.node).is_none().then(|| image.last_broker_epoch()),
             memory: self.memory_of(member),
             controller: third.and_then(|node| cluster_address(image.broker(node)?)),
             decides_without: is_settled && self.hears_majority(Some(member.node)),

@@ -9,6 +9,7 @@ mod faults;
 mod log_model;
 mod network;
 mod rejections;
+mod removal;
 mod repair;
 mod restart;
 mod snapshots;

@@ -138,7 +138,7 @@ impl Node {
 
     /// Returns once the node has found that it must not serve any more. The caller then stops it.
     pub async fn failure(&self) -> Error {
-        self.core.quorum.until_forked().await.into()
+        self.core.quorum.until_excluded().await.into()
     }
 
     /// Stops connections, tasks, logs and metadata, in this order. Afterwards all acknowledged records are on disk, and

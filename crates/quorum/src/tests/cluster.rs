@@ -56,7 +56,7 @@ impl Cluster {
 }
 
 /// Waits until the image of a node is as expected.
-async fn until(runtime: &Runtime, handle: &Handle, expected: impl Fn(&Image) -> bool) {
+pub async fn until(runtime: &Runtime, handle: &Handle, expected: impl Fn(&Image) -> bool) {
     let mut watch = handle.watch();
     let seen = watch.wait_for(|image| expected(image));
     tokio::select! {
