@@ -100,7 +100,7 @@ impl Backend {
         match self {
             Self::Node(client) => {
                 let request = client.request(Method::GET, &(topic_path(name) + "/records")).query(query);
-                let cut_off = |error: reqwest::Error| Error::Node(format!("the records were cut off: {error}"));
+                let cut_off = |error: reqwest::Error| Error::Node(format!("the records were cut off ({error}), because a node has stopped or the connection was lost; run the command again, with --since or --from to skip printed records"));
                 Ok(client.send(request).await?.bytes_stream().map(move |piece| piece.map_err(cut_off)).boxed_local())
             }
             Self::Kafka(_) if query.condition.is_some() => Err(Error::Usage(

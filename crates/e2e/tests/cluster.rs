@@ -112,6 +112,7 @@ fn a_node_that_can_not_join_says_why() {
         (&["--join", &one.cluster, "--node-id", "1"], "node id 1 is used by another node"),
         (&["--join", &own, "--set", &listener], "this node itself"),
         (&["--join", &one.cluster, "--data-dir", &foreign], "belongs to cluster"),
+        (&["--join", "192.0.2.1:9093"], "add --set cluster.listener"),
         (&["--join", "nowhere"], "HOST:PORT of a node's cluster.listener"),
     ] {
         let error = refusal(args);

@@ -160,7 +160,7 @@ pub fn unregister(image: &Image, broker: BrokerId) -> Result<Decision<()>, Error
     let registered = image.broker(broker).ok_or(Error::UnknownBroker { broker })?;
     if !registered.fenced {
         return Err(Error::InvalidRequest {
-            reason: format!("broker {broker} is running; stop it before it is unregistered"),
+            reason: format!("node {broker} is running; stop it before you remove it"),
         });
     }
     let mut records = replication::remove_replicas(image, broker)?;

@@ -124,13 +124,18 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
     }
 }
 
-/// Describes the most urgent risk: that of a fenced node, else that of the home node.
+/// Describes the most urgent risk: that of a fenced node, else that a node is down, else that of the home node.
 fn first_risk(nodes: &[Value]) -> String {
     let urgency = |node: &&Value| (node["fenced"] != true, node["home"] != true);
     let node = nodes.iter().filter(|node| node["at_risk"] != "").min_by_key(urgency);
-    node.map_or_else(String::new, |node| {
-        format!("; node {}: {}", node["node"], node["at_risk"].as_str().unwrap_or_default())
-    })
+    let down = nodes.iter().find(|node| node["answers"] == false && node["at_risk"] == "");
+    match (node, down) {
+        (node, Some(down)) if node.is_none_or(|node| node["fenced"] != true) => {
+            format!("; node {} does not answer: start it", down["node"])
+        }
+        (Some(node), _) => format!("; node {}: {}", node["node"], node["at_risk"].as_str().unwrap_or_default()),
+        (None, _) => String::new(),
+    }
 }
 
 /// Runs the command.

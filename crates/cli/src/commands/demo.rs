@@ -7,7 +7,7 @@ mod show;
 mod steps;
 mod view;
 
-use crate::commands::serve::environment;
+use crate::commands::serve::{environment, interrupted};
 use crate::error::Error;
 use crate::http::Client;
 use clap::Args;
@@ -50,7 +50,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     let folder = command.data_dir.clone().unwrap_or_else(|| temporary.path().to_owned());
     let mut show = Show::begin();
     if let Some(count) = command.nodes {
-        on_several_nodes(usize::from(count), &folder, files, &mut show).await?;
+        unless_interrupted(on_several_nodes(usize::from(count), &folder, files, &mut show)).await?;
         drop(temporary);
         show.end(command.data_dir.as_deref());
         return Ok(());
@@ -72,12 +72,12 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         nodes: None,
         view: Default::default(),
     };
-    let outcome = mission.run(&mut show).await;
+    let outcome = unless_interrupted(mission.run(&mut show)).await;
     if outcome.is_ok() {
         show.next(&kafka, &bound.http.to_string(), command.keep);
     }
     if command.keep && outcome.is_ok() {
-        crate::commands::serve::interrupted().await?;
+        interrupted().await?;
     }
     let stopped =
         node.stop().await.map_err(|error| Error::Local(format!("the node did not shut down cleanly: {error}")));
@@ -86,6 +86,15 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     drop(temporary);
     show.end(command.data_dir.as_deref());
     Ok(())
+}
+
+/// Ends `work` at Ctrl-C or SIGTERM, so that the nodes are stopped and the temporary folder is removed.
+async fn unless_interrupted(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    tokio::select! {
+        biased;
+        signal = interrupted() => signal.and(Err(Error::Local("the demo was interrupted".to_owned()))),
+        outcome = work => outcome,
+    }
 }
 
 /// Runs the same steps on several processes. The home node is killed during the run.

@@ -52,7 +52,7 @@ pub fn demo(line: &CommandLine, folder: &Path) {
     assert!(data.join("data/meta.properties").exists(), "a folder that was named is kept");
     let output = line.run(&["demo", "--nodes", "3", "--flights", flights.to_str().unwrap()], "", &[]);
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success() && text.contains("is killed"), "{text}");
+    assert!(output.status.success() && text.contains("is killed") && !text.contains("was read 0 times"), "{text}");
 }
 
 /// Lets a node join another one, and removes it again.

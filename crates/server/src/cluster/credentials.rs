@@ -117,7 +117,9 @@ pub fn new_token() -> Result<Token, String> {
 pub fn read_token(data_dir: &Path) -> Result<Token, String> {
     let path = data_dir.join(FILE);
     let failed = |reason: String| format!("{}: {reason}", path.display());
-    let text = std::fs::read_to_string(&path).map_err(|error| failed(error.to_string()))?;
+    let text = std::fs::read_to_string(&path).map_err(|error| {
+        failed(format!("{error}; name the first data folder of a node that has finished its start"))
+    })?;
     let credentials = Credentials::parse(&text).map_err(failed)?;
     credentials.token.ok_or_else(|| failed("it has no token; has the node joined a cluster?".to_owned()))
 }

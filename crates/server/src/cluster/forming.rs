@@ -7,12 +7,13 @@
 
 use super::credentials::Credentials;
 use super::local_members;
+use crate::node::advertised::is_loopback;
 use crate::{Error, Settings};
 use bytes::Bytes;
 use millstream_peer::Identity;
 use millstream_runtime::{Disk, Runtime};
 use millstream_types::{ClusterId, FolderIdentity};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -134,10 +135,6 @@ impl Founder<'_> {
             _ => Duration::ZERO,
         }
     }
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 async fn is_allowed(disk: &dyn Disk, data_dir: &Path) -> Result<bool, Error> {

@@ -63,7 +63,7 @@ impl HomeFinder {
             };
             if clock.elapsed() >= deadline {
                 let message = format!(
-                    "node {home} answers the requests of this cluster and can't be reached ({reason}); a majority of the nodes must run before another one takes over"
+                    "the home node {home} can't be reached ({reason}); a majority of the nodes must run before another one takes over"
                 );
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }

@@ -6,6 +6,8 @@ use millstream_peer::{Channel, Client, Error as PeerError};
 use millstream_quorum::RemotePeers;
 use millstream_runtime::Runtime;
 use millstream_types::DirectoryId;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 /// Maximum duration of the check whether a restarted node belongs to the cluster of the configured members.
@@ -28,6 +30,26 @@ pub async fn join(
     client.identity().joined(joined.node);
     tracing::info!(node = %joined.node, "joined the cluster");
     Ok(true)
+}
+
+/// Fails if one of the configured members is on another machine. For a node whose address is on localhost, since that member
+/// could never call it.
+pub async fn check_members_are_local(settings: &Settings) -> Result<(), Error> {
+    // Only an address of this machine can be bound.
+    let is_remote = |address: SocketAddr| {
+        UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    };
+    for member in &settings.cluster.join {
+        let found = tokio::time::timeout(CHECK_MAX, tokio::net::lookup_host(member)).await;
+        if let Ok(Ok(mut addresses)) = found
+            && addresses.all(is_remote)
+        {
+            return Err(failed(format!(
+                "{member} is on another machine, which can't reach this node's cluster.listener on localhost; add --set cluster.listener=HOST:PORT with an address of this machine"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a node with data belongs to the cluster of the configured members. Members that do not answer are not an

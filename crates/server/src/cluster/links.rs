@@ -60,6 +60,9 @@ impl Links {
         let served = listener.serve(runtime, identity.clone(), services.clone());
         served.map_err(|reason| Error::Part { what: "cluster", reason })?;
         if joins {
+            if bound.ip().is_loopback() && settings.cluster.advertised.is_none() {
+                joining::check_members_are_local(settings).await?;
+            }
             let address = format!("{}:{}", advertised.host, advertised.port);
             let directory = *credentials.directory.get_or_insert_with(|| DirectoryId(random_id(runtime)));
             // Saved before the cluster knows the id, so that a repeated start gets the same node id.

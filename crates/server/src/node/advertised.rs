@@ -28,7 +28,17 @@ pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(Str
         };
         advertised.push(Advertised { name: name.clone(), host, port });
     }
+    if !settings.cluster.listener.ip().is_loopback() && advertised.iter().all(|one| is_loopback(&one.host)) {
+        tracing::warn!(
+            "Kafka clients are told to connect to localhost, so on other machines of the cluster they can't reach this node's partitions; open the listeners as in docs/operating.md, \"Several nodes\""
+        );
+    }
     advertised
+}
+
+/// Returns whether a host name or address means the machine on which it is used.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// Returns a name or address under which other machines reach this one.

@@ -38,7 +38,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time that a request for the status of the cluster waits for a starting node.
 const STATUS_WAIT: Duration = Duration::from_secs(3);
 
-const STARTING: &str = "not ready: the node is starting, or waits for other nodes of its cluster; its log says what it waits for, and whether `millstream cluster confirm-disk` can end the wait\n";
+const STARTING: &str = "not ready: the node is starting, or waits for other nodes of its cluster; its log says what it waits for and what to do\n";
 
 type RouterService = TowerToHyperService<Router>;
 

@@ -35,6 +35,8 @@ pub struct Failover {
     pub took: Duration,
     /// Data folder of the successor.
     pub data: PathBuf,
+    /// Client of the successor, whose metrics count the work from here on.
+    pub client: Client,
 }
 
 impl Nodes {
@@ -79,7 +81,13 @@ impl Nodes {
                 && next != killed
                 && let Some(node) = self.0.iter().find(|node| node.kafka == address)
             {
-                return Ok(Failover { killed, next, took: begun.elapsed(), data: node.data.clone() });
+                return Ok(Failover {
+                    killed,
+                    next,
+                    took: begun.elapsed(),
+                    data: node.data.clone(),
+                    client: Client::new(&node.http),
+                });
             }
             tokio::time::sleep(LOOK).await;
         }
@@ -98,7 +106,8 @@ impl Process {
     async fn start(folder: &Path, number: usize, join: Option<String>) -> Result<Self, Error> {
         let data = folder.join(format!("node{number}"));
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--log", "error"]);
+        command.args(["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--postgres", "off"]);
+        command.args(["--set", "cluster.listener=127.0.0.1:0", "--log", "error,openraft=off"]);
         command.arg("--data-dir").arg(&data);
         command.arg("--set").arg(format!("tier.url={}", folder.join("bucket").display()));
         command.args(join.iter().flat_map(|address| ["--join", address]));

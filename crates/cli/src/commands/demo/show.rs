@@ -59,8 +59,8 @@ impl Show {
     /// Prints which files remain.
     pub fn end(&self, kept: Option<&Path>) {
         match kept {
-            Some(folder) => println!("The node has stopped. Its data is kept in {}.", folder.display()),
-            None => println!("The node has stopped, and its temporary folder is removed."),
+            Some(folder) => println!("The demo has ended. Its data is kept in {}.", folder.display()),
+            None => println!("The demo has ended, and its temporary folder is removed."),
         }
     }
 }

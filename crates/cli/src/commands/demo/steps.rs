@@ -177,8 +177,8 @@ impl DemoRun {
         }
         self.idle("connectors").await?;
         let Some(nodes) = &mut self.nodes else { return Ok(()) };
-        let Failover { killed, next, took, data } = nodes.kill_home().await?;
-        self.data = data;
+        let Failover { killed, next, took, data, client } = nodes.kill_home().await?;
+        (self.data, self.client) = (data, client);
         let detail = format!(
             "node {next} took over after {:.1} s, and goes on with the function, the query and the rule",
             took.as_secs_f64()
