@@ -12,7 +12,7 @@
 use crate::Error;
 use bytes::Bytes;
 use millstream_runtime::{Disk, DiskFile, Runtime, Witness, lock_folder};
-use millstream_storage::Recovery;
+use millstream_storage::{Recovery, probe_folder};
 use millstream_types::{DirectoryId, FolderIdentity};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -25,6 +25,8 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const BOOT_ID: &str = "boot-id";
 /// Minimum time between two log messages about a disk that rejects writes.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Duration of a test write after which the disk counts as hanging. It is below the default of `replica.lag.time.max.ms`.
+const PROBE_LIMIT: Duration = Duration::from_secs(20);
 
 /// Returns the boot id of this machine if the operating system provides one.
 #[must_use]
@@ -64,6 +66,8 @@ struct State {
     refusal: Option<String>,
     /// Time of the last log message about rejected writes, by the clock's `elapsed`.
     refusal_logged: Option<Duration>,
+    /// Start of the running test write, by the clock's `elapsed`.
+    probing_since: Option<Duration>,
     lock: Option<Arc<dyn DiskFile>>,
 }
 
@@ -75,6 +79,7 @@ impl Folder {
             failure: Some("it is not open".into()),
             refusal: None,
             refusal_logged: None,
+            probing_since: None,
             lock: None,
         };
         Self {
@@ -216,6 +221,20 @@ impl Folder {
     /// Reason why the disk rejects writes. `None` while it accepts them.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.state.lock().refusal.clone()
+    }
+
+    /// Makes a test write.
+    pub(crate) async fn probe(&self, now: Duration) -> std::io::Result<()> {
+        self.state.lock().probing_since = Some(now);
+        let probed = probe_folder(&*self.disk, &self.path).await;
+        self.state.lock().probing_since = None;
+        probed
+    }
+
+    /// Describes a test write that hangs.
+    pub(crate) fn stall(&self, now: Duration) -> Option<String> {
+        let time = now.saturating_sub(self.state.lock().probing_since?);
+        (time > PROBE_LIMIT).then(|| format!("a write has been hanging for {} s", time.as_secs()))
     }
 
     /// Records a rejected write. Returns whether to log it: the first time, and then once a minute.

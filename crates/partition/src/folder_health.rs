@@ -1,5 +1,6 @@
 //! Health checks of data folders. Periodically tests whether each folder still exists and, after a failed write,
-//! whether it accepts writes. If not, all of its partitions are offline until it does.
+//! whether it accepts writes. If not, all of its partitions are offline until it does. In a cluster every check writes, so that
+//! another node can take over from a disk that hangs.
 
 use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
@@ -31,10 +32,11 @@ pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspe
         take_offline(shared, folder, cause);
         return HealthCheck::Offline;
     }
-    if !folder.is_suspect.swap(false, Ordering::AcqRel) && !is_suspect {
+    let is_in_cluster = shared.image.borrow().brokers().nth(1).is_some();
+    if !folder.is_suspect.swap(false, Ordering::AcqRel) && !is_suspect && !is_in_cluster {
         return HealthCheck::Well;
     }
-    match probe_folder(&*shared.runtime.disk, &folder.path).await {
+    match folder.probe(shared.runtime.clock.elapsed()).await {
         Ok(()) => {
             if let Some(cause) = folder.lacks_room().await {
                 // Logs are reopened, because smaller writes succeed.
@@ -79,7 +81,7 @@ pub(crate) fn note_refusal(runtime: &Runtime, folder: &Arc<Folder>, cause: Strin
     let (disk, folder) = (runtime.disk.clone(), folder.clone());
     runtime.tasks.spawn("refused write", async move {
         let free_bytes = disk.space(&folder.path).await.map(|(free, _)| free).unwrap_or_default();
-        tracing::error!(folder = %folder.path.display(), free_bytes, cause, "the disk rejects writes: producers get KAFKA_STORAGE_ERROR and retry; free some space, or lower retention.ms or retention.bytes; writes resume automatically");
+        tracing::error!(folder = %folder.path.display(), free_bytes, cause, "the disk rejects writes: unless another node takes over, producers get KAFKA_STORAGE_ERROR and retry; free some space, or lower retention.ms or retention.bytes; writes resume automatically");
     });
 }
 

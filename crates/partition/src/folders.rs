@@ -193,7 +193,7 @@ impl Folders {
         let status = |folder: &Arc<Folder>| FolderStatus {
             path: folder.path.clone(),
             failure: folder.failure(),
-            refusal: folder.refusal(),
+            refusal: folder.refusal().or_else(|| folder.stall(self.runtime.clock.elapsed())),
         };
         self.all.iter().map(status).collect()
     }

@@ -42,6 +42,9 @@ pub struct QuorumDescription {
     /// Set while the describing node supports no majority, because its disk is not confirmed.
     #[serde(default)]
     is_unconfirmed: bool,
+    /// Fault of a disk of the describing node.
+    #[serde(default)]
+    disk_problem: Option<String>,
 }
 
 impl QuorumDescription {
@@ -79,6 +82,19 @@ impl Handle {
     /// Returns whether the node with this id waits for more voters or for [`crate::confirm_disk`].
     pub async fn is_unconfirmed(&self, node: BrokerId) -> bool {
         self.describe_at(node, PROBE_LIMIT).await.is_ok_and(|answer| answer.is_from(node) && answer.is_unconfirmed)
+    }
+
+    /// Returns the fault of a disk that the node with this id reports.
+    pub async fn disk_problem(&self, node: BrokerId) -> Option<String> {
+        if node == self.node_id() {
+            return self.own_disk_problem();
+        }
+        self.describe_at(node, PROBE_LIMIT).await.ok().filter(|answer| answer.is_from(node))?.disk_problem
+    }
+
+    pub(crate) async fn has_working_disks(&self, node: BrokerId) -> bool {
+        let answer = self.describe_at(node, STARTING_PROBE_LIMIT).await;
+        answer.is_ok_and(|answer| answer.is_from(node) && answer.disk_problem.is_none())
     }
 
     pub(crate) async fn process_of(&self, node: BrokerId) -> Process {
@@ -160,6 +176,7 @@ impl Handle {
             state,
             broker_epoch: self.broker_epoch(),
             is_unconfirmed,
+            disk_problem: self.own_disk_problem(),
         }
     }
 }

@@ -44,9 +44,9 @@ pub enum Error {
     /// A majority that included an undetected disk snapshot has overwritten entries that this node has committed.
     #[error("the other nodes have continued without changes that are committed in the data folder {path}, because one of them was restored from a snapshot while this node was away. Some acknowledged records may exist only in this folder, so keep it: Kafka's kafka-dump-log.sh reads its files. To return to the cluster, start this node with an empty data folder and --join, and then run `millstream cluster remove {node}`", path = path.display())]
     Forked { path: PathBuf, node: BrokerId },
-    /// An operator has removed this node while it was paused or cut off.
+    /// This node was removed or replaced while it was paused or cut off.
     #[error(
-        "node {node} was removed from its cluster with `millstream cluster remove`, and stops. If it is started again, it joins without its replicas"
+        "node {node} was removed from its cluster, or a copy of its data folder has taken its id, so it stops. If a removed node is started again, it joins without its replicas"
     )]
     Removed { node: BrokerId },
     /// A member that has started later than this node remembers a newer state of it. The quorum must be opened again.

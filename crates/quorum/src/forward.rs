@@ -220,7 +220,9 @@ impl Handle {
         }
         // Otherwise the expired session would fence a returning broker again before its next regular heartbeat.
         if let Request::Heartbeat(beat) = &request
-            && self.note_heartbeat(BrokerHeartbeat { broker: beat.broker, epoch: beat.epoch }).is_err()
+            && self
+                .note_heartbeat(BrokerHeartbeat { broker: beat.broker, epoch: beat.epoch, is_withdrawn: false })
+                .is_err()
         {
             return Reply::NoController;
         }

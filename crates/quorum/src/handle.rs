@@ -12,6 +12,7 @@ use crate::sessions::Sessions;
 use crate::state_machine::{Published, StateMachine};
 use crate::unconfirmed_disk::Witnesses;
 use crate::vote_guard::VoteGuard;
+use crate::withdrawal::DiskCheck;
 use crate::{Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
 use millstream_runtime::{DiskFile, Runtime, Tasks};
@@ -85,6 +86,10 @@ pub(crate) struct Shared {
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     /// Set while this broker wants to lead partitions.
     pub is_active: watch::Sender<bool>,
+    /// `None` until [`Handle::watch_disks`] runs in a cluster.
+    pub disk_check: Mutex<Option<DiskCheck>>,
+    /// Set while this broker leaves its partitions to the others because of a disk fault.
+    pub is_withdrawn: watch::Sender<bool>,
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
     /// Last time that this node knew of a controller with a majority, by the clock's `elapsed`.
@@ -113,6 +118,12 @@ impl Handle {
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<Image>> {
         self.0.published.image.subscribe()
+    }
+
+    /// Waits until a second broker has registered. A single node needs no timers for a cluster.
+    pub(crate) async fn until_several_brokers(&self) {
+        // The handle keeps the sender alive.
+        let _ = self.watch().wait_for(|image| image.brokers().nth(1).is_some()).await.map(drop);
     }
 
     #[must_use]

@@ -25,6 +25,9 @@ pub(crate) struct BrokerHeartbeat {
     pub broker: BrokerId,
     /// Epoch of the sender's registration.
     pub epoch: BrokerEpoch,
+    /// Set if the heartbeat must not extend the session: see `withdrawal.rs`.
+    #[serde(default)]
+    pub is_withdrawn: bool,
 }
 
 /// Another node that is the controller.
@@ -77,17 +80,17 @@ async fn send_regularly(quorum: Handle, peers: Arc<dyn Peers>) {
 /// Unfences the broker after the controller has fenced it, for example because this process was paused. By then the
 /// image of this node shows the broker as fenced, so the broker knows that it leads no partition.
 pub(crate) async fn return_when_fenced(quorum: Handle) {
-    let mut images = quorum.watch();
+    let (mut images, mut is_withdrawn) = (quorum.watch(), quorum.shared().is_withdrawn.subscribe());
     loop {
+        // The handle keeps the sender alive.
+        let _ = is_withdrawn.wait_for(|is_withdrawn| !is_withdrawn).await.map(drop);
         let is_fenced = {
             let image = images.borrow_and_update();
             let own = image.broker(quorum.node_id()).filter(|own| Some(own.epoch) == quorum.broker_epoch());
             own.is_some_and(|own| own.fenced) && *quorum.shared().is_active.borrow()
         };
         if is_fenced {
-            tracing::warn!(
-                "the controller had fenced this broker, because it heard nothing from it; the broker returns"
-            );
+            tracing::warn!("the controller had fenced this broker; the broker returns");
             if let Err(error) = quorum.heartbeat(false).await {
                 tracing::warn!(%error, "the broker could not return yet");
                 quorum.shared().runtime.clock.sleep(RETURN_RETRY).await;
@@ -110,7 +113,8 @@ impl Handle {
     }
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
-        let Ok(body) = wire::to_json(&BrokerHeartbeat { broker: self.node_id(), epoch }) else { return };
+        let beat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.is_withdrawn() };
+        let Ok(body) = wire::to_json(&beat) else { return };
         let error = match peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await {
             Ok(answer) => {
                 // A controller of an older version does not say whether it has a majority.

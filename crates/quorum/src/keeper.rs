@@ -134,7 +134,7 @@ impl Handle {
         };
         let dead = join_all(judged.into_iter().map(|(pulse, broker)| async move {
             let reason = match (pulse, cluster_address(&broker)) {
-                (Liveness::Expired, _) => "it sent no heartbeat in time",
+                (Liveness::Expired, _) => "it sent no heartbeat in time, or has a disk fault",
                 (Liveness::Suspicious, Some(address)) if shared.config.peers.is_dead(&address).await => {
                     "its process has ended"
                 }
@@ -156,7 +156,7 @@ impl Handle {
         }
     }
 
-    /// Notes a heartbeat. Returns whether this controller has a majority, and the sender still belongs to its cluster.
+    /// Notes a heartbeat. Returns whether this controller has a majority, and the sender's registration is current.
     pub(crate) fn note_heartbeat(&self, beat: BrokerHeartbeat) -> Result<bool, Error> {
         let shared = self.shared();
         let term = shared.raft.as_leader().map_err(|_| Error::Superseded)?.leader_id().term;
@@ -166,8 +166,10 @@ impl Handle {
         }
         let mut sessions = shared.sessions.lock();
         sessions.begin(term);
-        sessions.heartbeat(beat.broker, beat.epoch, shared.runtime.clock.elapsed());
-        Ok(has_majority && self.image().broker(beat.broker).is_some())
+        if !beat.is_withdrawn {
+            sessions.heartbeat(beat.broker, beat.epoch, shared.runtime.clock.elapsed());
+        }
+        Ok(has_majority && self.image().broker(beat.broker).is_some_and(|known| known.epoch == beat.epoch))
     }
 
     /// Returns whether another process of the registering broker is alive. A process that has the same data folder *and*

@@ -52,6 +52,7 @@ mod tests;
 mod unconfirmed_disk;
 mod vote_guard;
 mod wire;
+mod withdrawal;
 
 pub use config::{Config, Unfence};
 pub use copied_folder::{EarlyCalls, accept_copy, mark_as_copy, mark_restored};

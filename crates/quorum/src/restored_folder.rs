@@ -73,9 +73,9 @@ pub(crate) struct Recalled {
     /// Voters according to the answering member.
     #[serde(default)]
     voters: Vec<ReplicaId>,
-    /// Newest broker epoch that the answering member has applied, if its image has no broker with the asking node's id.
+    /// Registrations of the asking node's id below this epoch have ended: the node was removed, or has registered again.
     #[serde(default)]
-    unregistered_at: Option<BrokerEpoch>,
+    ended_below: Option<BrokerEpoch>,
 }
 
 impl Recalled {
@@ -324,16 +324,15 @@ impl Handle {
         }
     }
 
-    /// Asks the members while this node has no majority. No controller calls a node that was removed while it was paused or cut off.
+    /// Asks the members while this node has no majority. No controller calls a node that was removed or replaced while it was paused or cut off.
     async fn until_removed(&self) {
         let shared = self.shared();
-        // A single node needs no timer. The handle keeps the sender alive.
-        let _ = self.watch().wait_for(|image| image.brokers().nth(1).is_some()).await.map(drop);
+        self.until_several_brokers().await;
         loop {
             shared.runtime.clock.sleep(REMOVAL_CHECK).await;
             let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else { continue };
             let answers = memories(&*shared.config.peers, &self.other_addresses(), self.replica_id(), LIMIT).await;
-            if answers.iter().any(|answer| answer.unregistered_at >= Some(epoch)) {
+            if answers.iter().any(|answer| answer.ended_below > Some(epoch)) {
                 return;
             }
         }
@@ -353,7 +352,7 @@ impl Handle {
         let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
         let is_settled = self.leading_now().is_some() && !self.state().is_changing;
         Recalled {
-            unregistered_at: image.broker(member.node).is_none().then(|| image.last_broker_epoch()),
+            ended_below: Some(image.broker(member.node).map_or(image.last_broker_epoch().next(), |known| known.epoch)),
             memory: self.memory_of(member),
             controller: third.and_then(|node| cluster_address(image.broker(node)?)),
             decides_without: is_settled && self.hears_majority(Some(member.node)),

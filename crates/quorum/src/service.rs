@@ -115,23 +115,21 @@ async fn build(
     let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
     let patient = Arc::new(PatientDisk { disk: runtime.disk.clone(), room: room.clone() });
     // A witness must not wait for free space, because appends of records wait for it.
-    let plain = runtime;
-    let runtime = &Runtime { disk: patient, ..runtime.clone() };
+    let (plain, runtime) = (runtime, &Runtime { disk: patient, ..runtime.clone() });
     let empty = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
     let published = Published { image: watch::Sender::new(Arc::new(empty)), progress: watch::Sender::default() };
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
-    let (log_commands, reader) = (log.commands(), log.reader());
-    let (image, hard) = (published.image.borrow().clone(), log.hard());
+    let (log_commands, reader, hard) = (log.commands(), log.reader(), log.hard());
+    let image = published.image.borrow().clone();
     let mut past = Past::read(&config, stored, &log, &image).await;
     let witnesses = check_disk(plain, &config, stored, &log, past.is_in_cluster).await?;
     let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut past).await?;
     let vote_guard = vote_guard(&config, &past, &witnesses, identity != stored);
     config.form &= identity.directory == stored.directory;
-    let settings = Arc::new(raft_config(&config, &past)?);
+    let (settings, seed) = (Arc::new(raft_config(&config, &past)?), runtime.random.next_u64());
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
-    let seed = runtime.random.next_u64();
     let raft = RaftRuntime::scope(seed, Raft::new(past.own, settings, network, log, machine)).await;
     let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
     let (proposals, queue) = mpsc::channel(QUEUE_LEN);
@@ -156,6 +154,8 @@ async fn build(
         diverged: false.into(),
         forked: watch::Sender::new(false),
         is_active: watch::Sender::new(false),
+        disk_check: Mutex::default(),
+        is_withdrawn: watch::Sender::new(false),
         sessions: Mutex::default(),
         confirmed_at: Mutex::new(runtime.clock.elapsed()),
         incoming: Mutex::default(),

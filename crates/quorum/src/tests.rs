@@ -15,6 +15,7 @@ mod restart;
 mod snapshots;
 mod state;
 mod suite;
+mod withdrawal;
 
 use crate::{Config, Error, Handle, Service};
 use millstream_metadata::{Decision, Image, Listener, topics};

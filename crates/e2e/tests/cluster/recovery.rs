@@ -312,6 +312,21 @@ fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
 }
 
 #[test]
+fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
+    let disk = tempfile::tempdir().unwrap();
+    let (second, away) = (disk.path().join("second"), disk.path().join("away"));
+    let mut cluster = node_with_a_record(&[&format!("log.dirs={}", second.display())]);
+    cluster.grow(3, &[]);
+    std::fs::rename(&second, &away).unwrap();
+    eventually("another node takes over", PATIENCE, || (cluster.home(1) != 0).then_some(()));
+    produce(&cluster.nodes[0], "2\n");
+    assert!(cluster.nodes[1].ok(&["cluster", "status"]).contains("second takes no writes"));
+    std::fs::rename(&away, &second).unwrap();
+    cluster.until_in_sync(3);
+    until_records(&cluster.nodes[0], 2);
+}
+
+#[test]
 fn an_old_copy_of_a_second_data_folder_is_not_in_sync() {
     let disk = tempfile::tempdir().unwrap();
     let (second, backup) = (disk.path().join("second"), disk.path().join("backup"));

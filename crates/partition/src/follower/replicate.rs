@@ -6,6 +6,7 @@ use crate::port::{FetchPosition, ReplicaRecords, ReplicaRefused};
 use crate::written::Written;
 use crate::{Error, folder_health, producers, writer};
 use millstream_record::{Batch, check_stored};
+use millstream_runtime::release_reserve;
 use millstream_storage::{EpochEnd, Error as LogError};
 use millstream_types::{LeaderEpoch, Offset};
 use std::sync::Arc;
@@ -64,6 +65,10 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
             Err(outdated) => Err(outdated),
         };
         turn.drain();
+        if let Err(Failure::Log(_)) = appended {
+            // Retention may be what makes room. The error of the append matters more.
+            let _ = advance_log_start(partition, log_start, local_start).await;
+        }
         appended?;
     }
     learn(partition, position, high_watermark);
@@ -144,12 +149,20 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
     let log = &partition.log;
     let start = log_start.min(log.log_end());
     if start > log.log_start() {
+        make_room_to_delete(partition).await;
         producers::keep_before(partition, start).await?;
         log.delete_before(start).await?;
         partition.take_log_start();
     }
     partition.leader_local_start.store(local_start.0, Ordering::Release);
     Ok(())
+}
+
+/// Releases reserved space on a full disk, because a log stores its new offsets before it deletes segments.
+async fn make_room_to_delete(partition: &Partition) {
+    if partition.folder.refusal().is_some() {
+        release_reserve(&*partition.runtime.disk, &partition.folder.path).await;
+    }
 }
 
 /// Removes the records that the leader does not have.
@@ -212,6 +225,7 @@ async fn restart(
         tracing::info!(partition = %partition.name, log_end = %position.offset, %log_start, "{reason}; copying its log from the start");
         let _files = partition.producer_files.write().await;
         let restarted = async {
+            make_room_to_delete(partition).await;
             partition.log.reset(log_start).await?;
             partition.has_earlier_records.store(false, Ordering::Release);
             reload(partition).await

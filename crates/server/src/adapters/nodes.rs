@@ -35,6 +35,9 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         if answers && row.at_risk == NO_MAJORITY && quorum.is_unconfirmed(BrokerId(row.node)).await {
             UNCONFIRMED.clone_into(&mut row.at_risk);
         }
+        if answers && let Some(problem) = quorum.disk_problem(BrokerId(row.node)).await {
+            row.at_risk = problem;
+        }
         let cluster_address = cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
         NodeStatus { row, cluster_address, answers }
     };

@@ -20,7 +20,8 @@ use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_net::Handler;
 use millstream_partition::{
-    CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, Folders, Layout, Partitions, ScrubConfig, boot_id,
+    CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout, Partitions,
+    ScrubConfig, boot_id,
 };
 use millstream_quorum::{Config as QuorumConfig, Handle as Quorum, RemotePeers, Service as QuorumService, Unfence};
 use millstream_runtime::{Runtime, ease_start, fill_reserve};
@@ -87,16 +88,7 @@ impl Core {
             cold: Some(cold.reader()),
             cluster: Some(cluster_ports(&quorum, &links.client)),
         };
-        let mut config = PartitionConfig::new(settings.node_id);
-        config.cleaner = cleaner_config(settings)?;
-        config.producer_expiry = producer_expiry(settings)?;
-        config.retention_interval = Duration::from_millis(settings.broker_number("log.retention.check.interval.ms")?);
-        config.replica_lag_max = Duration::from_millis(settings.broker_number("replica.lag.time.max.ms")?);
-        config.scrub = ScrubConfig {
-            interval: Duration::from_millis(settings.broker_number("log.scrub.interval.ms")?),
-            bytes_per_second: settings.broker_number("log.scrub.max.bytes.per.second")?,
-        };
-        let partitions = Partitions::start(config, folders, deps).await?;
+        let partitions = Partitions::start(partition_config(settings)?, folders, deps).await?;
         reserve_space(runtime, settings).await;
         cold.restore_lost(&quorum.image(), &partitions).await?;
         cold.follow(&quorum, &partitions);
@@ -115,6 +107,7 @@ impl Core {
         let coordinator = CoordinatorService::start(runtime.clone(), coordinator_config(settings)?, ports, metrics);
         let following = follow(quorum.clone(), partitions.clone(), coordinator.clone());
         runtime.tasks.spawn_until_stopped("coordinator follows the partitions", following);
+        runtime.tasks.spawn_until_stopped("disk faults", watch_disks(quorum.clone(), partitions.clone()));
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
         let core = Self { quorum, partitions, coordinator, cold, authorizer, tokens, audit: None };
         Ok(core.with_audit(runtime, settings, links))
@@ -256,6 +249,28 @@ async fn enter(
         local_members::add_when_joined(runtime, &quorum, &settings.data_dir);
     }
     Ok(quorum)
+}
+
+fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
+    let mut config = PartitionConfig::new(settings.node_id);
+    config.cleaner = cleaner_config(settings)?;
+    config.producer_expiry = producer_expiry(settings)?;
+    config.retention_interval = Duration::from_millis(settings.broker_number("log.retention.check.interval.ms")?);
+    config.replica_lag_max = Duration::from_millis(settings.broker_number("replica.lag.time.max.ms")?);
+    config.scrub = ScrubConfig {
+        interval: Duration::from_millis(settings.broker_number("log.scrub.interval.ms")?),
+        bytes_per_second: settings.broker_number("log.scrub.max.bytes.per.second")?,
+    };
+    Ok(config)
+}
+
+/// Lets the other nodes take over while a data folder is offline or takes no writes.
+async fn watch_disks(quorum: Quorum, partitions: Partitions) {
+    let problem = |folder: FolderStatus| {
+        let cause = folder.failure.or(folder.refusal)?;
+        Some(format!("the data folder {} takes no writes: {cause}", folder.path.display()))
+    };
+    quorum.watch_disks(|| partitions.folders().into_iter().find_map(problem)).await;
 }
 
 /// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.
