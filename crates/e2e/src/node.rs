@@ -1,11 +1,22 @@
 //! A Millstream node: the real binary in its own process, with a temporary data folder.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpSocket;
+
+/// Makes nodes choose a free port for their cluster listener. A node that got the default port could lose it to another test
+/// during a restart, and its members would not find it again.
+fn occupy_default_cluster_port() {
+    static LISTENER: OnceLock<TcpListener> = OnceLock::new();
+    // The port is in use already if this fails.
+    if let Ok(listener) = TcpListener::bind("127.0.0.1:9093") {
+        LISTENER.get_or_init(|| listener);
+    }
+}
 
 /// Returns the binary under test: `MILLSTREAM_BINARY`, or the one that cargo has built next to this test. Panics if
 /// there is none, so run `cargo build` first.
@@ -101,6 +112,7 @@ impl Node {
             .append(true)
             .open(folder.path().join("node.log"))
             .expect("a log file can be made");
+        occupy_default_cluster_port();
         let mut command = serve(&folder, &way, kafka, http);
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the binary can be started");
         let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();

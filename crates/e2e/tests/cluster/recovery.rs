@@ -316,6 +316,7 @@ fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
     let disk = tempfile::tempdir().unwrap();
     let (second, away) = (disk.path().join("second"), disk.path().join("away"));
     let mut cluster = node_with_a_record(&[&format!("log.dirs={}", second.display())]);
+    cluster.nodes[0].ok(&["topic", "create", "on-both-folders", "--partitions", "2"]);
     cluster.grow(3, &[]);
     std::fs::rename(&second, &away).unwrap();
     eventually("another node takes over", PATIENCE, || (cluster.home(1) != 0).then_some(()));
