@@ -114,7 +114,7 @@ pub(crate) async fn retain(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     let now = shared.runtime.clock.now();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
-        if shared.cleaners.has(partition.id) || !partition.bounds().is_leader {
+        if shared.cleaners.has(partition.id) || !applies_retention(partition) {
             // A log that is being compacted is handled in the next round. Followers delete what their leader has deleted.
             continue;
         }
@@ -142,6 +142,12 @@ fn expire_producers(shared: &Shared, folder: &Arc<Folder>) {
     for handle in shared.open_in(folder) {
         handle.0.producers.lock().expire(now, expiry_ms);
     }
+}
+
+/// An only replica applies retention even while it does not lead, because its node may be fenced until the disk has room.
+fn applies_retention(partition: &Partition) -> bool {
+    let replica = partition.replica.lock();
+    replica.is_leader() || replica.assignment().replicas == [replica.local()]
 }
 
 async fn retain_one(partition: &Partition, now: TimestampMs) -> Result<(), LogError> {

@@ -82,7 +82,7 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
     }
 }
 
-/// Returns whether compaction has removed some of the records that follow a log older than `delete.retention.ms`.
+/// Returns whether compaction has removed some of the records that follow a log that may be older than `delete.retention.ms`.
 ///
 /// Compaction keeps tombstones and transaction markers while a replica is out of sync. A replica can therefore lack them only if
 /// it was in sync, and was restored from an old copy afterwards.
@@ -100,8 +100,9 @@ async fn may_lack_tombstones(
     }
     let config = partition.log.config();
     let expired_until = partition.runtime.clock.now().0.saturating_sub(config.delete_retention_ms);
-    let newest = partition.log.offset_of_max_timestamp().await?;
-    Ok(config.compact && newest.is_none_or(|(_, timestamp)| timestamp.0 <= expired_until))
+    // A producer's timestamp can be ahead of the time of its append.
+    let is_old = |timestamp: i64| timestamp.saturating_sub(config.message_timestamp_after_max_ms) <= expired_until;
+    Ok(config.compact && partition.log.offset_of_max_timestamp().await?.is_none_or(|(_, newest)| is_old(newest.0)))
 }
 
 /// Checks that the replica still follows in the same epoch and that its log still ends at the position. The caller holds

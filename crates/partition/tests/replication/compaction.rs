@@ -4,6 +4,7 @@ use crate::cluster::{A, B, Cluster, T, content, until};
 use crate::{committed, end};
 use millstream_record::{BatchBuilder, Codec, Limits, split};
 use millstream_replica::Acks;
+use millstream_runtime::{Clock, SimClock};
 use millstream_txn::Outcome;
 use millstream_types::{BrokerId, LeaderEpoch, Offset, TimestampMs};
 use std::time::Duration;
@@ -15,17 +16,18 @@ const OPTIONS: [(&str, &str); 4] = [
     ("delete.retention.ms", "1000"),
 ];
 
-async fn put(cluster: &Cluster, key: &str, value: Option<&str>, timestamp: TimestampMs) {
+async fn put(cluster: &Cluster, key: &str, value: Option<&str>) {
     let mut builder = BatchBuilder::new(Codec::None);
-    builder.push(timestamp, Some(key.as_bytes()), value.map(str::as_bytes), []);
+    // The producer's clock is ten minutes ahead.
+    builder.push(TimestampMs(SimClock::new().now().0 + 600_000), Some(key.as_bytes()), value.map(str::as_bytes), []);
     cluster.append(A, builder.build(Offset(0), LeaderEpoch(0)).unwrap(), Acks::All).await.unwrap();
 }
 
 /// Compacts the leader's log until everything that it had before has passed its delete horizon.
-async fn expire(cluster: &Cluster, timestamp: TimestampMs) {
+async fn expire(cluster: &Cluster) {
     for _ in 0..3 {
         for _ in 0..10 {
-            put(cluster, "filler", Some("filler"), timestamp).await;
+            put(cluster, "filler", Some("filler")).await;
         }
         cluster.partitions(A).clean_now().await;
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -55,19 +57,17 @@ async fn catch_up(cluster: &mut Cluster) {
 
 #[tokio::test(start_paused = true)]
 async fn tombstones_and_markers_wait_for_a_replica_that_is_out_of_sync() {
-    // With timestamps from the future, the follower does not take its log for an old one.
-    let options = [&OPTIONS[..], &[("message.timestamp.after.max.ms", "9223372036854775807")]].concat();
-    let (mut cluster, future) = (Cluster::start(&[A, B], &options).await, TimestampMs(i64::MAX / 2));
-    put(&cluster, "deleted", Some("old"), future).await;
+    let mut cluster = Cluster::start(&[A, B], &OPTIONS).await;
+    put(&cluster, "deleted", Some("old")).await;
     crate::write(&cluster, A, 1, 0, "aborted").await;
     cluster.stop(B).await;
     cluster.elect(A, &[A]).await;
-    put(&cluster, "deleted", None, future).await;
+    put(&cluster, "deleted", None).await;
     end(&cluster, A, 1, 1, Outcome::Abort).await;
-    expire(&cluster, future).await;
+    expire(&cluster).await;
     catch_up(&mut cluster).await;
     assert_eq!(has_value(&cluster, B, "deleted").await, Some(false));
-    expire(&cluster, future).await;
+    expire(&cluster).await;
     assert_eq!(has_value(&cluster, A, "deleted").await, None, "all replicas have the tombstone");
     cluster.elect(B, &[A, B]).await;
     let bounds = cluster.on(B, T).bounds();
@@ -77,13 +77,13 @@ async fn tombstones_and_markers_wait_for_a_replica_that_is_out_of_sync() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_replica_does_not_bring_back_a_deleted_key() {
-    let (mut cluster, past) = (Cluster::start(&[A, B], &OPTIONS).await, TimestampMs(1_000));
-    put(&cluster, "kept", Some("old"), past).await;
-    put(&cluster, "deleted", Some("old"), past).await;
+    let mut cluster = Cluster::start(&[A, B], &OPTIONS).await;
+    put(&cluster, "kept", Some("old")).await;
+    put(&cluster, "deleted", Some("old")).await;
     cluster.on(B, T).log().flush().await.unwrap();
     let snapshot = cluster.disk(B).after_power_cut(|len| len);
-    put(&cluster, "deleted", None, past).await;
-    expire(&cluster, past).await;
+    put(&cluster, "deleted", None).await;
+    expire(&cluster).await;
     assert_eq!(has_value(&cluster, A, "deleted").await, None);
     cluster.stop(B).await;
     cluster.elect(A, &[A]).await;
