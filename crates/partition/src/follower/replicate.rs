@@ -150,7 +150,10 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
     let log = &partition.log;
     let start = log_start.min(log.log_end());
     if start > log.log_start() {
-        make_room_to_delete(partition).await;
+        let first_end = log.segment_bases(log.local_start() + 1).first().copied().unwrap_or(log.log_end());
+        if start >= first_end {
+            make_room_to_delete(partition).await;
+        }
         producers::keep_before(partition, start).await?;
         log.delete_before(start).await?;
         partition.take_log_start();
