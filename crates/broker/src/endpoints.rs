@@ -53,11 +53,9 @@ impl Broker {
             () => None,
         };
         let leader = if error.is_some() { BrokerId::NONE } else { state.leader };
-        PartitionLeadership {
-            leader,
-            error,
-            offline: state.replicas.iter().copied().filter(|id| is_offline(*id)).collect(),
-        }
+        // A leader on a full disk still serves reads.
+        let is_listed = |id: &BrokerId| is_offline(*id) || state.offline.contains(id) && *id != state.leader;
+        PartitionLeadership { leader, error, offline: state.replicas.iter().copied().filter(is_listed).collect() }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Registration, heartbeats and fencing of brokers.
 
 use crate::election::Lost;
+use crate::leaders::settled;
 use crate::record::{BrokerRecord, Listener};
-use crate::{Broker, Decision, Error, Image, Record, join, leaders, log_reports, replication};
+use crate::{Broker, Decision, Error, Image, Record, join, log_reports, replication};
 use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -140,14 +141,6 @@ pub fn fence(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Deci
     }
     let records = std::iter::once(Record::FenceBroker { broker, epoch }).chain(log_reports::forget(image, broker));
     Ok(Decision::new(settled(image, records.collect(), Lost::None)?, ()))
-}
-
-/// Adds the changes of leaders and in-sync replicas that follow from records about brokers.
-fn settled(image: &Image, mut records: Vec<Record>, lost: Lost) -> Result<Vec<Record>, Error> {
-    let mut next = image.clone();
-    next.replay_all(&records)?;
-    records.extend(leaders::settle(&next, lost));
-    Ok(records)
 }
 
 /// Removes the registration and all replicas of a broker. The broker must be fenced, so that it does not lead a

@@ -102,6 +102,7 @@ commands! {
     CreatePartitions: partitions::Grow => i32 = partitions::create_partitions;
     AlterIsr: isr::AlterIsr => Vec<(TopicPartition, Result<(), isr::IsrRefused>)> = isr::alter_isr;
     ReportLogs: crate::ReportLogs => bool = crate::log_reports::report_logs;
+    ReportOffline: crate::ReportOffline => () = crate::offline_replicas::report_offline;
     GrowReplicas: replication::GrowReplicas => usize = |image, _| replication::grow_replicas(image);
     ElectLeader: leaders::Elect => () = |image, it| leaders::elect(image, *it);
     AlterConfigs: configs::IncrementalAlter => () = |image, it| {

@@ -59,16 +59,21 @@ impl<'a> Election<'a> {
         topic: &Topic,
         now: &Partition,
         replicas: Vec<BrokerId>,
-        isr: Vec<BrokerId>,
+        mut isr: Vec<BrokerId>,
     ) -> Partition {
+        let required = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1).min(replicas.len());
+        let offline: Vec<BrokerId> = now.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
+        // Below the minimum the high watermark would stop, and the records on a full disk are still readable.
+        if isr.iter().filter(|one| !offline.contains(one)).count() >= required {
+            isr.retain(|one| !offline.contains(one));
+        }
         let former = now.isr.iter().chain(&now.elr).copied();
         let elr = former.filter(|one| replicas.contains(one) && !isr.contains(one) && !self.lost.is_of(*one)).collect();
-        let mut next = Partition { replicas, isr, elr, ..now.clone() };
+        let mut next = Partition { replicas, isr, elr, offline, ..now.clone() };
         if next.isr.is_empty() {
             self.keep_last(now, &mut next);
         }
         self.elect(topic, &mut next);
-        let required = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1).min(next.replicas.len());
         if next.isr.len() >= required {
             next.elr.clear();
         }
@@ -100,7 +105,8 @@ impl<'a> Election<'a> {
 
     /// Elects an in-sync replica, or else an eligible one. If the topic allows unclean elections, any running replica is the last resort.
     fn elect(&self, topic: &Topic, next: &mut Partition) {
-        let by_preference: Vec<BrokerId> = [self.home, next.leader].into_iter().chain(next.replicas.clone()).collect();
+        let mut by_preference = [&[self.home, next.leader], &next.replicas[..]].concat();
+        by_preference.sort_by_key(|one| next.offline.contains(one));
         let first = |pool: &[BrokerId]| {
             by_preference.iter().copied().find(|one| pool.contains(one) && self.image.is_alive(*one))
         };
@@ -147,5 +153,10 @@ pub(crate) fn changes(topic: &Topic, index: PartitionIndex, now: &Partition, nex
         partition: index,
         reports: next.log_reports,
     });
-    std::iter::once(change).chain(eligible).chain(reports).collect()
+    let offline = (next.offline != now.offline).then_some(Record::OfflineReplicas {
+        topic: topic.id,
+        partition: index,
+        replicas: next.offline,
+    });
+    std::iter::once(change).chain(eligible).chain(reports).chain(offline).collect()
 }

@@ -149,6 +149,8 @@ pub struct Partition {
     pub elr: Vec<BrokerId>,
     /// Logs of the replicas, collected while the partition has no leader.
     pub log_reports: Vec<LogReport>,
+    /// Replicas that take no writes because of their disks. They can't join the in-sync replicas.
+    pub offline: Vec<BrokerId>,
 }
 
 impl Partition {
@@ -258,6 +260,12 @@ impl Image {
     /// Registered brokers by id, including fenced ones.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers.values()
+    }
+
+    /// Returns whether more than one broker is registered.
+    #[must_use]
+    pub fn has_several_brokers(&self) -> bool {
+        self.brokers.len() > 1
     }
 
     /// Returns whether the broker is registered and not fenced.

@@ -1,7 +1,7 @@
 //! Changes of in-sync replicas that a leader asks for (Kafka's AlterPartition with KIP-841 and KIP-903).
 
-use crate::election::{Election, changes};
-use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers};
+use crate::election::{Election, Lost, changes};
+use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers, leaders};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -41,8 +41,8 @@ pub enum IsrRefused {
     /// Kafka's INVALID_UPDATE_VERSION.
     #[error("the partition has epoch {current}")]
     StalePartitionEpoch { current: i32 },
-    /// Kafka's INELIGIBLE_REPLICA: the broker is fenced, is shutting down, or registered again since its last fetch.
-    #[error("broker {broker} can't be in sync now, because it is fenced or has restarted")]
+    /// Kafka's INELIGIBLE_REPLICA: the broker is fenced, has registered again since its last fetch, or its replica is offline.
+    #[error("broker {broker} can't be in sync now, because it is fenced, has restarted or has a disk fault")]
     Ineligible { broker: BrokerId },
     /// Kafka's INVALID_REQUEST.
     #[error("{reason}")]
@@ -69,6 +69,10 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
             records.push(outdate(change));
         }
         outcomes.push((change.partition, outcome.map(|change| records.extend(change))));
+    }
+    // A broker that gets in sync may be a better home.
+    if !leaders::has_complete_home(image) {
+        records = leaders::settled(image, records, Lost::None)?;
     }
     Ok(Decision::new(records, outcomes))
 }
@@ -113,7 +117,8 @@ fn check(image: &Image, partition: &Partition, sender: BrokerId, change: &IsrCha
         }
         let registered = image.broker(*broker).filter(|registered| !registered.fenced);
         let is_current = |current: BrokerEpoch| *epoch == BrokerEpoch::NONE || *epoch == current;
-        if !registered.is_some_and(|registered| is_current(registered.epoch)) {
+        let joins_offline = partition.offline.contains(broker) && !partition.isr.contains(broker);
+        if joins_offline || !registered.is_some_and(|registered| is_current(registered.epoch)) {
             return Err(IsrRefused::Ineligible { broker: *broker });
         }
     }

@@ -1,12 +1,13 @@
 //! Leader changes when brokers leave and return, and elections on request.
 //!
 //! The *home* broker leads every partition that it is in sync for. Coordinators, tasks and SQL run on it. When it
-//! fails, the running broker that is in sync for most partitions becomes the new home.
+//! fails or lacks an online replica of some partition, the running broker that can lead most partitions becomes the new home.
 
 use crate::election::{Election, Lost, changes};
 use crate::{Decision, Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 
 /// Request to elect the leader of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +16,14 @@ pub struct Elect {
     /// Elects any running replica if no eligible one is running. Committed records can be lost. Without it, the
     /// preferred replica is elected.
     pub unclean: bool,
+}
+
+/// Adds the changes of leaders and in-sync replicas that follow from records about brokers or replicas.
+pub(crate) fn settled(image: &Image, mut records: Vec<Record>, lost: Lost) -> Result<Vec<Record>, Error> {
+    let mut next = image.clone();
+    next.replay_all(&records)?;
+    records.extend(settle(&next, lost));
+    Ok(records)
 }
 
 /// Changes of the home broker and of partitions that follow from the brokers' states in `image`.
@@ -32,18 +41,27 @@ pub(crate) fn settle(image: &Image, lost: Lost) -> Vec<Record> {
     moved.into_iter().chain(partitions).collect()
 }
 
-/// Keeps the home broker while it is running.
+/// Returns whether the home broker has an online replica of every partition.
+pub(crate) fn has_complete_home(image: &Image) -> bool {
+    let (home, mut partitions) = (image.home(), image.topics().flat_map(|topic| &topic.partitions));
+    partitions.all(|one| one.replicas.contains(&home) && !one.offline.contains(&home))
+}
+
+/// Keeps a complete home broker while it is running. Otherwise returns the running broker that can lead most replicated
+/// partitions, and then most partitions. Tasks and queries reach only the partitions that the home broker leads.
 fn next_home(image: &Image) -> BrokerId {
     let home = image.home();
-    if home == BrokerId::NONE || image.is_alive(home) {
+    if home == BrokerId::NONE || image.is_alive(home) && has_complete_home(image) {
         return home;
     }
-    let eligible = |broker: BrokerId| {
+    let rank = |broker: &BrokerId| {
         let partitions = image.topics().flat_map(|topic| &topic.partitions);
-        partitions.filter(|partition| partition.is_eligible(broker)).count()
+        let usable = partitions.filter(|one| one.is_eligible(*broker) && !one.offline.contains(broker));
+        let (replicated, all) =
+            usable.fold((0, 0), |sum, one| (sum.0 + usize::from(one.replicas.len() > 1), sum.1 + 1));
+        (replicated, all, *broker == home, Reverse(*broker))
     };
-    let running = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
-    running.max_by_key(|broker| (eligible(*broker), std::cmp::Reverse(*broker))).unwrap_or(home)
+    image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).max_by_key(rank).unwrap_or(home)
 }
 
 /// Elects the leader of a partition on request. Nothing changes if the preferred replica leads already or, for an
@@ -83,7 +101,7 @@ fn no_leader(topic: &Topic, partition: PartitionIndex, preferred: BrokerId, uncl
     match unclean {
         true => format!("no broker with a replica of {}-{partition} is running; start one", topic.name),
         false => format!(
-            "broker {preferred} is preferred for {}-{partition} but is fenced or not in sync; start it and wait",
+            "broker {preferred} is preferred for {}-{partition} but is fenced, not in sync or has a disk fault; see `millstream cluster status`",
             topic.name
         ),
     }

@@ -22,6 +22,7 @@ mod join;
 pub mod leaders;
 mod log_reports;
 mod map;
+mod offline_replicas;
 mod pages;
 pub mod partitions;
 mod placement;
@@ -43,6 +44,7 @@ pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
 pub use log_reports::{AwaitedBrokers, ReportLogs};
 pub use map::Map;
+pub use offline_replicas::ReportOffline;
 pub use pages::Pages;
 pub use record::LogReport;
 pub use record::{

@@ -65,6 +65,9 @@ pub enum Record {
     /// Replaces the reports of a partition whose last eligible replica has lost records.
     #[serde(rename = "log-reports.1")]
     LogReports { topic: TopicId, partition: PartitionIndex, reports: Vec<LogReport> },
+    /// Replaces the replicas of a partition that take no writes because of their disks.
+    #[serde(rename = "offline-replicas.1")]
+    OfflineReplicas { topic: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId> },
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },

@@ -61,6 +61,15 @@ fn all_histories_after_a_power_failure_of_a_joining_replica_keep_a_record() {
     explore((2, 2), Faults { records: 1, crashes: 1, power_failures: 1, ..Faults::default() }, &prefix);
 }
 
+#[test]
+fn all_histories_with_disk_faults_during_an_isr_request_keep_a_record() {
+    use Event::{Apply, AskIsr, Fence, Fetch, Unfence};
+    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), AskIsr(0)];
+    for min_isr in [(1, 1), (2, 2)] {
+        explore(min_isr, Faults { records: 1, crashes: 1, disk_changes: 2, ..Faults::default() }, &prefix);
+    }
+}
+
 /// Broker 2 has a record of a later epoch that it never committed. Broker 3 has a committed record that broker 2 lacks.
 #[test]
 fn a_longer_log_of_a_later_epoch_does_not_replace_committed_records() {

@@ -49,6 +49,8 @@ pub(crate) struct Folder {
     pub(crate) offline: AtomicUsize,
     /// Set after a failed write. The next check tests whether the folder takes writes.
     pub(crate) is_suspect: AtomicBool,
+    /// Set from a check that finds the disk full until it has room again.
+    is_full: AtomicBool,
     /// Counter of the appends, which reveals a restored snapshot of the folder.
     pub(crate) witness: OnceLock<Arc<Witness>>,
     /// Size of the largest rejected write since the disk last accepted writes.
@@ -90,6 +92,7 @@ impl Folder {
             high_watermark_moved: tokio::sync::Notify::new(),
             offline: AtomicUsize::new(0),
             is_suspect: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
             witness: OnceLock::new(),
             refused_bytes: AtomicU64::new(0),
             disk: runtime.disk.clone(),
@@ -237,6 +240,19 @@ impl Folder {
         (time > PROBE_LIMIT).then(|| format!("a write has been hanging for {} s", time.as_secs()))
     }
 
+    /// Returns whether the folder is offline or its disk hangs.
+    pub(crate) fn is_broken(&self, now: Duration) -> bool {
+        !self.is_online() || self.stall(now).is_some()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_full(&self) {
+        self.is_full.store(true, Ordering::Release);
+    }
+
     /// Records a rejected write. Returns whether to log it: the first time, and then once a minute.
     pub(crate) fn note_refusal(&self, cause: String, now: Duration) -> bool {
         self.is_suspect.store(true, Ordering::Release);
@@ -254,10 +270,15 @@ impl Folder {
         self.refused_bytes.fetch_max(bytes as u64, Ordering::AcqRel);
     }
 
-    /// Returns why the disk still has no room for the largest rejected write, although it accepts smaller ones.
-    pub(crate) async fn lacks_room(&self) -> Option<String> {
+    /// Returns why the disk still has no room for the largest rejected write, although it accepts smaller ones. After any
+    /// rejected write, it must also have `margin` free bytes.
+    pub(crate) async fn lacks_room(&self, margin: u64) -> Option<String> {
+        self.refusal()?;
         let bytes = self.refused_bytes.load(Ordering::Acquire);
         let (free, _) = self.disk.space(&self.path).await.ok()?;
+        if free < margin {
+            return Some(format!("the disk is nearly full: {free} bytes are free; make room for {margin} bytes"));
+        }
         (free < bytes).then(|| {
             format!("the disk is nearly full: a batch of {bytes} bytes was rejected, {free} bytes are free; make room")
         })
@@ -266,6 +287,7 @@ impl Folder {
     /// Records that the disk accepts writes. Returns whether it rejected them before.
     pub(crate) fn end_refusal(&self) -> bool {
         self.refused_bytes.store(0, Ordering::Release);
+        self.is_full.store(false, Ordering::Release);
         self.state.lock().refusal.take().is_some()
     }
 

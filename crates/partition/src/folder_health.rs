@@ -5,10 +5,11 @@
 use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
 use crate::follow::{self, PartitionOperation};
+use crate::partition::Partition;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
 use crate::{folder_scan, log_dir_moves, upkeep};
-use millstream_runtime::Runtime;
+use millstream_runtime::{RESERVE_ROOM, Runtime};
 use millstream_storage::{Error as LogError, Recovery, probe_folder};
 use millstream_types::TopicPartition;
 use std::io;
@@ -32,24 +33,28 @@ pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspe
         take_offline(shared, folder, cause);
         return HealthCheck::Offline;
     }
-    let is_in_cluster = shared.image.borrow().brokers().nth(1).is_some();
+    let is_in_cluster = shared.image.borrow().has_several_brokers();
     if !folder.is_suspect.swap(false, Ordering::AcqRel) && !is_suspect && !is_in_cluster {
         return HealthCheck::Well;
     }
     match folder.probe(shared.runtime.clock.elapsed()).await {
         Ok(()) => {
-            if let Some(cause) = folder.lacks_room().await {
+            // Without a margin, replicas would return and fail again and again, and each change takes reserved space.
+            if let Some(cause) = folder.lacks_room(if is_in_cluster { RESERVE_ROOM } else { 0 }).await {
+                folder.note_full();
                 // Logs are reopened, because smaller writes succeed.
                 note_refusal(&shared.runtime, folder, cause);
                 return HealthCheck::Well;
             }
             if folder.end_refusal() {
                 tracing::info!(folder = %folder.path.display(), "the data folder accepts writes again");
+                upkeep::refill(shared, folder).await;
                 upkeep::count(shared);
             }
             HealthCheck::Well
         }
         Err(error) if is_full(&error) => {
+            folder.note_full();
             note_refusal(&shared.runtime, folder, error.to_string());
             upkeep::count(shared);
             HealthCheck::Full
@@ -66,8 +71,10 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Records an error of an append of `bytes` if it came from the disk.
-pub(crate) fn note_failed_write(runtime: &Runtime, folder: &Arc<Folder>, (error, bytes): (&LogError, usize)) {
+pub(crate) fn note_failed_write(partition: &Partition, error: &LogError, bytes: usize) {
     if let LogError::Io { .. } | LogError::Failed { .. } = error {
+        let Partition { runtime, folder, last_write, .. } = partition;
+        last_write.failed(runtime.clock.elapsed());
         folder.note_refused_bytes(bytes);
         note_refusal(runtime, folder, error.to_string());
     }

@@ -50,6 +50,8 @@ pub struct FolderStatus {
     pub failure: Option<String>,
     /// Reason why the disk rejects writes. `None` while it accepts them. Existing records remain readable.
     pub refusal: Option<String>,
+    /// Set if the folder is offline or its disk hangs.
+    pub is_broken: bool,
 }
 
 pub struct Folders {
@@ -190,10 +192,12 @@ impl Folders {
     }
 
     pub(crate) fn statuses(&self) -> Vec<FolderStatus> {
+        let now = self.runtime.clock.elapsed();
         let status = |folder: &Arc<Folder>| FolderStatus {
             path: folder.path.clone(),
             failure: folder.failure(),
-            refusal: folder.refusal().or_else(|| folder.stall(self.runtime.clock.elapsed())),
+            refusal: folder.refusal().or_else(|| folder.stall(now)),
+            is_broken: folder.is_broken(now),
         };
         self.all.iter().map(status).collect()
     }

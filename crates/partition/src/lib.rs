@@ -26,6 +26,7 @@ mod leader;
 mod log_dir_moves;
 mod lost_records;
 mod meter;
+mod offline_replicas;
 mod partition;
 mod port;
 mod producer_checkpoint;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 
+use crate::offline_replicas::LastWrite;
 use crate::writer::Queue;
 
 /// Value of `first_unstable` while no transaction is open.
@@ -71,6 +72,7 @@ pub(crate) struct Partition {
     pub(crate) has_earlier_records: AtomicBool,
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
+    pub(crate) last_write: LastWrite,
 }
 
 /// Arguments of [`Partition::new`].
@@ -127,6 +129,7 @@ impl Partition {
             is_leaving: AtomicBool::new(false),
             has_earlier_records: AtomicBool::new(checkpointed_bytes > 0),
             counted_damage: AtomicI64::new(0),
+            last_write: LastWrite::default(),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
             leader_local_start: AtomicI64::new(Offset::ZERO.0),
         }))

@@ -3,8 +3,8 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_metadata::ReportLogs;
 pub use millstream_metadata::{IsrChange, IsrRefused};
+use millstream_metadata::{ReportLogs, ReportOffline};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,12 @@ pub trait Controller: Send + Sync {
     /// # Errors
     /// The controller did not answer.
     async fn report_logs(&self, request: ReportLogs) -> Result<bool, String>;
+
+    /// Marks replicas of this broker as offline or online. Returns after the image of this node has the effects.
+    ///
+    /// # Errors
+    /// The controller did not answer.
+    async fn report_offline(&self, request: ReportOffline) -> Result<(), String>;
 
     /// Epoch of this broker's registration.
     fn broker_epoch(&self) -> BrokerEpoch;

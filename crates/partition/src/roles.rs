@@ -249,6 +249,7 @@ pub(crate) fn give_role(shared: &Shared, partition: &Arc<Partition>) -> bool {
         replicas: state.replicas.clone(),
         isr: state.isr.clone(),
         has_eligible: !state.elr.is_empty(),
+        offline: state.offline.clone(),
     };
     match partition.assign(&assignment, &topic.config) {
         Some(Change::Leads { epoch, .. }) => {

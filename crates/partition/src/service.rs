@@ -12,7 +12,7 @@ use crate::roles::{PendingLogChanges, Roles};
 use crate::scrub::Scrubber;
 use crate::{
     ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, log_dir_moves, lost_records,
-    meter, reopen, roles, scrub, upkeep,
+    meter, offline_replicas, reopen, roles, scrub, upkeep,
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
@@ -139,6 +139,7 @@ impl Partitions {
         upkeep::spawn(&shared);
         isr_changes::spawn(&shared);
         lost_records::spawn(&shared);
+        offline_replicas::spawn(&shared);
         cleaner::spawn(&shared);
         scrub::spawn(&shared);
         Ok(Self(shared))

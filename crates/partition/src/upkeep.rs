@@ -6,7 +6,7 @@ use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{Bounds, Error, PartitionHandle, cleaner, high_watermarks, producers, reopen};
 use bytes::Bytes;
-use millstream_runtime::{refill_reserve, release_reserve};
+use millstream_runtime::{refill_reserve, release_for_retention};
 use millstream_storage::{Error as LogError, Log};
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT, REFUSING_FOLDERS, UNDER_MIN_ISR,
@@ -114,14 +114,14 @@ pub(crate) async fn retain(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     let now = shared.runtime.clock.now();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
-        if shared.cleaners.has(partition.id) || !applies_retention(partition) {
+        if shared.cleaners.has(partition.id) || !partition.replica.lock().is_leader() {
             // A log that is being compacted is handled in the next round. Followers delete what their leader has deleted.
             continue;
         }
         let mut retained = retain_one(partition, now).await;
         // Retention saves producer state before it deletes segments, which a full disk must have room for.
         while retained.as_ref().is_err_and(|error| error.kind() == ErrorKind::Exhausted)
-            && release_reserve(&*shared.runtime.disk, &folder.path).await
+            && release_for_retention(&*shared.runtime.disk, &folder.path).await
         {
             retained = retain_one(partition, now).await;
         }
@@ -130,6 +130,11 @@ pub(crate) async fn retain(shared: &Arc<Shared>, folder: &Arc<Folder>) {
         }
         partition.take_log_start();
     }
+    refill(shared, folder).await;
+}
+
+/// Fills the reserve of a data folder again if its disk has room.
+pub(crate) async fn refill(shared: &Shared, folder: &Folder) {
     if let Err(error) = refill_reserve(&*shared.runtime.disk, &folder.path).await {
         tracing::debug!(folder = %folder.path.display(), %error, "could not refill the reserve");
     }
@@ -142,12 +147,6 @@ fn expire_producers(shared: &Shared, folder: &Arc<Folder>) {
     for handle in shared.open_in(folder) {
         handle.0.producers.lock().expire(now, expiry_ms);
     }
-}
-
-/// An only replica applies retention even while it does not lead, because its node may be fenced until the disk has room.
-fn applies_retention(partition: &Partition) -> bool {
-    let replica = partition.replica.lock();
-    replica.is_leader() || replica.assignment().replicas == [replica.local()]
 }
 
 async fn retain_one(partition: &Partition, now: TimestampMs) -> Result<(), LogError> {

@@ -436,7 +436,7 @@ async fn write_each(partition: &Arc<Partition>, entries: Vec<Entry>) {
 
 fn refuse(partition: &Partition, entries: Vec<Entry>, error: millstream_storage::Error) {
     let bytes = entries.iter().map(|entry| entry.bytes).sum();
-    folder_health::note_failed_write(&partition.runtime, &partition.folder, (&error, bytes));
+    folder_health::note_failed_write(partition, &error, bytes);
     let error = partition.failed(error);
     for entry in entries {
         // The caller may be gone.

@@ -47,6 +47,7 @@ impl Written<'_> {
         if let Some(witness) = partition.folder.witness.get() {
             witness.advance().await;
         }
+        partition.last_write.succeeded();
         let min_isr = partition.log.config().min_insync_replicas;
         {
             let mut replica = partition.replica.lock();

@@ -4,7 +4,8 @@
 use async_trait::async_trait;
 use futures::FutureExt;
 use millstream_metadata::{
-    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, TopicRecord,
+    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, ReportOffline,
+    TopicRecord,
 };
 use millstream_partition::{
     AppendOptions, Appended, ChangedPartitions, ClusterPorts, Config, Controller, Deps, Error, FetchPosition, Folders,
@@ -66,6 +67,12 @@ impl Controller for TestController {
         let decision = request.decide(&self.image.borrow().clone()).unwrap();
         self.decide(&decision.records);
         Ok(decision.answer)
+    }
+
+    async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
+        let decision = request.decide(&self.image.borrow().clone()).unwrap();
+        self.decide(&decision.records);
+        Ok(())
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

@@ -31,6 +31,7 @@ use millstream_types::{
 use node::{batch, sequenced};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use stuck_disk::StuckDisk;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
@@ -260,8 +261,27 @@ async fn a_broken_disk_of_one_replica_concerns_no_other() {
         cluster.append(A, batch(&["copied"]), Acks::All).await.unwrap();
     }
     assert_eq!(cluster.on(B, U).bounds().log_end, Offset(0));
+    until("the replica is offline", || async { cluster.state(U).isr == [A] }).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!((cluster.state(U).offline, cluster.state(T).isr), (vec![B], vec![A, B]));
     cluster.disk(B).set_fault_in(Path::new("data/u-0"), None);
     cluster.equal(U).await;
+    until("the replica is back", || async { cluster.state(U).isr == [A, B] }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_moves_all_leaders_until_it_has_ample_room() {
+    let cluster = Cluster::start(&[A, B], &[]).await;
+    cluster.create(NEW, "single", &[A]);
+    cluster.equal(T).await;
+    cluster.disk(A).set_fault(Some(Fault::Full));
+    until("the other replicas lead", || async { [T, U].map(|id| cluster.state(id).isr) == [[B], [B]] }).await;
+    cluster.append(B, batch(&["served"]), Acks::All).await.unwrap();
+    cluster.disk(A).set_fault(Some(Fault::NearlyFull(1 << 20)));
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!((cluster.state(T).isr, cluster.state(NEW).leader), (vec![B], A));
+    cluster.disk(A).set_fault(None);
+    until("the replicas are back", || async { [T, U].map(|id| cluster.state(id).isr.len()) == [2, 2] }).await;
 }
 
 #[tokio::test(start_paused = true)]

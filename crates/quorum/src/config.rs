@@ -48,9 +48,8 @@ pub struct Config {
     pub seeds: Vec<String>,
     /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster adds it.
     pub form: bool,
-    /// Set if the settings prepare the node for other nodes. A copy of a data folder that knows no other node may then be from
-    /// before they joined.
-    pub expects_members: bool,
+    /// Set if the settings give the cluster listener a fixed address.
+    pub has_fixed_address: bool,
     /// Calls that have arrived while the quorum starts.
     pub early_calls: EarlyCalls,
     pub unfence: Unfence,
@@ -89,7 +88,7 @@ impl Config {
             trusts_disk: false,
             seeds: Vec::new(),
             form: true,
-            expects_members: false,
+            has_fixed_address: false,
             early_calls: EarlyCalls::default(),
             unfence: Unfence::AtStart,
             static_configs: BTreeMap::new(),
@@ -100,5 +99,11 @@ impl Config {
             leader_wait: Duration::from_secs(30),
             session_timeout: Duration::from_secs(2),
         }
+    }
+
+    /// Returns whether the settings prepare the node for other nodes. A data folder that knows no other node may then be from
+    /// before they joined.
+    pub(crate) fn expects_members(&self) -> bool {
+        self.has_fixed_address || !self.seeds.is_empty()
     }
 }

@@ -48,6 +48,10 @@ impl EarlyCalls {
         self.has_member_called.fetch_or(wire::is_between_members(api), Ordering::AcqRel);
     }
 
+    pub(crate) fn has_member_called(&self) -> bool {
+        self.has_member_called.load(Ordering::Acquire)
+    }
+
     /// Returns the answer to a call, if the node waits on a copy. Rebooted members would otherwise wait for this node while
     /// it waits for their controller.
     #[must_use]
@@ -225,7 +229,7 @@ impl FolderCheck<'_> {
 
     async fn evidence(&self, past: &Past, waited: Duration) -> Result<Evidence, Error> {
         let answers = past.ask(&*self.config.peers).await;
-        if past.is_alone && self.config.early_calls.has_member_called.load(Ordering::Acquire) {
+        if past.is_alone && self.config.early_calls.has_member_called() {
             let is_old = past.was_always_alone || self.log.hard().get().await.copied.is_some();
             if is_old {
                 self.store(Stored::note_outdated).await?;
@@ -242,7 +246,7 @@ impl FolderCheck<'_> {
             is_alone: past.is_alone,
             was_always_alone: past.was_always_alone,
             has_served_as_copy: stored.has_served_as_copy || stored.diverged,
-            expects_members: self.config.expects_members || !self.config.seeds.is_empty(),
+            expects_members: self.config.expects_members(),
             waited,
             answers,
         })

@@ -2,7 +2,7 @@
 
 use crate::network::cluster_address;
 use crate::unconfirmed_disk::Support;
-use crate::{Handle, QuorumState, wire};
+use crate::{DiskHealth, Handle, QuorumState, wire};
 use bytes::Bytes;
 use millstream_peer::Error as CallError;
 use millstream_types::{BrokerEpoch, BrokerId};
@@ -39,12 +39,16 @@ pub struct QuorumDescription {
     /// Registration of the describing node's process.
     #[serde(default)]
     broker_epoch: Option<BrokerEpoch>,
-    /// Set while the describing node supports no majority, because its disk is not confirmed.
     #[serde(default)]
-    is_unconfirmed: bool,
-    /// Fault of a disk of the describing node.
-    #[serde(default)]
-    disk_problem: Option<String>,
+    health: NodeHealth,
+}
+
+/// Problems that a running node reports of itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeHealth {
+    /// Set while the node supports no majority, and waits for more voters or for [`crate::confirm_disk`].
+    pub is_unconfirmed: bool,
+    pub disks: DiskHealth,
 }
 
 impl QuorumDescription {
@@ -74,27 +78,12 @@ impl Handle {
         })
     }
 
-    /// Returns whether the node with this id answers a call within half a second.
-    pub async fn answers(&self, node: BrokerId) -> bool {
-        node == self.node_id() || self.describe_at(node, PROBE_LIMIT).await.is_ok_and(|answer| answer.is_from(node))
-    }
-
-    /// Returns whether the node with this id waits for more voters or for [`crate::confirm_disk`].
-    pub async fn is_unconfirmed(&self, node: BrokerId) -> bool {
-        self.describe_at(node, PROBE_LIMIT).await.is_ok_and(|answer| answer.is_from(node) && answer.is_unconfirmed)
-    }
-
-    /// Returns the fault of a disk that the node with this id reports.
-    pub async fn disk_problem(&self, node: BrokerId) -> Option<String> {
+    /// Calls the node with this id. Returns `None` if it does not answer within half a second.
+    pub async fn health_of(&self, node: BrokerId) -> Option<NodeHealth> {
         if node == self.node_id() {
-            return self.own_disk_problem();
+            return Some(self.describe_here().health);
         }
-        self.describe_at(node, PROBE_LIMIT).await.ok().filter(|answer| answer.is_from(node))?.disk_problem
-    }
-
-    pub(crate) async fn has_working_disks(&self, node: BrokerId) -> bool {
-        let answer = self.describe_at(node, STARTING_PROBE_LIMIT).await;
-        answer.is_ok_and(|answer| answer.is_from(node) && answer.disk_problem.is_none())
+        self.describe_at(node, PROBE_LIMIT).await.ok().filter(|answer| answer.is_from(node)).map(|answer| answer.health)
     }
 
     pub(crate) async fn process_of(&self, node: BrokerId) -> Process {
@@ -175,8 +164,7 @@ impl Handle {
             members: std::iter::once(own).chain(others).collect(),
             state,
             broker_epoch: self.broker_epoch(),
-            is_unconfirmed,
-            disk_problem: self.own_disk_problem(),
+            health: NodeHealth { is_unconfirmed, disks: self.disk_health() },
         }
     }
 }

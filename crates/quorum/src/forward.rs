@@ -221,7 +221,12 @@ impl Handle {
         // Otherwise the expired session would fence a returning broker again before its next regular heartbeat.
         if let Request::Heartbeat(beat) = &request
             && self
-                .note_heartbeat(BrokerHeartbeat { broker: beat.broker, epoch: beat.epoch, is_withdrawn: false })
+                .note_heartbeat(BrokerHeartbeat {
+                    broker: beat.broker,
+                    epoch: beat.epoch,
+                    is_withdrawn: false,
+                    sent_at_ms: None,
+                })
                 .is_err()
         {
             return Reply::NoController;

@@ -88,7 +88,7 @@ pub(crate) struct Shared {
     pub is_active: watch::Sender<bool>,
     /// `None` until [`Handle::watch_disks`] runs in a cluster.
     pub disk_check: Mutex<Option<DiskCheck>>,
-    /// Set while this broker leaves its partitions to the others because of a disk fault.
+    /// Set while this broker leaves its partitions to the others because it can't store metadata.
     pub is_withdrawn: watch::Sender<bool>,
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
@@ -123,7 +123,7 @@ impl Handle {
     /// Waits until a second broker has registered. A single node needs no timers for a cluster.
     pub(crate) async fn until_several_brokers(&self) {
         // The handle keeps the sender alive.
-        let _ = self.watch().wait_for(|image| image.brokers().nth(1).is_some()).await.map(drop);
+        let _ = self.watch().wait_for(|image| image.has_several_brokers()).await.map(drop);
     }
 
     #[must_use]

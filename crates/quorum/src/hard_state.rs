@@ -34,6 +34,9 @@ pub(crate) struct Stored {
     /// Boot id of the machine at the last start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
+    /// Set from the first start after a reboot until the node has registered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rebooted: bool,
     /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from the cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
@@ -166,6 +169,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             clean_end: None,
             registering: None,
             boot: None,
+            has_rebooted: false,
             diverged: false,
             forked: false,
             lost_writes: false,

@@ -18,6 +18,8 @@ const LIMIT: Duration = Duration::from_secs(1);
 const STAGGER: Duration = Duration::from_millis(100);
 /// Pause before another attempt to return after the controller has fenced this broker.
 const RETURN_RETRY: Duration = Duration::from_millis(500);
+/// Interval at which a node without a majority asks whether it was removed.
+const REMOVAL_CHECK: Duration = Duration::from_secs(1);
 
 /// A heartbeat.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -28,6 +30,9 @@ pub(crate) struct BrokerHeartbeat {
     /// Set if the heartbeat must not extend the session: see `withdrawal.rs`.
     #[serde(default)]
     pub is_withdrawn: bool,
+    /// Unix time of the sender in milliseconds. It serves only to warn of a wrong clock.
+    #[serde(default)]
+    pub sent_at_ms: Option<i64>,
 }
 
 /// Another node that is the controller.
@@ -104,6 +109,18 @@ pub(crate) async fn return_when_fenced(quorum: Handle) {
 }
 
 impl Handle {
+    /// Asks the members while this node has no majority. No controller calls a node that was removed or replaced while it was paused or cut off.
+    pub(crate) async fn until_removed(&self) {
+        self.until_several_brokers().await;
+        loop {
+            self.shared().runtime.clock.sleep(REMOVAL_CHECK).await;
+            let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else { continue };
+            if self.has_registration_ended(epoch).await {
+                return;
+            }
+        }
+    }
+
     fn other_controller(&self) -> Option<Controller> {
         let metrics = self.shared().raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -113,7 +130,8 @@ impl Handle {
     }
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
-        let beat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.is_withdrawn() };
+        let sent_at_ms = Some(self.shared().runtime.clock.now().0);
+        let beat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.is_withdrawn(), sent_at_ms };
         let Ok(body) = wire::to_json(&beat) else { return };
         let error = match peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await {
             Ok(answer) => {

@@ -169,6 +169,15 @@ impl Handle {
         if !beat.is_withdrawn {
             sessions.heartbeat(beat.broker, beat.epoch, shared.runtime.clock.elapsed());
         }
+        let ahead_ms = beat.sent_at_ms.map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
+        if let Some(ahead_ms) = ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(beat.broker, *ahead_ms)) {
+            tracing::warn!(
+                "the clock of node {} is {} s {} the clock of this node; synchronize the clocks, for example with NTP. Otherwise a failover can abort open transactions, and retention can delete records too early",
+                beat.broker,
+                ahead_ms.unsigned_abs() / 1_000,
+                if ahead_ms > 0 { "ahead of" } else { "behind" }
+            );
+        }
         Ok(has_majority && self.image().broker(beat.broker).is_some_and(|known| known.epoch == beat.epoch))
     }
 
@@ -206,7 +215,7 @@ impl Handle {
     /// Makes the next change of members. Returns whether there was one.
     async fn change_members(&self) -> Result<bool, String> {
         let image = self.image();
-        if self.leading_now().is_none() || image.brokers().nth(1).is_none() && self.member_count() < 2 {
+        if self.leading_now().is_none() || !image.has_several_brokers() && self.member_count() < 2 {
             return Ok(false);
         }
         let id = |broker: &Arc<Broker>| ReplicaId { node: broker.id, directory: broker.directory };

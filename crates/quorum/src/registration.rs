@@ -6,7 +6,8 @@ use crate::raft_types::{Peer, ReplicaId};
 use crate::unconfirmed_disk::Support;
 use crate::{Error, Handle, Unfence};
 use millstream_metadata::{Error as Refusal, brokers};
-use std::collections::BTreeMap;
+use millstream_types::BrokerId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Builder;
 
@@ -33,10 +34,10 @@ impl Handle {
             let members = BTreeMap::from([(id, Peer { address })]);
             shared.raft.initialize(members).await.map_err(|error| fatal(&error))?;
         }
-        let voters = self.stored_voters().await?;
+        let (voters, learners) = self.stored_members().await?;
         let is_alone = voters == [id];
         if is_alone {
-            self.check_only_voter().await?;
+            self.check_only_voter(&learners).await?;
             self.release_votes();
             // No other node can win the election, so there is no reason to wait for the timeout. A new cluster has
             // already started its election. A second one would outdate the vote of the first, which the library logs as
@@ -63,11 +64,13 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns the voters according to the log. The Raft library's metrics may not show them yet.
-    async fn stored_voters(&self) -> Result<Vec<ReplicaId>, Error> {
-        let voters =
-            self.shared().raft.with_raft_state(|state| state.membership_state.effective().voter_ids().collect());
-        voters.await.map_err(|error| Error::Stopped { reason: error.to_string() })
+    /// Returns the voters and the learners according to the log. The Raft library's metrics may not show them yet.
+    async fn stored_members(&self) -> Result<(Vec<ReplicaId>, BTreeSet<BrokerId>), Error> {
+        let members = self.shared().raft.with_raft_state(|state| {
+            let members = state.membership_state.effective().membership();
+            (members.voter_ids().collect(), members.learner_ids().map(|id| id.node).collect())
+        });
+        members.await.map_err(|error| Error::Stopped { reason: error.to_string() })
     }
 
     /// Registers the broker. With `waits`, a missing controller is no error.
@@ -85,7 +88,7 @@ impl Handle {
             // the data folder proves that no other process of this node is alive.
             predecessor_alive: false,
             // A single node has no other replica to copy the missing records from.
-            lost_writes: shared.lost_writes && (waits || self.image().brokers().nth(1).is_some()),
+            lost_writes: shared.lost_writes && (waits || self.image().has_several_brokers()),
         };
         if waits {
             let process = Some(request.incarnation);
@@ -146,6 +149,6 @@ impl Handle {
     }
 }
 
-fn join(nodes: &[millstream_types::BrokerId]) -> String {
+fn join(nodes: &[BrokerId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

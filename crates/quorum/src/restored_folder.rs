@@ -30,8 +30,6 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(1);
 /// Timeout for asking a controller that another member has named. It runs, but may be busy.
 const CONTROLLER_LIMIT: Duration = Duration::from_secs(5);
-/// Interval at which a node without a majority asks whether it was removed.
-const REMOVAL_CHECK: Duration = Duration::from_secs(1);
 
 /// Facts that one member remembers of another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -284,6 +282,7 @@ impl Handle {
         if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
             return Ok(());
         }
+        shared.config.early_calls.note(wire::APPEND);
         // The image is complete only after the registration. Until then the check can wait, because the caller retries.
         if self.broker_epoch().is_some() && !shared.diverged.load(Ordering::Acquire) {
             let stored = shared.hard.update(|stored| stored.diverged = true).await;
@@ -324,18 +323,10 @@ impl Handle {
         }
     }
 
-    /// Asks the members while this node has no majority. No controller calls a node that was removed or replaced while it was paused or cut off.
-    async fn until_removed(&self) {
-        let shared = self.shared();
-        self.until_several_brokers().await;
-        loop {
-            shared.runtime.clock.sleep(REMOVAL_CHECK).await;
-            let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else { continue };
-            let answers = memories(&*shared.config.peers, &self.other_addresses(), self.replica_id(), LIMIT).await;
-            if answers.iter().any(|answer| answer.ended_below > Some(epoch)) {
-                return;
-            }
-        }
+    /// Returns whether another member knows that this node's registration in `epoch` has ended.
+    pub(crate) async fn has_registration_ended(&self, epoch: BrokerEpoch) -> bool {
+        let answers = memories(&*self.shared().config.peers, &self.other_addresses(), self.replica_id(), LIMIT).await;
+        answers.iter().any(|answer| answer.ended_below > Some(epoch))
     }
 
     pub(crate) fn old_copy(&self) -> Error {

@@ -128,7 +128,7 @@ async fn build(
     let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut past).await?;
     let vote_guard = vote_guard(&config, &past, &witnesses, identity != stored);
     config.form &= identity.directory == stored.directory;
-    let (settings, seed) = (Arc::new(raft_config(&config, &past)?), runtime.random.next_u64());
+    let (settings, seed) = (Arc::new(raft_config(&config, &past, &witnesses)?), runtime.random.next_u64());
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
     let raft = RaftRuntime::scope(seed, Raft::new(past.own, settings, network, log, machine)).await;
     let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
@@ -209,7 +209,7 @@ async fn check_disk(
     is_in_cluster: bool,
 ) -> Result<Witnesses, Error> {
     let hard = log.hard();
-    let witnesses = Witnesses::open(runtime, config, identity, log.last_index().is_some()).await;
+    let mut witnesses = Witnesses::open(runtime, config, identity, log.last_index().is_some()).await;
     if let Some(first) = witnesses.all.first() {
         hard.witness.get_or_init(|| first.clone());
     }
@@ -219,9 +219,14 @@ async fn check_disk(
         let is_doubtful = has_rebooted || is_in_cluster && !witnesses.confirm(config);
         stored.lost_writes |= !log.was_closed && is_doubtful || witnesses.is_restored;
         stored.has_unconfirmed_logs |= stored.lost_writes && is_in_cluster && !witnesses.confirm(config);
+        stored.has_rebooted |= has_rebooted;
         stored.boot.clone_from(&config.boot_id);
     });
-    update.await.while_at("write", &config.data_dir).map(|()| witnesses)
+    update.await.while_at("write", &config.data_dir)?;
+    if log.last_index().is_some() {
+        witnesses.note_reboot(config, hard.get().await.has_rebooted);
+    }
+    Ok(witnesses)
 }
 
 /// Returns the limits of a restarted member. A member that `is_new` has made no promises that it could have forgotten.
@@ -247,7 +252,7 @@ pub(crate) fn check_cluster(
     }
 }
 
-fn raft_config(config: &Config, past: &Past) -> Result<openraft::Config, Error> {
+fn raft_config(config: &Config, past: &Past, witnesses: &Witnesses) -> Result<openraft::Config, Error> {
     openraft::Config {
         cluster_name: "millstream".to_owned(),
         heartbeat_interval: 150,
@@ -256,8 +261,8 @@ fn raft_config(config: &Config, past: &Past) -> Result<openraft::Config, Error> 
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         max_in_snapshot_log_to_keep: config.kept_entries,
         enable_pre_vote: Some(true),
-        // `vote_guard.rs` allows elections later.
-        enable_elect: !past.knows_members(),
+        // `vote_guard.rs` and `registration.rs` allow elections later.
+        enable_elect: !past.knows_members() && !witnesses.may_predate_members,
         // A restarted leader needs a new term, so that it does not mistake decisions of the previous process for its
         // own.
         enable_leader_restore: Some(false),

@@ -9,7 +9,6 @@
 
 use crate::error::DiskContext;
 use crate::handle::Shared;
-use crate::hard_state::Stored;
 use crate::raft_types::{LogPosition, ReplicaId};
 use crate::service::FOLDER;
 use crate::vote_guard::Round;
@@ -57,6 +56,8 @@ pub(crate) struct Witnesses {
     pub is_restored: bool,
     /// Set if every folder has all writes of the last process.
     is_current: bool,
+    /// Set if the settings expect other nodes, and the machine can't remember whether they have joined.
+    pub may_predate_members: bool,
 }
 
 impl Witnesses {
@@ -85,6 +86,12 @@ impl Witnesses {
         self.is_current || self.trusts(config)
     }
 
+    /// Notes whether the machine has lost its memory of the folders. A new container has the same boot id.
+    pub(crate) fn note_reboot(&mut self, config: &Config, has_rebooted: bool) {
+        let is_forgotten = has_rebooted || self.all.iter().any(|witness| witness.is_forgotten());
+        self.may_predate_members = is_forgotten && config.expects_members() && !self.confirm(config);
+    }
+
     const fn trusts(&self, config: &Config) -> bool {
         config.trusts_disk && !self.is_restored
     }
@@ -96,13 +103,14 @@ impl Witnesses {
     }
 }
 
-/// Starts the witnesses once the node has caught up with a cluster. A single node has no use for them.
+/// Starts the witnesses once the node has caught up. A single node without cluster settings has no use for them.
 pub(crate) async fn start_witnesses(quorum: Handle) {
     let (shared, mut images) = (quorum.shared(), quorum.watch());
     let was_restored = shared.witnesses.all.iter().any(|witness| witness.state() == FolderState::Restored);
+    let is_needed = was_restored || shared.config.expects_members();
     // The handle keeps both senders alive.
     let _ = shared.broker_epoch.subscribe().wait_for(Option::is_some).await.map(drop);
-    let _ = images.wait_for(|image| was_restored || image.brokers().nth(1).is_some()).await.map(drop);
+    let _ = images.wait_for(|image| is_needed || image.has_several_brokers()).await.map(drop);
     shared.witnesses.start().await;
 }
 
@@ -163,12 +171,12 @@ impl<'a> DiskWait<'a> {
         self.has_file = self.has_file || self.shared.runtime.disk.open(&self.path, OpenMode::Append).await.is_ok();
     }
 
-    async fn is_confirmed(&self) -> bool {
+    pub(crate) async fn is_confirmed(&self) -> bool {
         self.has_file && !self.shared.runtime.disk.exists(&self.path).await.unwrap_or(true)
     }
 
     /// Logs which nodes are missing, at most once per [`REPORT`].
-    fn report(&mut self, missing: &BTreeSet<BrokerId>) {
+    pub(crate) fn report(&mut self, missing: &BTreeSet<BrokerId>) {
         let now = self.shared.runtime.clock.elapsed();
         if self.reported_at.is_some_and(|at| now - at < REPORT) {
             return;
@@ -176,7 +184,11 @@ impl<'a> DiskWait<'a> {
         self.reported_at = Some(now);
         let missing = missing.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
         let folder = self.shared.config.data_dir.display();
-        if self.shared.witnesses.is_restored {
+        if missing.is_empty() {
+            tracing::warn!(
+                "this node has cluster settings and can't tell whether its data folder {folder} is a snapshot from before other nodes joined, so it waits. If other nodes have joined, start them. If not, run `millstream cluster confirm-disk {folder}` on this machine. While the node stays alone, cluster.trust.disk=true avoids this wait"
+            );
+        } else if self.shared.witnesses.is_restored {
             tracing::warn!(
                 "the data folder {folder} was restored, so this node waits for {missing}, which may have newer data. Start the missing nodes. If they are gone for good, `millstream cluster confirm-disk {folder}` continues without their data"
             );
@@ -233,7 +245,7 @@ impl Handle {
         let shared = self.shared();
         // The file exists only after a wait, and counts only during one.
         let _ = shared.runtime.disk.remove_file(&waiting_file(&shared.config.data_dir)).await;
-        let stored = shared.hard.update(|stored| stored.lost_writes = false).await;
+        let stored = shared.hard.update(|stored| (stored.lost_writes, stored.has_rebooted) = (false, false)).await;
         stored.while_at("write", &shared.config.data_dir)
     }
 
@@ -265,16 +277,6 @@ impl Handle {
         if let Err(error) = self.shared().hard.update(|stored| stored.has_unconfirmed_logs = false).await {
             tracing::warn!(%error, "could not store that the logs are confirmed; the node may wait for absent replicas");
         }
-    }
-
-    /// Keeps a restored folder from serving as the only voter, because more voters may have joined after its snapshot.
-    pub(crate) async fn check_only_voter(&self) -> Result<(), Error> {
-        let (shared, path) = (self.shared(), &self.shared().config.data_dir);
-        if !shared.witnesses.is_restored || shared.past.is_accepted {
-            return Ok(());
-        }
-        shared.hard.update(Stored::note_outdated).await.while_at("write", path)?;
-        Err(Error::Outdated { path: path.clone() })
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Round {
 
 impl Round {
     /// Returns the last entry of the newest log among the voters that have answered.
-    fn newest(&self) -> Option<LogPosition> {
+    pub(crate) fn newest(&self) -> Option<LogPosition> {
         self.log_ends.values().copied().max().flatten()
     }
 }

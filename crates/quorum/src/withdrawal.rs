@@ -1,13 +1,14 @@
-//! Failover of a node whose process runs, but whose disk is full, has failed or hangs.
+//! Failover of a node whose process runs, but which can't store metadata: the disk has failed, hangs, or is full and has no reserve.
 //!
-//! Such a node withdraws: its heartbeats ask the controller to fence it, and it gives up the controller's role. This needs no
-//! write to its disk. It withdraws only while the others can do without it, because disks of equal size fill up at about the same
-//! time, and their records must stay readable.
+//! Such a node can't learn of new leaders. It withdraws: its heartbeats ask the controller to fence it, and it gives up the
+//! controller's role. This needs no write to its disk. It withdraws only while the others can do without it, so that records stay
+//! readable. Other disk faults concern only the replicas on that disk: see `millstream_metadata`'s `offline_replicas.rs`.
 
 use crate::Handle;
 use futures::future::join_all;
 use millstream_metadata::Image;
 use millstream_types::BrokerId;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Pause between two checks of the disks.
@@ -15,12 +16,21 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Time without a check after which the node withdraws, because writes to a hanging disk have blocked its threads.
 const CHECK_OVERDUE: Duration = Duration::from_secs(20);
 
+/// State of a node's data folders.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskHealth {
+    /// Description of a folder that takes no writes.
+    pub problem: Option<String>,
+    /// Set if the node can't store metadata.
+    pub blocks_metadata: bool,
+}
+
 /// Result of the last check of this node's disks.
 #[derive(Debug, Clone)]
 pub(crate) struct DiskCheck {
     /// Time by the clock's `elapsed`.
     at: Duration,
-    problem: Option<String>,
+    health: DiskHealth,
 }
 
 /// Returns whether the `healthy` nodes have a majority, and can lead each replicated partition that `own` is in sync for.
@@ -32,20 +42,24 @@ fn can_do_without(own: BrokerId, healthy: &[BrokerId], voters: &[BrokerId], imag
 }
 
 impl Handle {
-    /// Withdraws this node while `problem` describes a fault of one of its disks. Never returns.
-    pub async fn watch_disks(&self, problem: impl Fn() -> Option<String>) {
+    /// Withdraws this node while it can't store metadata, according to `check` or to the quorum's own writes. Never returns.
+    pub async fn watch_disks(&self, check: impl Fn() -> DiskHealth) {
         let shared = self.shared();
         self.until_several_brokers().await;
         loop {
-            let check = DiskCheck { at: shared.runtime.clock.elapsed(), problem: problem() };
-            let earlier = shared.disk_check.lock().replace(check.clone());
-            let lasting = check.problem.filter(|_| earlier.is_some_and(|earlier| earlier.problem.is_some()));
-            let withdraws = lasting.is_some() && self.others_can_do_without().await;
+            let (at, mut health) = (shared.runtime.clock.elapsed(), check());
+            health.blocks_metadata |= shared.room.is_full();
+            let earlier = shared.disk_check.lock().replace(DiskCheck { at, health: health.clone() });
+            let is_lasting = health.blocks_metadata && earlier.is_some_and(|earlier| earlier.health.blocks_metadata);
+            let withdraws = is_lasting && self.others_can_do_without().await;
             match (shared.is_withdrawn.send_replace(withdraws), withdraws) {
                 (false, true) => {
-                    tracing::error!(problem = lasting, "the other nodes take over until this node's disks work again");
+                    tracing::error!(
+                        problem = health.problem,
+                        "the other nodes take over until this node can store metadata again"
+                    );
                 }
-                (true, false) => tracing::info!(problem = lasting, "this node takes part in its cluster again"),
+                (true, false) => tracing::info!(problem = health.problem, "this node takes part in its cluster again"),
                 _ => {}
             }
             if withdraws {
@@ -58,13 +72,13 @@ impl Handle {
     async fn others_can_do_without(&self) -> bool {
         let (image, own) = (self.image(), self.node_id());
         let others = image.brokers().filter(|broker| broker.id != own && !broker.fenced).map(|broker| broker.id);
-        let healthy = join_all(others.map(|node| async move { self.has_working_disks(node).await.then_some(node) }));
-        let healthy: Vec<BrokerId> = healthy.await.into_iter().flatten().collect();
+        let healthy = async |node| self.health_of(node).await.filter(|one| !one.disks.blocks_metadata).map(|_| node);
+        let healthy: Vec<BrokerId> = join_all(others.map(healthy)).await.into_iter().flatten().collect();
         can_do_without(own, &healthy, &self.state().voters, &image)
     }
 
-    pub(crate) fn own_disk_problem(&self) -> Option<String> {
-        self.shared().disk_check.lock().as_ref()?.problem.clone()
+    pub(crate) fn disk_health(&self) -> DiskHealth {
+        self.shared().disk_check.lock().as_ref().map(|check| check.health.clone()).unwrap_or_default()
     }
 
     /// Returns whether the controller should fence this broker although it gets its heartbeats.

@@ -18,6 +18,8 @@ pub struct Assignment {
     /// Set while there are eligible leader replicas (KIP-966): they are out of sync, but have all committed
     /// records. The high watermark must not move then.
     pub has_eligible: bool,
+    /// Replicas that take no writes because of their disks. They can't join the in-sync replicas.
+    pub offline: Vec<BrokerId>,
 }
 
 /// Effect of an assignment on the local replica.

@@ -3,7 +3,7 @@
 pub(crate) mod isr;
 
 use crate::followers::Followers;
-use crate::{Assignment, Change, Error};
+use crate::{Assignment, Change, Error, Follower};
 use millstream_types::{BrokerId, LeaderEpoch, Offset};
 
 /// Kafka's `acks` setting of a producer.
@@ -54,6 +54,7 @@ impl Replica {
             replicas: Vec::new(),
             isr: Vec::new(),
             has_eligible: false,
+            offline: Vec::new(),
         };
         let high_watermark = high_watermark.max(log_start).min(log_end);
         Self {
@@ -114,11 +115,16 @@ impl Replica {
             return false;
         }
         let followers = self.followers.0.iter();
-        let counted = followers.filter(|(broker, follower)| follower.may_join || self.may_be_in_sync(**broker));
+        let counted =
+            followers.filter(|(broker, follower)| self.may_join(**broker, follower) || self.may_be_in_sync(**broker));
         let lowest = counted.map(|(_, follower)| follower.log_end).fold(self.log_end, Offset::min);
         let moved = lowest > self.high_watermark;
         self.high_watermark = self.high_watermark.max(lowest);
         moved
+    }
+
+    fn may_join(&self, broker: BrokerId, follower: &Follower) -> bool {
+        follower.may_join && !self.assignment.offline.contains(&broker)
     }
 
     /// Returns whether the replica is in sync, or would be after the requested change (Kafka's maximal ISR).

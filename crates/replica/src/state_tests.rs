@@ -12,7 +12,15 @@ const THIRD: BrokerId = BrokerId(3);
 
 fn assignment(leader: BrokerId, epoch: i32, replicas: &[BrokerId], isr: &[BrokerId]) -> Assignment {
     let (replicas, isr) = (replicas.to_vec(), isr.to_vec());
-    Assignment { leader, leader_epoch: LeaderEpoch(epoch), partition_epoch: epoch, replicas, isr, has_eligible: false }
+    Assignment {
+        leader,
+        leader_epoch: LeaderEpoch(epoch),
+        partition_epoch: epoch,
+        replicas,
+        isr,
+        has_eligible: false,
+        offline: Vec::new(),
+    }
 }
 
 fn replica(log_end: i64, assignments: &[Assignment]) -> Replica {

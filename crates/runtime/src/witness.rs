@@ -78,6 +78,7 @@ pub struct Witness {
     store: WitnessStore,
     stored_path: PathBuf,
     state: FolderState,
+    is_forgotten: bool,
     is_started: AtomicBool,
     /// Number of calls of [`Witness::advance`].
     calls: AtomicU64,
@@ -115,6 +116,7 @@ impl Witness {
             store: store.clone(),
             stored_path,
             state,
+            is_forgotten: !content.is_empty() && in_memory.is_none(),
             is_started: AtomicBool::new(state == FolderState::Current),
             calls: AtomicU64::new(0),
             counter: Mutex::new(Counter { count, covered: 0, files: None, has_failed: false }),
@@ -125,6 +127,12 @@ impl Witness {
     #[must_use]
     pub const fn state(&self) -> FolderState {
         self.state
+    }
+
+    /// Returns whether only the folder had a counter when the witness was opened, as after a reboot or in a new container.
+    #[must_use]
+    pub const fn is_forgotten(&self) -> bool {
+        self.is_forgotten
     }
 
     /// Declares the folder current, and counts its writes from here on.

@@ -53,7 +53,7 @@ impl Broker {
         let mut images = self.quorum.watch();
         tokio::select! {
             biased;
-            _ = images.wait_for(|image| is_named(image) || image.brokers().nth(1).is_none()) => {}
+            _ = images.wait_for(|image| is_named(image) || !image.has_several_brokers()) => {}
             () = self.runtime.clock.sleep(METADATA_LAG_MAX) => {}
         }
         tokio::select! {

@@ -74,8 +74,8 @@ enum Verb {
         #[arg(value_name = "NODE")]
         id: i32,
     },
-    /// Declare that the data folder of a waiting node was not restored from a snapshot. After a reboot while other voters are down, a node
-    /// can't tell, and waits for them. Confirming a restored snapshot can lose records that only the missing nodes have.
+    /// Declare that the data folder of a waiting node was not restored from a snapshot. After a reboot, a node with cluster settings
+    /// can't tell, and waits for the other nodes. Confirming a restored snapshot can lose records that only the missing nodes have.
     ConfirmDisk {
         /// The first data folder of the node, on this machine.
         #[arg(value_name = "FOLDER")]

@@ -6,7 +6,7 @@ use crate::network::{CALL_LIMIT, Host, text};
 use async_trait::async_trait;
 use millstream_coordinator::{self as coordinator, group};
 use millstream_metadata::brokers::{Heartbeat, Register};
-use millstream_metadata::{AlterIsr, Command, Image, IsrChange, IsrRefused, Listener, ReportLogs};
+use millstream_metadata::{AlterIsr, Command, Image, IsrChange, IsrRefused, Listener, ReportLogs, ReportOffline};
 use millstream_partition::{ClusterPorts, Config, Controller, Deps, Folders, Layout, Partitions};
 use millstream_runtime::{Clock, Random, Runtime};
 use millstream_telemetry::Metrics;
@@ -134,6 +134,10 @@ impl Controller for Process {
     }
 
     async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {
+        self.ask(request).await
+    }
+
+    async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
         self.ask(request).await
     }
 

@@ -3,12 +3,15 @@
 use crate::DURATION;
 use crate::cluster::{BROKERS, CLIENTS, Cluster};
 use crate::network::{Links, State};
-use millstream_runtime::{Clock, Disk, Random, SeededRandom};
+use millstream_runtime::{Clock, Disk, Fault, Random, SeededRandom};
 use millstream_types::Offset;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// Folder of the log that gets write errors.
+const FAULTY_LOG: &str = "data/t-1";
 
 struct Faults<'a> {
     cluster: &'a Arc<Cluster>,
@@ -43,7 +46,7 @@ impl Faults<'_> {
 
     async fn begin(&self, place: usize) -> &'static str {
         let cluster = self.cluster;
-        match self.draw(14) {
+        match self.draw(16) {
             0..3 if self.has_spare_copies().await => self.lose_records(place).await,
             0..4 => {
                 cluster.kill(place);
@@ -64,6 +67,10 @@ impl Faults<'_> {
             7 => {
                 cluster.controller.host.state.send_replace(State::Frozen);
                 "no controller"
+            }
+            8 | 9 => {
+                cluster.machines[place].lock().disk.set_fault_in(Path::new(FAULTY_LOG), Some(Fault::WriteError));
+                "write errors"
             }
             _ => self.disturb(&mut cluster.network.links.lock(), place),
         }
@@ -117,6 +124,7 @@ impl Faults<'_> {
     fn heal(&self) {
         *self.cluster.network.links.lock() = Links::default();
         self.cluster.controller.host.state.send_replace(State::Running);
+        self.cluster.machines.iter().for_each(|machine| machine.lock().disk.set_fault_in(Path::new(FAULTY_LOG), None));
         (0..BROKERS).for_each(|place| self.cluster.run(place));
     }
 }

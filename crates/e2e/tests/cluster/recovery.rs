@@ -1,7 +1,7 @@
 //! Nodes that return with a restored or incomplete data folder, and what an operator sees while nodes are missing.
 
 use crate::{PATIENCE, json_lines, refusal, reserved_address};
-use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
+use millstream_e2e::{Cluster, Family, Node, binary, eventually, kafka_tool, run_program};
 use serde_json::json;
 use std::io::Write;
 use std::net::TcpStream;
@@ -316,15 +316,22 @@ fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
     let disk = tempfile::tempdir().unwrap();
     let (second, away) = (disk.path().join("second"), disk.path().join("away"));
     let mut cluster = node_with_a_record(&[&format!("log.dirs={}", second.display())]);
-    cluster.nodes[0].ok(&["topic", "create", "on-both-folders", "--partitions", "2"]);
+    cluster.nodes[0].ok(&["topic", "create", "in-second-folder", "--partitions", "1"]);
     cluster.grow(3, &[]);
+    let first = &cluster.nodes[0];
+    let create = ["--bootstrap-server", &first.kafka, "--create", "--topic", "single", "--replication-factor", "1"];
+    assert!(kafka_tool("org.apache.kafka.tools.TopicCommand", &create).contains("Created topic"));
+    run_program(Command::new(binary()).args(["topic", "produce", "single", "--http", &first.http]), "1\n");
     std::fs::rename(&second, &away).unwrap();
     eventually("another node takes over", PATIENCE, || (cluster.home(1) != 0).then_some(()));
-    produce(&cluster.nodes[0], "2\n");
+    produce(first, "2\n");
     assert!(cluster.nodes[1].ok(&["cluster", "status"]).contains("second takes no writes"));
+    assert_eq!(Family::Librdkafka.consume(&cluster.bootstrap(), "single", 1).len(), 1);
     std::fs::rename(&away, &second).unwrap();
-    cluster.until_in_sync(3);
-    until_records(&cluster.nodes[0], 2);
+    eventually("the node with the most partitions is the home again", PATIENCE, || {
+        (cluster.nodes[1].run_if_alive(&["topic", "consume", "single"])? == "1\n").then_some(())
+    });
+    until_records(first, 2);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use super::{
     Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic, collision_key,
 };
 use crate::record::{
-    BrokerConfigRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord, GroupConfigRecord, PartitionChange,
-    PartitionRecord, Record, SchemaRecord, ScramCredentialRecord, TopicConfigRecord, TopicRecord,
+    BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord, GroupConfigRecord,
+    PartitionChange, PartitionRecord, Record, SchemaRecord, ScramCredentialRecord, TopicConfigRecord, TopicRecord,
 };
 use crate::{Error, Pages};
 use millstream_sasl::Scram;
@@ -27,10 +27,7 @@ impl Image {
                 self.broker_epoch = self.broker_epoch.max(*broker_epoch);
                 self.schema_id = self.schema_id.max(*schema_id);
             }
-            Record::RegisterBroker(record) => {
-                self.broker_epoch = self.broker_epoch.max(record.epoch);
-                self.brokers.insert(record.broker, Arc::new(Broker::from(record.clone())));
-            }
+            Record::RegisterBroker(record) => self.register_broker(record),
             Record::FenceBroker { broker, epoch } => self.registered(*broker, *epoch)?.fenced = true,
             Record::UnfenceBroker { broker, epoch } => self.registered(*broker, *epoch)?.fenced = false,
             Record::UnregisterBroker { broker, epoch } => {
@@ -45,6 +42,9 @@ impl Image {
             }
             Record::LogReports { topic, partition, reports } => {
                 self.partition_mut(*topic, *partition)?.log_reports.clone_from(reports);
+            }
+            Record::OfflineReplicas { topic, partition, replicas } => {
+                self.partition_mut(*topic, *partition)?.offline.clone_from(replicas);
             }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::Home { broker } => self.home = *broker,
@@ -85,6 +85,11 @@ impl Image {
     /// As [`Image::replay`], for the first invalid record.
     pub fn replay_all<'a>(&mut self, records: impl IntoIterator<Item = &'a Record>) -> Result<(), Error> {
         records.into_iter().try_for_each(|record| self.replay(record))
+    }
+
+    fn register_broker(&mut self, record: &BrokerRecord) {
+        self.broker_epoch = self.broker_epoch.max(record.epoch);
+        self.brokers.insert(record.broker, Arc::new(Broker::from(record.clone())));
     }
 
     fn registered(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Result<&mut Broker, Error> {
@@ -130,6 +135,7 @@ impl Image {
             isr: record.isr.clone(),
             elr: Vec::new(),
             log_reports: Vec::new(),
+            offline: Vec::new(),
         });
         Ok(())
     }

@@ -85,8 +85,10 @@ impl Image {
         self.topics.values().flat_map(|topic| {
             let head = Record::Topic(TopicRecord { id: topic.id, name: topic.name.to_string() });
             let fixed = topic.fixed_replication.then_some(Record::FixedReplication { topic: topic.id });
-            let partitions =
-                partition_records(topic).chain(eligible_records(topic)).chain(crate::log_reports::records(topic));
+            let partitions = partition_records(topic)
+                .chain(eligible_records(topic))
+                .chain(crate::log_reports::records(topic))
+                .chain(crate::offline_replicas::records(topic));
             std::iter::once(head).chain(fixed).chain(partitions).chain(config_records(topic))
         })
     }

@@ -83,6 +83,10 @@ fn stored_texts_of_clusters_are_golden() {
             r#"[{"log-reports.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"reports":[{"broker":3,"last_epoch":1,"log_end":7,"high_watermark":6,"has_lost_records":true}]}}]"#,
         ),
         (
+            Record::OfflineReplicas { topic: id, partition: PartitionIndex(0), replicas: vec![BrokerId(2)] },
+            r#"[{"offline-replicas.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"replicas":[2]}}]"#,
+        ),
+        (
             Record::FixedReplication { topic: id },
             r#"[{"fixed-replication.1":{"topic":"00000000-0000-0000-0000-000000000001"}}]"#,
         ),

@@ -9,7 +9,7 @@ use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
     AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener,
-    LogReport, Partition, Record, ReportLogs, encode, topics,
+    LogReport, Partition, Record, ReportLogs, ReportOffline, encode, topics,
 };
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
@@ -190,6 +190,9 @@ fn the_next_home_of_five_brokers_leads_every_partition() {
 fn a_home_broker_gets_the_replicas_that_it_lacks() {
     let mut image = cluster(4);
     topic(&mut image, Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: 4 }, &[]);
+    // With these partitions, broker 4 stays the better home.
+    let other = topics::create(&image, &Create { layout: assigned(&[&[4, 1], &[4, 2]]), ..create("other", 2) });
+    commit(&mut image, other);
     for id in [1, 2, 3] {
         stop(&mut image, id);
     }
@@ -498,4 +501,49 @@ fn a_removed_broker_leaves_its_replicas_to_others() {
     stop(&mut image, 1);
     let refused = unregister(&image, HOME).unwrap_err().to_string();
     assert!(refused.contains("broker 1 has the only complete copy of t-0"), "{refused}");
+}
+
+fn report_disk(image: &mut Image, id: i32, is_offline: bool) {
+    let (broker, broker_epoch) = (BrokerId(id), epoch(image, id));
+    let decided = ReportOffline { broker, broker_epoch, replicas: vec![(first(), is_offline)] }.decide(image);
+    commit(image, decided);
+}
+
+#[test]
+fn an_offline_replica_gives_up_the_home_and_rejoins_only_when_it_works() {
+    let mut image = cluster(3);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
+    report_disk(&mut image, 1, true);
+    assert_eq!((seen(&image), image.home(), image.is_alive(HOME)), ((2, vec![2, 3], vec![]), BrokerId(2), true));
+    let rejoin = |image: &mut Image| alter_isr(image, &request(image, &[2, 3, 1]));
+    assert_eq!(rejoin(&mut image), Err(IsrRefused::Ineligible { broker: HOME }));
+    report_disk(&mut image, 1, false);
+    assert_eq!((rejoin(&mut image), image.home()), (Ok(()), BrokerId(2)));
+}
+
+#[test]
+fn full_disks_on_all_nodes_keep_the_minimum_in_sync_until_others_have_room() {
+    let mut image = cluster(3);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", "2")]);
+    (1..=3).for_each(|id| report_disk(&mut image, id, true));
+    assert_eq!((seen(&image), image.home()), ((3, vec![2, 3], vec![]), BrokerId(3)));
+    report_disk(&mut image, 1, false);
+    let joins = request(&image, &[2, 3, 1]);
+    alter_isr(&mut image, &joins).unwrap();
+    assert_eq!((seen(&image), image.home()), ((1, vec![2, 3, 1], vec![]), HOME));
+    report_disk(&mut image, 2, false);
+    assert_eq!(seen(&image), (1, vec![2, 1], vec![]));
+}
+
+#[test]
+fn the_home_returns_to_the_node_with_the_unreplicated_topics_once_it_is_in_sync() {
+    let mut image = cluster(3);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
+    let single = topics::create(&image, &Create { layout: assigned(&[&[1]]), ..create("single", 2) });
+    commit(&mut image, single);
+    restart(&mut image, 1, |_| {});
+    assert_eq!(image.home(), BrokerId(2));
+    let joins = request(&image, &[2, 3, 1]);
+    alter_isr(&mut image, &joins).unwrap();
+    assert_eq!((image.home(), state(&image).leader), (HOME, HOME));
 }

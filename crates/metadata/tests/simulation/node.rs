@@ -74,5 +74,6 @@ pub fn assignment(partition: &Partition) -> Assignment {
         replicas: partition.replicas.clone(),
         isr: partition.isr.clone(),
         has_eligible: !partition.elr.is_empty(),
+        offline: partition.offline.clone(),
     }
 }

@@ -3,7 +3,9 @@
 use crate::node::{Brokers, Fetch, Log, Node, Process, assignment};
 use millstream_metadata::brokers::{self, Fence, Heartbeat, Register};
 use millstream_metadata::topics::{Create, Layout};
-use millstream_metadata::{AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReportLogs};
+use millstream_metadata::{
+    AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReportLogs, ReportOffline,
+};
 use millstream_replica::{Acks, Change, Fetched, SyncRules};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
@@ -29,6 +31,8 @@ pub struct Faults {
     pub delays: u8,
     /// Reports of logs while the partition has no leader.
     pub reports: u8,
+    /// Reports that a replica has gone offline or works again.
+    pub disk_changes: u8,
 }
 
 /// An event at a node, by index.
@@ -56,6 +60,8 @@ pub enum Event {
     Apply(usize),
     /// The node reports its log, because the partition has no leader.
     Report(usize),
+    /// The node reports that its replica has gone offline, or that it works again.
+    DiskChange(usize),
     Crash(usize),
     /// The node crashes and loses its newest record.
     PowerFailure(usize),
@@ -99,7 +105,15 @@ fn commit<C: Command>(image: &mut Rc<Image>, command: &C) -> C::Answer {
 impl Event {
     /// Returns whether the event disturbs replication. Random histories have fewer of these.
     pub const fn is_fault(self) -> bool {
-        matches!(self, Self::Lag(_) | Self::Crash(_) | Self::PowerFailure(_) | Self::Fence(_) | Self::Delay(_))
+        matches!(
+            self,
+            Self::Lag(_)
+                | Self::Crash(_)
+                | Self::PowerFailure(_)
+                | Self::Fence(_)
+                | Self::Delay(_)
+                | Self::DiskChange(_)
+        )
     }
 }
 
@@ -175,6 +189,7 @@ impl Simulation {
                 (self.left.delays > 0 && process.asked.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
                 (!is_current, Event::Apply(place)),
                 (self.left.reports > 0 && is_current && state.needs_log_reports(), Event::Report(place)),
+                (self.left.disk_changes > 0, Event::DiskChange(place)),
                 (self.left.crashes > 0, Event::Crash(place)),
                 (self.left.power_failures > 0 && self.has_other_copy(place), Event::PowerFailure(place)),
                 (self.left.crashes > 0 && !fenced, Event::Fence(place)),
@@ -221,6 +236,7 @@ impl Simulation {
             }
             Event::Apply(node) => self.apply(node),
             Event::Report(node) => return self.report(node),
+            Event::DiskChange(node) => self.change_disk(node),
             Event::Crash(node) => {
                 self.left.crashes -= 1;
                 self.crash(node);
@@ -404,6 +420,13 @@ impl Simulation {
         self.left.reports -= 1;
         let logs = vec![(partition(), replica.leader_epoch(), report)];
         commit(&mut self.image, &ReportLogs { broker, broker_epoch: *broker_epoch, logs })
+    }
+
+    fn change_disk(&mut self, node: usize) {
+        self.left.disk_changes -= 1;
+        let (broker, broker_epoch) = (id(node), self.nodes[node].process.as_ref().unwrap().epoch);
+        let replicas = vec![(partition(), !self.state().offline.contains(&broker))];
+        commit(&mut self.image, &ReportOffline { broker, broker_epoch, replicas });
     }
 
     fn crash(&mut self, node: usize) {

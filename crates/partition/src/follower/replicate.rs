@@ -6,7 +6,7 @@ use crate::port::{FetchPosition, ReplicaRecords, ReplicaRefused};
 use crate::written::Written;
 use crate::{Error, folder_health, producers, writer};
 use millstream_record::{Batch, check_stored};
-use millstream_runtime::release_reserve;
+use millstream_runtime::release_for_retention;
 use millstream_storage::{EpochEnd, Error as LogError};
 use millstream_types::{LeaderEpoch, Offset};
 use std::sync::Arc;
@@ -131,7 +131,7 @@ async fn append(partition: &Arc<Partition>, position: FetchPosition, batches: &[
 }
 
 fn failed(partition: &Partition, error: LogError, bytes: usize) -> Failure {
-    folder_health::note_failed_write(&partition.runtime, &partition.folder, (&error, bytes));
+    folder_health::note_failed_write(partition, &error, bytes);
     partition.failed(error).into()
 }
 
@@ -165,7 +165,7 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
 /// Releases reserved space on a full disk, because a log stores its new offsets before it deletes segments.
 async fn make_room_to_delete(partition: &Partition) {
     if partition.folder.refusal().is_some() {
-        release_reserve(&*partition.runtime.disk, &partition.folder.path).await;
+        release_for_retention(&*partition.runtime.disk, &partition.folder.path).await;
     }
 }
 

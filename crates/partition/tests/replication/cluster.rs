@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{
-    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, TopicConfigRecord,
-    TopicRecord,
+    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, ReportOffline,
+    TopicConfigRecord, TopicRecord,
 };
 use millstream_partition::{
     AppendOptions, Appended, ClusterPorts, Config, Controller, Deps, Error, Folders, FollowerFetch, FollowerRead,
@@ -234,7 +234,7 @@ impl Cluster {
         isr.iter().copied().find(|broker| self.is_running(*broker)).unwrap_or(BrokerId::NONE)
     }
 
-    fn state(&self, id: TopicPartition) -> millstream_metadata::Partition {
+    pub fn state(&self, id: TopicPartition) -> millstream_metadata::Partition {
         self.world.image.borrow().partition(id).cloned().unwrap()
     }
 
@@ -361,6 +361,12 @@ impl Controller for Link {
         let decision = request.decide(&self.world.image.borrow().clone()).unwrap();
         self.world.decide(&decision.records);
         Ok(decision.answer)
+    }
+
+    async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
+        let decision = request.decide(&self.world.image.borrow().clone()).unwrap();
+        self.world.decide(&decision.records);
+        Ok(())
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

@@ -33,6 +33,13 @@ struct Machines {
 }
 
 fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
+    with_new_machines(seed, async |machines| {
+        machines.expect_all_changes().await;
+        test(machines).await;
+    });
+}
+
+fn with_new_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
     life(seed, &Arc::new(SimDisk::new()), async |runtime| {
         let all = [(); 3].map(|()| Machine { disk: Arc::new(SimDisk::new()), process: None });
         let mut machines = Machines {
@@ -44,7 +51,6 @@ fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
             acknowledged: BTreeSet::new(),
             asked: 0,
         };
-        machines.expect_all_changes().await;
         test(&mut machines).await;
     });
 }
@@ -99,6 +105,16 @@ impl Machines {
     async fn restore(&mut self, node: i32, snapshot: &SimDisk) {
         self.kill(node).await;
         self.machine(node).disk = Arc::new(snapshot.after_power_cut(|len| len));
+    }
+
+    async fn reboot(&mut self, node: i32) {
+        self.kill(node).await;
+        self.net.reboot(node);
+    }
+
+    /// Does what `confirm_disk` does after its check of the folder's lock, which simulated disks lack.
+    async fn confirm_disk(&mut self, node: i32) {
+        self.machine(node).disk.remove_file(&waiting_file(Path::new(DATA))).await.unwrap();
     }
 
     /// Asks a node for a new topic. Returns whether the change was acknowledged within `limit`.
@@ -200,15 +216,13 @@ fn after_a_power_failure_two_nodes_need_a_confirmation_or_the_setting() {
     for trusts_disk in [false, true] {
         with_machines(1, async |machines| {
             for node in 1..=3 {
-                machines.kill(node).await;
-                machines.net.reboot(node);
+                machines.reboot(node).await;
             }
             machines.trusts_disk = trusts_disk;
             (2..=3).for_each(|node| machines.start(node));
             for node in (2..=3).filter(|_| !trusts_disk) {
                 assert!(!machines.change(2, WAITING).await);
-                // `confirm_disk` does this after a check of the folder's lock, which simulated disks lack.
-                machines.machine(node).disk.remove_file(&waiting_file(Path::new(DATA))).await.unwrap();
+                machines.confirm_disk(node).await;
             }
             assert!(machines.change(2, WAITING).await);
         });
@@ -237,8 +251,7 @@ fn rebooted_nodes_do_not_wait_for_a_node_that_waits_on_a_copy() {
         assert!(machines.change(1, WAITING).await);
         machines.restore(3, &copy).await;
         for node in 1..=2 {
-            machines.kill(node).await;
-            machines.net.reboot(node);
+            machines.reboot(node).await;
         }
         machines.expect_all_changes().await;
     });
@@ -255,8 +268,7 @@ fn rebooted_nodes_do_not_wait_for_a_node_that_returns_under_a_new_directory_id()
         assert_ne!(renewed.replica_id(), old);
         renewed.stop().await.unwrap();
         for node in 1..=2 {
-            machines.kill(node).await;
-            machines.net.reboot(node);
+            machines.reboot(node).await;
         }
         machines.expect_all_changes().await;
     });
@@ -275,6 +287,54 @@ fn a_node_that_joins_its_own_address_does_not_count_its_own_answer() {
 }
 
 #[test]
+fn a_snapshot_from_before_the_third_node_joined_never_serves_alone() {
+    for nodes in 1..=2 {
+        with_new_machines(1, async |machines| {
+            machines.seeds = (1..=3).map(address).collect();
+            (1..=nodes).for_each(|node| machines.start(node));
+            machines.pause(10_000).await;
+            let snapshot = machines.snapshot(1);
+            machines.expect_all_changes().await;
+            for node in 1..=3 {
+                machines.reboot(node).await;
+            }
+            machines.restore(1, &snapshot).await;
+            for node in 1..=3 {
+                machines.start(node);
+                // The second node alone has no majority, but it reveals the snapshot.
+                assert!(node == 3 || !machines.change(1, WAITING).await);
+            }
+            assert!(machines.change(2, WAITING).await);
+        });
+    }
+}
+
+#[test]
+fn a_rebooted_only_voter_waits_for_the_second_node_or_a_confirmation() {
+    with_new_machines(1, async |machines| {
+        machines.seeds = vec![address(2)];
+        for _ in 0..2 {
+            machines.kill(1).await;
+            machines.start(1);
+            assert!(machines.change(1, WAITING).await, "a restart of the process needs nothing");
+        }
+        machines.reboot(1).await;
+        machines.start(1);
+        assert!(!machines.change(1, WAITING).await);
+        machines.confirm_disk(1).await;
+        machines.start(2);
+        assert!(machines.change(2, WAITING).await);
+        for node in 1..=2 {
+            machines.reboot(node).await;
+        }
+        machines.start(1);
+        assert!(!machines.change(1, WAITING).await);
+        machines.start(2);
+        assert!(machines.change(1, WAITING).await);
+    });
+}
+
+#[test]
 fn acknowledged_changes_survive_random_restores_of_one_disk() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     let mut total = 0;
@@ -287,10 +347,7 @@ fn acknowledged_changes_survive_random_restores_of_one_disk() {
                 let node = i32::try_from(random.below(3)).unwrap() + 1;
                 match random.below(13) {
                     0 => machines.kill(node).await,
-                    12 => {
-                        machines.kill(node).await;
-                        machines.net.reboot(node);
-                    }
+                    12 => machines.reboot(node).await,
                     1 | 2 => {
                         machines.restore(restored, &snapshot).await;
                         if random.below(2) == 0 {

@@ -1,7 +1,8 @@
-//! Nodes whose disks fail while their processes run.
+//! Nodes whose metadata disks fail while their processes run.
 
 use super::cluster::{disks, three, until};
 use super::life;
+use crate::DiskHealth;
 use millstream_types::BrokerId;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -15,14 +16,17 @@ fn a_node_with_a_failed_disk_is_fenced_while_the_others_can_do_without_it() {
         for node in cluster.nodes.clone() {
             let failed = failed.clone();
             runtime.tasks.spawn_until_stopped("disks", async move {
-                node.watch_disks(|| failed.lock().contains(&node.node_id().0).then(|| "full".to_owned())).await;
+                // Another disk of each node is full, which is no reason to withdraw.
+                let blocks_metadata = || failed.lock().contains(&node.node_id().0);
+                let check = || DiskHealth { problem: Some("full".to_owned()), blocks_metadata: blocks_metadata() };
+                node.watch_disks(check).await;
             });
         }
         let (third, first) = (&cluster.nodes[2], BrokerId(1));
         until(&runtime, third, |image| !image.is_alive(first)).await;
         runtime.clock.sleep(Duration::from_secs(10)).await;
         assert!(!third.image().is_alive(first) && third.image().home() != first && third.controller() != Some(first));
-        assert_eq!(third.disk_problem(first).await.as_deref(), Some("full"));
+        assert_eq!(third.health_of(first).await.unwrap().disks.problem.as_deref(), Some("full"));
 
         failed.lock().push(2);
         runtime.clock.sleep(Duration::from_secs(10)).await;

@@ -63,7 +63,7 @@ impl Replica {
     /// records, and those that the leader had at the start of its epoch.
     fn can_join(&self, broker: BrokerId, follower: &Follower) -> bool {
         let needed = self.high_watermark.max(self.epoch_start);
-        follower.may_join && follower.log_end >= needed && !self.assignment.isr.contains(&broker)
+        self.may_join(broker, follower) && follower.log_end >= needed && !self.assignment.isr.contains(&broker)
     }
 
     /// Returns whether an in-sync follower is late, or fetches below the high watermark. The second happens only after it has
@@ -106,10 +106,11 @@ impl Replica {
         }
     }
 
-    /// Lowest log start offset of the replicas on running brokers (Kafka's low watermark). `NONE` while it is unknown.
+    /// Lowest log start offset of the online replicas on running brokers (Kafka's low watermark). `NONE` while it is unknown.
     #[must_use]
     pub fn low_watermark(&self, is_running: impl Fn(BrokerId) -> bool) -> Offset {
-        let running = self.followers.0.iter().filter(|(broker, _)| is_running(**broker));
+        let is_online = |broker: &BrokerId| is_running(*broker) && !self.assignment.offline.contains(broker);
+        let running = self.followers.0.iter().filter(|(broker, _)| is_online(broker));
         running.map(|(_, follower)| follower.log_start).fold(self.log_start, Offset::min)
     }
 

@@ -31,6 +31,7 @@ impl Leader {
             replicas: vec![ME, B, C],
             isr: isr.to_vec(),
             has_eligible: false,
+            offline: Vec::new(),
         };
         self.replica.assign(&assignment, 1).unwrap();
     }

@@ -6,7 +6,7 @@ use futures::{StreamExt, TryStreamExt};
 use millstream_admin::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_metadata::leaders::Elect;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, automatic_factor};
-use millstream_quorum::{Error as QuorumError, Handle as Quorum, QuorumState};
+use millstream_quorum::{Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
 use millstream_types::{BrokerId, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
@@ -28,16 +28,16 @@ pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
 /// Calls and describes every registered node.
 pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
     let status = async |mut row: BrokerRow| {
-        let answers = quorum.answers(BrokerId(row.node)).await;
+        let health = quorum.health_of(BrokerId(row.node)).await;
+        let answers = health.is_some();
+        let NodeHealth { is_unconfirmed, disks } = health.unwrap_or_default();
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
             "some partitions are offline until this node has finished its start".clone_into(&mut row.at_risk);
         }
-        if answers && row.at_risk == NO_MAJORITY && quorum.is_unconfirmed(BrokerId(row.node)).await {
+        if is_unconfirmed && row.at_risk == NO_MAJORITY {
             UNCONFIRMED.clone_into(&mut row.at_risk);
         }
-        if answers && let Some(problem) = quorum.disk_problem(BrokerId(row.node)).await {
-            row.at_risk = problem;
-        }
+        row.at_risk = disks.problem.unwrap_or(row.at_risk);
         let cluster_address = cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
         NodeStatus { row, cluster_address, answers }
     };
@@ -126,6 +126,10 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
     if let Some(offline) = without_candidate(image).filter(|_| node == image.home()) {
         return offline;
     }
+    let offline = image.topics().flat_map(|topic| &topic.partitions).filter(|one| one.offline.contains(&node)).count();
+    if offline > 0 {
+        return format!("{offline} of its replicas take no writes; its log names the errors");
+    }
     let others = |partition: &Partition| partition.isr.iter().filter(|id| **id != node && image.is_alive(**id)).count();
     let (mut offline, mut read_only) = (0, 0);
     for topic in image.topics() {
@@ -148,8 +152,8 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         risks.push(format!("{read_only} partitions refuse acks=all"));
     }
     if loses_majority {
-        let is_alone = image.brokers().nth(1).is_none();
-        let risk = if is_alone { "there is no other node" } else { "the others would have no majority" };
+        let risk =
+            if image.has_several_brokers() { "the others would have no majority" } else { "there is no other node" };
         risks.push(format!("{risk}, so none could take over"));
     }
     if risks.is_empty() { String::new() } else { format!("without it: {}", risks.join("; ")) }

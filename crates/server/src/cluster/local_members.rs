@@ -25,7 +25,7 @@ pub fn add_when_joined(runtime: &Runtime, quorum: &Quorum, data_dir: &Path) {
     let content = Bytes::copy_from_slice(absolute(data_dir).as_os_str().as_bytes());
     let (disk, mut images) = (runtime.disk.clone(), quorum.watch());
     runtime.tasks.spawn_until_stopped("list of local members", async move {
-        if images.wait_for(|image| image.brokers().nth(1).is_some()).await.is_err() {
+        if images.wait_for(|image| image.has_several_brokers()).await.is_err() {
             return;
         }
         let written = async {

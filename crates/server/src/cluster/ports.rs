@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use millstream_broker::LeaderClient;
-use millstream_metadata::{AlterIsr, ReportLogs};
+use millstream_metadata::{AlterIsr, ReportLogs, ReportOffline};
 use millstream_partition::{ClusterPorts, Controller, IsrChange, IsrRefused};
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
@@ -30,6 +30,10 @@ impl Controller for IsrController {
     }
 
     async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {
+        self.0.ask(request).await.map_err(|error| error.to_string())
+    }
+
+    async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
         self.0.ask(request).await.map_err(|error| error.to_string())
     }
 

@@ -23,7 +23,9 @@ use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout, Partitions,
     ScrubConfig, boot_id,
 };
-use millstream_quorum::{Config as QuorumConfig, Handle as Quorum, RemotePeers, Service as QuorumService, Unfence};
+use millstream_quorum::{
+    Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService, Unfence,
+};
 use millstream_runtime::{Runtime, ease_start, fill_reserve};
 use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
@@ -232,7 +234,7 @@ async fn enter(
     config.directory = links.directory;
     config.form = links.directory.is_none();
     config.seeds.clone_from(&settings.cluster.join);
-    config.expects_members = !settings.cluster.is_default && settings.cluster.listener.port() != 0;
+    config.has_fixed_address = !settings.cluster.is_default && settings.cluster.listener.port() != 0;
     config.early_calls = links.services.early_calls.clone();
     config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
@@ -264,13 +266,18 @@ fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
     Ok(config)
 }
 
-/// Lets the other nodes take over while a data folder is offline or takes no writes.
+/// Tells the quorum the state of the data folders. The first one has the metadata.
 async fn watch_disks(quorum: Quorum, partitions: Partitions) {
     let problem = |folder: FolderStatus| {
         let cause = folder.failure.or(folder.refusal)?;
         Some(format!("the data folder {} takes no writes: {cause}", folder.path.display()))
     };
-    quorum.watch_disks(|| partitions.folders().into_iter().find_map(problem)).await;
+    let check = || {
+        let folders = partitions.folders();
+        let blocks_metadata = folders.first().is_some_and(|first| first.is_broken);
+        DiskHealth { problem: folders.into_iter().find_map(problem), blocks_metadata }
+    };
+    quorum.watch_disks(check).await;
 }
 
 /// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.

@@ -61,7 +61,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "cluster.trust.disk",
         Boolean,
         "false",
-        "Lets a rebooted node form a majority while other voters are down, without `millstream cluster confirm-disk`. Set it only if you never restore disk snapshots, or always run `millstream cluster mark-restored` on them. Otherwise a snapshot can lose acknowledged records.",
+        "Lets a rebooted node continue while the other nodes are down or have not joined yet, without `millstream cluster confirm-disk`. Set it only if you never restore disk snapshots, or always run `millstream cluster mark-restored` on them. Otherwise a snapshot can lose acknowledged records.",
     ),
     ConfigDef::new(
         "cluster.witness.dir",
