@@ -45,7 +45,13 @@ pub struct EarlyCalls {
 impl EarlyCalls {
     /// Notes a call if its sender regards this node as a member.
     pub fn note(&self, api: u16) {
-        self.has_member_called.fetch_or(wire::is_between_members(api), Ordering::AcqRel);
+        if wire::is_between_members(api) {
+            self.note_member();
+        }
+    }
+
+    pub(crate) fn note_member(&self) {
+        self.has_member_called.store(true, Ordering::Release);
     }
 
     pub(crate) fn has_member_called(&self) -> bool {
@@ -140,7 +146,7 @@ struct Evidence {
 
 impl Evidence {
     fn verdict(&self) -> Verdict {
-        let Answers { has_forgotten, has_controller, is_last_in_sync } = self.answers;
+        let Answers { has_forgotten, has_controller, is_last_in_sync, is_only_voter } = self.answers;
         if self.is_alone && has_controller {
             // Only a copy that was never started is certain to be a part of the cluster's history.
             let is_untouched = self.copied.is_some() && !self.has_served_as_copy;
@@ -157,7 +163,13 @@ impl Evidence {
         match (has_controller, is_last_in_sync) {
             (true, false) => Verdict::Start(Returns::AsNewMember),
             (true, true) => Verdict::Wait("this node is the last in-sync replica of some partitions"),
+            _ if is_only_voter => Verdict::Wait(
+                "it is the only voter, so no other node can take over. It can continue only without the records and changes that are newer than the copy",
+            ),
             _ if !self.is_alone => Verdict::Wait("no majority of the other voters answers; start them"),
+            _ if self.copied == Some(Copied::Outdated) && self.has_served_as_copy => Verdict::Wait(
+                "other nodes have joined its cluster since the copy was made; when they have a controller, start this node with an empty data folder and --join",
+            ),
             _ if self.copied == Some(Copied::Outdated) => Verdict::Wait(
                 "other nodes have joined its cluster since the copy was made; start this node with --join HOST:PORT of one of them, while they run",
             ),
@@ -298,7 +310,7 @@ mod tests {
         has_served_as_copy: false,
         expects_members: false,
         waited: CALL_WAIT,
-        answers: Answers { has_forgotten: false, has_controller: true, is_last_in_sync: true },
+        answers: Answers { has_forgotten: false, has_controller: true, is_last_in_sync: true, is_only_voter: false },
     };
 
     #[test]

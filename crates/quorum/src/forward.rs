@@ -10,6 +10,7 @@ use crate::network::{address_of, cluster_address};
 use crate::{Error, Handle, wire};
 use bytes::Bytes;
 use millstream_metadata::{Answer, Command, Error as Refusal, Request};
+use millstream_types::BrokerId;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -25,6 +26,9 @@ pub(crate) struct Forwarded {
     pub request: Request,
     /// Set if a member has passed the command on. It is passed on once only, so that it can't travel in a circle.
     pub relayed: bool,
+    /// The sender, if it was a member before its start.
+    #[serde(default)]
+    pub member: Option<BrokerId>,
 }
 
 /// Answer to [`Forwarded`].
@@ -160,7 +164,8 @@ impl Handle {
     }
 
     async fn forward<C: Command>(&self, address: &str, command: C, limit: Duration) -> Result<C::Answer, Error> {
-        let forwarded = Forwarded { request: command.into_request(), relayed: false };
+        let member = self.shared().past.was_registered().then(|| self.node_id());
+        let forwarded = Forwarded { request: command.into_request(), relayed: false, member };
         match self.call_controller(address, &forwarded, limit).await {
             Reply::Decided { answer, index } => {
                 self.wait_applied(index, limit).await?;
@@ -199,6 +204,12 @@ impl Handle {
 
     /// Answers a command from another node: decides, or passes the command on to the controller.
     pub(crate) async fn answer(&self, mut forwarded: Forwarded) -> Reply {
+        // An old copy would register the member as a new node, and then overwrite its log.
+        if let Some(member) = forwarded.member
+            && self.check_caller(member).await.is_err()
+        {
+            return Reply::NoController;
+        }
         match self.known_place() {
             Some(ControllerLocation::Here) => self.decide_for_another(forwarded.request).await,
             Some(ControllerLocation::At(address)) if !forwarded.relayed => {

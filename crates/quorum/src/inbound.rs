@@ -55,7 +55,7 @@ impl Inbound {
                 let beat: BrokerHeartbeat = from_json(&body)?;
                 answer(self.0.note_heartbeat(beat))
             }
-            wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?))),
+            wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?).await)),
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }
@@ -82,7 +82,7 @@ impl Inbound {
     }
 
     async fn check(&self, vote: Vote) -> Result<(), String> {
-        self.0.check_caller(vote.leader_id.voted_for).await.map_err(|error| error.to_string())
+        self.0.check_caller(vote.leader_id.voted_for.node).await.map_err(|error| error.to_string())
     }
 
     async fn check_leader(&self, vote: Vote) -> Result<(), String> {

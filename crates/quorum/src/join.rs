@@ -31,7 +31,7 @@ pub async fn join(
     addresses: &[String],
     request: Join,
 ) -> Result<Option<Joined>, Error> {
-    let forwarded = Forwarded { request: request.into_request(), relayed: false };
+    let forwarded = Forwarded { request: request.into_request(), relayed: false, member: None };
     let body = wire::to_json(&forwarded).map_err(|error| Error::NotJoined { reason: error.to_string() })?;
     let (mut reported, mut address_in_use_since) = (None, None);
     loop {

@@ -5,7 +5,7 @@ use crate::heartbeat::BrokerHeartbeat;
 use crate::members::{Change, Member, next_change};
 use crate::network::{address_of, cluster_address};
 use crate::raft_types::{Peer, ReplicaId};
-use crate::sessions::Liveness;
+use crate::sessions::{Liveness, SUSPICIOUS};
 use crate::{Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::{Broker, Command, GrowReplicas, brokers};
@@ -242,6 +242,7 @@ impl Handle {
     }
 
     fn members(&self) -> BTreeMap<ReplicaId, Member> {
+        let heard = self.describe_here().members;
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -250,7 +251,9 @@ impl Handle {
         let is_ready = |id: &ReplicaId| {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|last| last.index));
             let is_near = matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
-            is_near && image.is_alive(id.node)
+            // A node that has just died is not fenced yet. As the second voter it would stop all decisions.
+            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS);
+            is_near && answers && image.is_alive(id.node)
         };
         let member = |id: &ReplicaId| Member { is_voter: voters.contains(id), is_ready: is_ready(id) };
         membership.nodes().map(|(id, _)| (*id, member(id))).collect()

@@ -36,8 +36,7 @@ impl Handle {
         loop {
             let round = shared.past.ask_again(self).await;
             let is_called = shared.past.was_always_alone && shared.config.early_calls.has_member_called();
-            // Only voters name the end of their logs.
-            if is_called || round.has_forgotten || round.newest() > shared.log.last_position() {
+            if is_called || round.has_forgotten || round.newest_of_all > shared.log.last_position() {
                 return true;
             }
             if learners.iter().any(|node| round.log_ends.contains_key(node)) || wait.is_confirmed().await {

@@ -135,12 +135,12 @@ impl Handle {
         }
         let state = self.state();
         let (asked, voters) = (self.other_addresses().join(", "), join(&state.voters));
-        match state.leader {
-            Some(leader) => {
-                tracing::info!(%leader, asked, "waiting until the cluster's controller has added this node")
-            }
+        match state.leader.filter(|leader| *leader != self.node_id()) {
             None if asked.is_empty() => {
                 tracing::warn!("this node knows no member of its cluster yet; start it with --join HOST:PORT of one");
+            }
+            Some(leader) => {
+                tracing::info!(%leader, asked, "waiting until the cluster's controller has added this node")
             }
             None => {
                 tracing::info!(asked, voters, "waiting for the cluster's controller; a majority of the voters must run")

@@ -62,7 +62,7 @@ pub(crate) struct Recalled {
     /// Set if the answering member leads, even without a majority.
     #[serde(default)]
     is_leader: bool,
-    /// Last log entry of the answering member, if it is a voter.
+    /// Last log entry of the answering member.
     #[serde(default)]
     last_entry: Option<LogPosition>,
     /// The answering member, if it waits on a copy of its data folder and takes no part in elections.
@@ -79,6 +79,12 @@ pub(crate) struct Recalled {
 impl Recalled {
     pub(crate) fn while_waiting(member: ReplicaId) -> Self {
         Self { waiting: Some(member), ..Self::default() }
+    }
+
+    /// Returns the last log entry of the answering member if it is a voter.
+    fn voter_entry(&self) -> Option<LogPosition> {
+        // The list is empty until the Raft library has published its first state.
+        self.last_entry.filter(|_| self.voters.is_empty() || self.member.is_some_and(|own| self.voters.contains(&own)))
     }
 }
 
@@ -174,6 +180,8 @@ pub(crate) struct Answers {
     pub has_controller: bool,
     /// Set if that controller needs the asking node to give some partition a leader.
     pub is_last_in_sync: bool,
+    /// Set if a member knows no other voter than the asking node.
+    pub is_only_voter: bool,
 }
 
 impl Past {
@@ -209,6 +217,11 @@ impl Past {
         Uuid::from_u64_pair(self.unconfirmed.unwrap_or(random).as_u64_pair().0, random.as_u64_pair().1)
     }
 
+    /// Returns whether the folder has a registration of this node.
+    pub(crate) const fn was_registered(&self) -> bool {
+        self.stored.registered.is_some()
+    }
+
     /// Returns whether the folder has a log and names members that can be asked.
     pub(crate) fn knows_members(&self) -> bool {
         !self.addresses.is_empty()
@@ -225,11 +238,12 @@ impl Past {
             let registered = answer.memory.registered.filter(|(_, known)| !is_same_series(*known, process));
             stored.has_forgotten(&Memory { registered, ..answer.memory })
         };
-        let log_end = |answer: &Recalled| Some((answer.member.or(answer.waiting)?.node, answer.last_entry));
+        let log_end = |answer: &Recalled| Some((answer.member.or(answer.waiting)?.node, answer.voter_entry()));
         let controller = answers.iter().find(|answer| answer.decides_without);
-        let newest = answers.iter().max_by_key(|answer| answer.last_entry);
+        let newest = answers.iter().max_by_key(|answer| answer.voter_entry());
         Round {
             newest_voters: newest.map(|answer| answer.voters.clone()).unwrap_or_default(),
+            newest_of_all: answers.iter().filter_map(|answer| answer.last_entry).max(),
             log_ends: answers.iter().filter_map(log_end).filter(|(node, _)| *node != self.own.node).collect(),
             controller_log_end: controller.and_then(|answer| answer.last_entry),
             answered: answers.iter().filter_map(|answer| answer.member).collect(),
@@ -247,6 +261,7 @@ impl Past {
         Answers {
             has_forgotten: misses_nodes || answers.iter().any(|answer| self.stored.has_forgotten(&answer.memory)),
             has_controller: controller.is_some(),
+            is_only_voter: answers.iter().any(|answer| answer.voters == [self.own]),
             is_last_in_sync: controller.is_some_and(|answer| answer.is_last_in_sync),
         }
     }
@@ -274,17 +289,17 @@ pub(crate) fn forked(config: &Config) -> Error {
 }
 
 impl Handle {
-    /// Checks a leader or candidate that calls. The only voter of a cluster knows every node that ever joined it, so an
+    /// Checks a node that calls as a member. The only voter of a cluster knows every node that ever joined it, so an
     /// unknown caller proves that this data folder is an old copy. The broker then gives up its partitions permanently.
-    pub(crate) async fn check_caller(&self, caller: ReplicaId) -> Result<(), Error> {
-        let (shared, image) = (self.shared(), self.image());
-        let is_known = image.broker(caller.node).is_some() || image.nodes().contains_key(&caller.node);
+    pub(crate) async fn check_caller(&self, caller: BrokerId) -> Result<(), Error> {
+        // The image is complete only after the registration. Until then the check can wait, because the caller retries.
+        let (shared, is_registered, image) = (self.shared(), self.broker_epoch().is_some(), self.image());
+        let is_known = image.broker(caller).is_some() || image.nodes().contains_key(&caller);
         if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
             return Ok(());
         }
-        shared.config.early_calls.note(wire::APPEND);
-        // The image is complete only after the registration. Until then the check can wait, because the caller retries.
-        if self.broker_epoch().is_some() && !shared.diverged.load(Ordering::Acquire) {
+        shared.config.early_calls.note_member();
+        if is_registered && !shared.diverged.load(Ordering::Acquire) {
             let stored = shared.hard.update(|stored| stored.diverged = true).await;
             stored.while_at("write", &shared.config.data_dir)?;
             self.heartbeat(true).await?;
@@ -334,13 +349,14 @@ impl Handle {
     }
 
     /// Answers a starting member.
-    pub(crate) fn recall(&self, member: ReplicaId) -> Recalled {
+    pub(crate) async fn recall(&self, member: ReplicaId) -> Recalled {
+        if member.node != self.node_id() && self.check_caller(member.node).await.is_err() {
+            return Recalled::while_waiting(self.replica_id());
+        }
         let (shared, own, image) = (self.shared(), self.replica_id(), self.image());
         let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
         let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
         let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
-        // The list is empty until the Raft library has published its first state.
-        let voters: Vec<ReplicaId> = shared.raft.voter_ids().collect();
         let is_settled = self.leading_now().is_some() && !self.state().is_changing;
         Recalled {
             ended_below: Some(image.broker(member.node).map_or(image.last_broker_epoch().next(), |known| known.epoch)),
@@ -350,9 +366,9 @@ impl Handle {
             is_last_in_sync,
             member: Some(own),
             is_leader: self.leading_now().is_some(),
-            last_entry: shared.log.last_position().filter(|_| voters.is_empty() || voters.contains(&own)),
+            last_entry: shared.log.last_position(),
             waiting: None,
-            voters,
+            voters: shared.raft.voter_ids().collect(),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, TypeConfig};
 use crate::restored_folder::{Past, forked, has_data};
 use crate::state_machine::{Published, StateMachine};
-use crate::unconfirmed_disk::{Support, Witnesses, start_witnesses};
+use crate::unconfirmed_disk::{Support, Witnesses, start_witnesses, waiting_file};
 use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
 use millstream_metadata::Image;
@@ -80,6 +80,8 @@ impl Service {
         let disk = &*runtime.disk;
         disk.create_dir_durable(&dir).await.while_at("create", &dir)?;
         let lock = lock(disk, &config.data_dir).await?;
+        // An operator must not confirm the disk by removing the file of a killed process. Usually there is none.
+        let _ = disk.remove_file(&waiting_file(&config.data_dir)).await;
         let expected = Expected {
             node_id: config.node_id,
             cluster_id: config.cluster_id,

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Interval between two heartbeats of a broker.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(300);
 /// Silence after which the controller checks whether the broker's process still exists.
-const SUSPICIOUS: Duration = Duration::from_millis(450);
+pub(crate) const SUSPICIOUS: Duration = Duration::from_millis(450);
 /// Largest difference between two wall clocks without a warning. It is half of the clients' default transaction timeout.
 const CLOCK_SKEW_MAX_MS: u64 = 30_000;
 /// Heartbeats in a row with a larger difference before the first warning. Fewer may only have been delayed.

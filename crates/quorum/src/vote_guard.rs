@@ -42,6 +42,8 @@ pub(crate) struct Round {
     /// Last log entry of each node that has answered. `None` if its log does not count: the node is no voter, waits on a copy, or
     /// is returning under a new directory id.
     pub log_ends: BTreeMap<BrokerId, Option<LogPosition>>,
+    /// Last entry of the newest log among all members that have answered, learners included.
+    pub newest_of_all: Option<LogPosition>,
     /// Voters according to the newest log. More of them may have joined since a snapshot was made.
     pub newest_voters: Vec<ReplicaId>,
     /// Last log entry of a controller that has a majority without this member.
@@ -50,7 +52,7 @@ pub(crate) struct Round {
 
 impl Round {
     /// Returns the last entry of the newest log among the voters that have answered.
-    pub(crate) fn newest(&self) -> Option<LogPosition> {
+    fn newest(&self) -> Option<LogPosition> {
         self.log_ends.values().copied().max().flatten()
     }
 }

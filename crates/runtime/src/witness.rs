@@ -105,6 +105,7 @@ impl Witness {
         };
         let in_memory = Count::parse(&store.disk.read(&stored_path).await.unwrap_or_default(), &store.boot_id);
         let state = FolderState::of(count, in_memory);
+        let is_forgotten = !content.is_empty() && in_memory.is_none_or(|seen| count.writes.abs_diff(seen.writes) > 1);
         if state != FolderState::Current {
             // A new series starts at the time in microseconds, so that no other copy of the folder has one of its values.
             let now = u64::try_from(runtime.clock.now().0).unwrap_or(0).saturating_mul(1_000);
@@ -116,7 +117,7 @@ impl Witness {
             store: store.clone(),
             stored_path,
             state,
-            is_forgotten: !content.is_empty() && in_memory.is_none(),
+            is_forgotten,
             is_started: AtomicBool::new(state == FolderState::Current),
             calls: AtomicU64::new(0),
             counter: Mutex::new(Counter { count, covered: 0, files: None, has_failed: false }),
@@ -129,7 +130,7 @@ impl Witness {
         self.state
     }
 
-    /// Returns whether only the folder had a counter when the witness was opened, as after a reboot or in a new container.
+    /// Returns whether the folder had a counter that the memory did not have: after a reboot, in a new container, or on another machine.
     #[must_use]
     pub const fn is_forgotten(&self) -> bool {
         self.is_forgotten
@@ -222,7 +223,8 @@ mod tests {
         let (disk, memory) = (new_disk().await, new_disk().await);
         open(&disk, &memory, "first").await.start().await;
         open(&disk, &new_disk().await, "other").await.start().await;
-        assert_eq!(open(&disk, &memory, "first").await.state(), FolderState::Unknown);
+        let witness = open(&disk, &memory, "first").await;
+        assert_eq!((witness.state(), witness.is_forgotten()), (FolderState::Unknown, true));
     }
 
     #[tokio::test(start_paused = true)]

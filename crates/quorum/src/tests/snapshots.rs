@@ -310,6 +310,41 @@ fn a_snapshot_from_before_the_third_node_joined_never_serves_alone() {
 }
 
 #[test]
+fn a_snapshot_of_the_only_voter_does_not_overwrite_the_second_node() {
+    with_new_machines(1, async |machines| {
+        (1..=2).for_each(|node| machines.start(node));
+        machines.pause(10_000).await;
+        let snapshot = machines.snapshot(1);
+        assert!(machines.change(2, WAITING).await);
+        machines.restore(1, &snapshot).await;
+        machines.net.reboot(1);
+        machines.start(1);
+        assert!(!machines.change(1, WAITING).await);
+        machines.handle(2).unwrap().health().unwrap();
+    });
+}
+
+#[test]
+fn a_snapshot_that_serves_alone_stops_when_the_members_start() {
+    with_new_machines(1, async |machines| {
+        machines.start(1);
+        machines.pause(1_000).await;
+        let snapshot = machines.snapshot(1);
+        machines.expect_all_changes().await;
+        machines.restore(1, &snapshot).await;
+        machines.net.reboot(1);
+        for node in 2..=3 {
+            machines.kill(node).await;
+        }
+        machines.start(1);
+        assert!(machines.change(1, WAITING).await, "a node without cluster settings does not wait");
+        (2..=3).for_each(|node| machines.start(node));
+        assert!(machines.change(2, WAITING).await);
+        assert!(matches!(machines.handle(1).unwrap().health(), Err(Error::OldCopy { .. })));
+    });
+}
+
+#[test]
 fn a_rebooted_only_voter_waits_for_the_second_node_or_a_confirmation() {
     with_new_machines(1, async |machines| {
         machines.seeds = vec![address(2)];
