@@ -44,7 +44,7 @@ pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
 pub use log_reports::{AwaitedBrokers, ReportLogs};
 pub use map::Map;
-pub use offline_replicas::ReportOffline;
+pub use offline_replicas::{ReplicaHealth, ReportOffline};
 pub use pages::Pages;
 pub use record::LogReport;
 pub use record::{

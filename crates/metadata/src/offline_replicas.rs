@@ -1,12 +1,34 @@
 //! Replicas that take no writes because their disk is full or has failed, as their brokers report them (compare KIP-858).
 //!
-//! An offline replica leads only if no other in-sync replica can. It leaves the in-sync replicas if enough others work, and can't
-//! join them. Its broker stays unfenced, and keeps serving its other partitions.
+//! An offline replica can't join the in-sync replicas, and leads only if no other in-sync replica can. Its broker stays unfenced,
+//! and keeps serving its other partitions.
 
-use crate::election::{Lost, changes};
+use crate::election::{Election, Lost, changes};
 use crate::{Decision, Error, Image, Partition, Record, Topic, brokers, leaders};
 use millstream_types::{BrokerEpoch, BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
+
+/// State of a replica's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ReplicaHealth {
+    Online,
+    /// The log takes no writes, but has its records. It leaves the in-sync replicas if `min.insync.replicas` others work.
+    ReadOnly,
+    /// The log may be unreadable, and may return without its newest records. It stays eligible only if no other replica is.
+    Failed,
+}
+
+impl ReplicaHealth {
+    /// Returns whether the controller has to hear that the replica of `broker` is in this state.
+    #[must_use]
+    pub fn changes(self, partition: &Partition, broker: BrokerId) -> bool {
+        (self != Self::Online) != partition.offline.contains(&broker) || self.ends_eligibility(partition, broker)
+    }
+
+    fn ends_eligibility(self, partition: &Partition, broker: BrokerId) -> bool {
+        self == Self::Failed && partition.is_eligible(broker) && partition.isr.len() + partition.elr.len() > 1
+    }
+}
 
 /// Request of a broker whose replicas have gone offline or work again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,8 +36,8 @@ pub struct ReportOffline {
     pub broker: BrokerId,
     /// Epoch from the broker's registration.
     pub broker_epoch: BrokerEpoch,
-    /// Partitions, each with whether the broker's replica is offline now. Other replicas keep their state.
-    pub replicas: Vec<(TopicPartition, bool)>,
+    /// New states of the broker's replicas, at most one for each partition. Other replicas keep their state.
+    pub replicas: Vec<(TopicPartition, ReplicaHealth)>,
 }
 
 /// Marks replicas as offline or online, and moves leaders and the home broker accordingly.
@@ -24,17 +46,26 @@ pub struct ReportOffline {
 /// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`].
 pub fn report_offline(image: &Image, request: &ReportOffline) -> Result<Decision<()>, Error> {
     let broker = brokers::check_epoch(image, request.broker, request.broker_epoch)?.id;
-    let change = |(id, is_offline): &(TopicPartition, bool)| {
-        let now = image.partition(*id).filter(|now| now.replicas.contains(&broker))?;
-        let others = now.offline.iter().copied().filter(|one| *one != broker);
-        let offline = others.chain(is_offline.then_some(broker)).collect();
-        // A leader forgets its requested in-sync replicas at every new state, so the epoch must outdate that request.
-        let next = Partition { offline, partition_epoch: now.partition_epoch + 1, ..now.clone() };
-        let topic = image.topic(id.topic).filter(|_| now.offline.contains(&broker) != *is_offline)?;
-        Some(changes(topic, id.partition, now, next))
-    };
-    let records = request.replicas.iter().filter_map(change).flatten().collect();
+    let mut records = Vec::new();
+    for (id, health) in &request.replicas {
+        let Some((topic, now)) = image.topic(id.topic).zip(image.partition(*id)) else { continue };
+        if now.replicas.contains(&broker) && health.changes(now, broker) {
+            records.extend(changes(topic, id.partition, now, next(image, topic, now, (broker, *health))));
+        }
+    }
     Ok(Decision::new(leaders::settled(image, records, Lost::None)?, ()))
+}
+
+fn next(image: &Image, topic: &Topic, now: &Partition, (broker, health): (BrokerId, ReplicaHealth)) -> Partition {
+    let without = |list: &[BrokerId]| list.iter().copied().filter(|one| *one != broker).collect::<Vec<_>>();
+    let mut next = Partition { offline: without(&now.offline), ..now.clone() };
+    next.offline.extend((health != ReplicaHealth::Online).then_some(broker));
+    if health.ends_eligibility(now, broker) {
+        let election = Election { lost: Lost::Newest(broker), ..Election::new(image, image.home()) };
+        next = election.next(topic, &next, now.replicas.clone(), without(&now.isr));
+    }
+    // A leader forgets its requested in-sync replicas at every new state, so the epoch must outdate that request.
+    Partition { partition_epoch: now.partition_epoch + 1, ..next }
 }
 
 /// Records that restore the offline replicas of a topic from a snapshot.

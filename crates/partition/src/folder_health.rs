@@ -8,7 +8,7 @@ use crate::follow::{self, PartitionOperation};
 use crate::partition::Partition;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
-use crate::{folder_scan, log_dir_moves, upkeep};
+use crate::{folder_scan, log_dir_moves, reopen, upkeep};
 use millstream_runtime::{RESERVE_ROOM, Runtime};
 use millstream_storage::{Error as LogError, Recovery, probe_folder};
 use millstream_types::TopicPartition;
@@ -74,7 +74,7 @@ fn is_full(error: &io::Error) -> bool {
 pub(crate) fn note_failed_write(partition: &Partition, error: &LogError, bytes: usize) {
     if let LogError::Io { .. } | LogError::Failed { .. } = error {
         let Partition { runtime, folder, last_write, .. } = partition;
-        last_write.failed(runtime.clock.elapsed());
+        last_write.failed(error, runtime.clock.elapsed());
         folder.note_refused_bytes(bytes);
         note_refusal(runtime, folder, error.to_string());
     }
@@ -160,7 +160,5 @@ async fn retire(shared: &Arc<Shared>, folder: &Arc<Folder>, id: TopicPartition) 
         Some(Slot::Open(handle)) if Arc::ptr_eq(&handle.0.folder, folder) => handle.clone(),
         Some(Slot::Open(_) | Slot::Failed(_)) | None => return,
     };
-    open.0.close();
-    open.0.log.retire().await;
-    shared.cleaners.keep(&open.0, folder);
+    reopen::retire(shared, &open.0).await;
 }

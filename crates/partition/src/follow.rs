@@ -90,6 +90,8 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
     let id = TopicPartition::new(topic.id, index);
     let open = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => Some(handle.clone()),
+        // The log may have files that need a recovery, which only `reopen.rs` runs.
+        Some(Slot::Failed(error)) if matches!(left, ShutdownState::New) && is_of_the_disk(error) => return false,
         Some(Slot::Failed(_)) | None => None,
     };
     let opened = match open {
@@ -191,16 +193,7 @@ async fn open_partition(
     if log.unflushed_records() >= log.config().flush_messages {
         log.flush().await.map_err(failed)?;
     }
-    let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0));
-    // A partition that was assigned to this broker after its start has no files yet.
-    let known_end = known_end.filter(|_| !matches!(left, ShutdownState::New));
-    if let Some(known_end) = known_end
-        && log.log_end() < known_end
-    {
-        let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
-        continue_log(&log, known_end, (recovery, replicas)).await.map_err(failed)?;
-    }
-    let stored = shared.high_watermarks.lock().remove(&(topic.name.to_string(), index.0));
+    let high_watermark = check_end(shared, &log, (topic, index), (left, recovery)).await.map_err(failed)?;
     let partition = Partition::new(Parts {
         topic: topic.name.clone(),
         runtime: shared.runtime.clone(),
@@ -210,13 +203,37 @@ async fn open_partition(
         meter: Meter::new(&shared.metrics, &topic.name),
         local: shared.config.local,
         isr_changes: shared.isr_changes.clone(),
-        high_watermark: known_end.or(stored).unwrap_or(Offset::ZERO),
+        high_watermark,
     });
     let partition = partition.await?;
+    shared.closed_logs.lock().remove(&partition.id);
     if !is_anew {
         shared.cleaners.restore(&partition);
     }
     Ok(partition)
+}
+
+/// Compares the end of an opened log with the offsets that it had before. Returns its last known high watermark.
+async fn check_end(
+    shared: &Shared,
+    log: &Log,
+    (topic, index): (&Topic, PartitionIndex),
+    (left, recovery): (ShutdownState, Recovery),
+) -> Result<Offset, LogError> {
+    let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
+    let closed = shared.closed_logs.lock().get(&TopicPartition::new(topic.id, index)).copied();
+    // Other replicas may have the missing records, or may have committed them with this one.
+    if let Some(closed) = closed.filter(|_| replicas > 1) {
+        log.continue_at(closed.log_end, true).await?;
+    }
+    let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0));
+    // A partition that was assigned to this broker after its start has no files yet.
+    let known_end = known_end.filter(|_| !matches!(left, ShutdownState::New));
+    if let Some(known_end) = known_end.filter(|known_end| log.log_end() < *known_end) {
+        continue_log(log, known_end, (recovery, replicas)).await?;
+    }
+    let stored = shared.high_watermarks.lock().remove(&(topic.name.to_string(), index.0));
+    Ok(closed.map(|closed| closed.high_watermark).or(known_end).or(stored).unwrap_or(Offset::ZERO))
 }
 
 /// Continues a log after a high watermark that an earlier process stored, so that no offset is used twice.

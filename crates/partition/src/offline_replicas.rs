@@ -4,11 +4,12 @@
 
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use millstream_metadata::ReportOffline;
-use millstream_types::TopicPartition;
+use millstream_metadata::{ReplicaHealth, ReportOffline};
+use millstream_storage::Error as LogError;
+use millstream_types::{ErrorKind, TopicPartition};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Pause between two checks. A change is reported when two checks in a row have found it.
@@ -16,21 +17,32 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Time for which a failed write counts if no other write follows. Followers and producers retry more often.
 const FAILURE_LASTS: Duration = Duration::from_secs(10);
 
-/// Outcome of the last write to a log: the second until which its failure counts, by the clock's `elapsed`, or 0.
+/// Outcome of the last write to a log.
 #[derive(Default)]
-pub(crate) struct LastWrite(AtomicU64);
+pub(crate) struct LastWrite {
+    /// Second until which its failure counts, by the clock's `elapsed`, or 0.
+    failed_until: AtomicU64,
+    /// Set if it has failed for another reason than a full disk.
+    had_io_error: AtomicBool,
+}
 
 impl LastWrite {
-    pub(crate) fn failed(&self, now: Duration) {
-        self.0.store((now + FAILURE_LASTS).as_secs(), Ordering::Relaxed);
+    pub(crate) fn failed(&self, error: &LogError, now: Duration) {
+        self.failed_until.store((now + FAILURE_LASTS).as_secs(), Ordering::Relaxed);
+        self.had_io_error.store(error.kind() != ErrorKind::Exhausted, Ordering::Relaxed);
     }
 
     pub(crate) fn succeeded(&self) {
-        self.0.store(0, Ordering::Relaxed);
+        self.failed_until.store(0, Ordering::Relaxed);
+        self.had_io_error.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn had_io_error(&self) -> bool {
+        self.had_io_error.load(Ordering::Relaxed)
     }
 
     fn has_failed(&self, now: Duration) -> bool {
-        now.as_secs() < self.0.load(Ordering::Relaxed)
+        now.as_secs() < self.failed_until.load(Ordering::Relaxed)
     }
 }
 
@@ -52,30 +64,33 @@ async fn report_changes(shared: Arc<Shared>) {
     }
 }
 
-/// Returns the replicas whose state differs from the image, each with whether it is offline.
-fn unreported(shared: &Shared) -> BTreeSet<(TopicPartition, bool)> {
+/// Returns the replicas whose state differs from the image.
+fn unreported(shared: &Shared) -> BTreeSet<(TopicPartition, ReplicaHealth)> {
     let (image, now) = (shared.image.borrow().clone(), shared.runtime.clock.elapsed());
     let change = |(id, slot): (&TopicPartition, &Slot)| {
         let state = image.partition(*id)?;
         // No other replica could take over from the only one.
-        let is_offline = state.replicas.len() > 1
-            && match slot {
-                Slot::Open(replica) => refuses_writes(&replica.0, now),
-                Slot::Failed(_) => true,
-            };
-        (is_offline != state.offline.contains(&shared.config.local)).then_some((*id, is_offline))
+        let health = if state.replicas.len() > 1 { health(slot, now) } else { ReplicaHealth::Online };
+        health.changes(state, shared.config.local).then_some((*id, health))
     };
     shared.partitions.read().iter().filter_map(change).collect()
 }
 
-fn refuses_writes(replica: &Partition, now: Duration) -> bool {
-    let Partition { last_write, log, folder, .. } = replica;
-    last_write.has_failed(now) || log.failure().is_some() || folder.is_full() || folder.is_broken(now)
+fn health(slot: &Slot, now: Duration) -> ReplicaHealth {
+    let Slot::Open(replica) = slot else { return ReplicaHealth::Failed };
+    let Partition { last_write, log, folder, .. } = &*replica.0;
+    if folder.is_broken(now) {
+        ReplicaHealth::Failed
+    } else if last_write.has_failed(now) || log.failure().is_some() || folder.is_full() {
+        ReplicaHealth::ReadOnly
+    } else {
+        ReplicaHealth::Online
+    }
 }
 
-async fn report(shared: &Shared, replicas: Vec<(TopicPartition, bool)>) {
+async fn report(shared: &Shared, replicas: Vec<(TopicPartition, ReplicaHealth)>) {
     let Some(cluster) = shared.cluster.as_ref().filter(|_| !replicas.is_empty()) else { return };
-    let offline = replicas.iter().filter(|(_, is_offline)| *is_offline).count();
+    let offline = replicas.iter().filter(|(_, health)| *health != ReplicaHealth::Online).count();
     let online = replicas.len() - offline;
     let request =
         ReportOffline { broker: shared.config.local, broker_epoch: cluster.controller.broker_epoch(), replicas };

@@ -5,12 +5,20 @@ use crate::folder::Folder;
 use crate::folder_health::{self, HealthCheck};
 use crate::folders::ReplicaLocation;
 use crate::follow::{self, is_of_the_disk};
+use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{lost_records, upkeep};
 use millstream_storage::Recovery;
-use millstream_types::TopicPartition;
+use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// Offsets of a log that was closed after a disk failure.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ClosedLog {
+    pub(crate) log_end: Offset,
+    pub(crate) high_watermark: Offset,
+}
 
 /// Reopens the failed logs of a data folder, or the folder itself if it is offline. Returns the number of reopened
 /// logs.
@@ -18,6 +26,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     if !folder.is_online() {
         return folder_health::come_back(shared, folder).await.unwrap_or(0);
     }
+    fail_unwritable_replicas(shared, folder);
     let offline = offline(shared, folder);
     if folder.offline.swap(offline.len(), Ordering::Relaxed) != offline.len() {
         upkeep::count(shared);
@@ -29,7 +38,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     let _settling = shared.settling.lock().await;
     let mut back = 0;
     for id in offline {
-        back += usize::from(reopen_one(shared, id).await);
+        back += usize::from(reopen_one(shared, folder, id).await);
     }
     lost_records::report_losses(shared).await;
     if back > 0 {
@@ -38,6 +47,30 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
         shared.changed();
     }
     back
+}
+
+/// Closes a log whose disk has failed. The disk may return without unsynced records, which only its offsets can reveal.
+pub(crate) async fn retire(shared: &Shared, partition: &Arc<Partition>) {
+    let high_watermark = partition.replica.lock().high_watermark();
+    partition.close();
+    partition.log.retire().await;
+    let closed = ClosedLog { log_end: partition.log.log_end(), high_watermark };
+    shared.closed_logs.lock().insert(partition.id, closed);
+    shared.cleaners.keep(partition, &partition.folder);
+}
+
+/// Marks replicas for reopening if their writes fail although the disk has room: their files may be on a former mount. An only
+/// replica stays open, so that it stays readable.
+fn fail_unwritable_replicas(shared: &Shared, folder: &Arc<Folder>) {
+    if folder.refusal().is_none() {
+        return;
+    }
+    for handle in shared.open_in(folder) {
+        let Partition { last_write, replica, log, .. } = &*handle.0;
+        if last_write.had_io_error() && replica.lock().assignment().replicas.len() > 1 && log.failure().is_none() {
+            log.take_offline("its last write has failed");
+        }
+    }
 }
 
 /// Partitions of a folder that failed on a write and may be writable again. Partitions with damaged files stay offline.
@@ -52,7 +85,7 @@ fn offline(shared: &Shared, folder: &Arc<Folder>) -> Vec<TopicPartition> {
     partitions.iter().filter(|(id, slot)| is_offline(**id, slot)).map(|(id, _)| *id).collect()
 }
 
-async fn reopen_one(shared: &Arc<Shared>, id: TopicPartition) -> bool {
+async fn reopen_one(shared: &Arc<Shared>, folder: &Folder, id: TopicPartition) -> bool {
     let Some(topic) = shared.image.borrow().topic(id.topic).cloned() else { return false };
     let open = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => Some(handle.clone()),
@@ -62,13 +95,12 @@ async fn reopen_one(shared: &Arc<Shared>, id: TopicPartition) -> bool {
         if handle.0.log.failure().is_none() || !handle.0.log.disk_takes_writes().await {
             return false;
         }
-        let high_watermark = handle.bounds().high_watermark;
-        shared.high_watermarks.lock().insert((topic.name.to_string(), id.partition.0), high_watermark);
-        handle.0.close();
-        handle.0.log.retire().await;
-        shared.cleaners.keep(&handle.0, &handle.0.folder);
+        retire(shared, &handle.0).await;
     }
-    let is_back = follow::reopen(shared, &topic, id.partition, Recovery::KILLED).await;
+    // After an error, the page cache may have dropped unsynced records.
+    let was_open = shared.closed_logs.lock().contains_key(&id);
+    let recovery = Recovery { clean: false, same_boot: !was_open && folder.recovery().same_boot };
+    let is_back = follow::reopen(shared, &topic, id.partition, recovery).await;
     if is_back {
         tracing::info!(topic = %topic.name, partition = id.partition.0, "reopened a log after a disk failure");
     }

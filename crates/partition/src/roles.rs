@@ -196,6 +196,7 @@ async fn remove(shared: &Shared, topic: &Topic, index: PartitionIndex) {
         Meter::forget(&shared.metrics, &topic.name);
     }
     shared.fetchers.forget(id);
+    shared.closed_logs.lock().remove(&id);
     let slot = shared.partitions.write().remove(&id);
     shared.folders.forget([id]);
     let Some(Slot::Open(replica)) = slot else { return };

@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) high_watermarks: Mutex<checkpoint::Offsets>,
     /// Checkpointed high watermarks by topic id. A log never assigns an offset below its entry.
     pub(crate) known_ends: Mutex<checkpoint::Offsets>,
+    /// Logs that were closed after a disk failure, until they are open again.
+    pub(crate) closed_logs: Mutex<BTreeMap<TopicPartition, reopen::ClosedLog>>,
     /// Replicas that have lost records. They get no role until the controller knows that.
     pub(crate) unreported_losses: Mutex<BTreeSet<TopicPartition>>,
     pub(crate) cleaners: Cleaners,
@@ -79,7 +81,7 @@ pub(crate) struct Shared {
 /// State of a partition that is assigned to this broker.
 pub(crate) enum Slot {
     Open(PartitionHandle),
-    /// The log could not be opened. The next change of the partition's metadata triggers a retry.
+    /// The log could not be opened. `reopen.rs` retries after a disk error, and the next change of the metadata after other errors.
     Failed(Error),
 }
 
@@ -111,6 +113,7 @@ impl Partitions {
             partitions: RwLock::default(),
             high_watermarks: Mutex::default(),
             known_ends: Mutex::default(),
+            closed_logs: Mutex::default(),
             unreported_losses: Mutex::default(),
             cleaners,
             scrubber,

@@ -6,13 +6,13 @@ use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{Bounds, Error, PartitionHandle, cleaner, high_watermarks, producers, reopen};
 use bytes::Bytes;
-use millstream_runtime::{refill_reserve, release_for_retention};
+use millstream_runtime::{refill_reserve, release_for_deletion, take_back_reserve};
 use millstream_storage::{Error as LogError, Log};
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT, REFUSING_FOLDERS, UNDER_MIN_ISR,
     UNDER_REPLICATED,
 };
-use millstream_types::{ErrorKind, Offset, TimestampMs};
+use millstream_types::{ErrorKind, Offset};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -118,14 +118,11 @@ pub(crate) async fn retain(shared: &Arc<Shared>, folder: &Arc<Folder>) {
             // A log that is being compacted is handled in the next round. Followers delete what their leader has deleted.
             continue;
         }
-        let mut retained = retain_one(partition, now).await;
-        // Retention saves producer state before it deletes segments, which a full disk must have room for.
-        while retained.as_ref().is_err_and(|error| error.kind() == ErrorKind::Exhausted)
-            && release_for_retention(&*shared.runtime.disk, &folder.path).await
-        {
-            retained = retain_one(partition, now).await;
-        }
-        if let Err(error) = retained {
+        let retained = async {
+            let start = partition.log.retained_from(now, partition.bounds().high_watermark).await?;
+            delete_before(partition, start).await
+        };
+        if let Err(error) = retained.await {
             tracing::warn!(partition = %partition.name, %error, "retention did not finish; the next round tries again");
         }
         partition.take_log_start();
@@ -149,10 +146,33 @@ fn expire_producers(shared: &Shared, folder: &Arc<Folder>) {
     }
 }
 
-async fn retain_one(partition: &Partition, now: TimestampMs) -> Result<(), LogError> {
-    let start = partition.log.retained_from(now, partition.bounds().high_watermark).await?;
-    producers::keep_before(partition, start).await?;
-    partition.log.delete_before(start).await.map(drop)
+/// Deletes the records before `start`. A log stores its producer state and its new offsets before it deletes segments, so a full
+/// disk gets reserved space for that.
+pub(crate) async fn delete_before(partition: &Partition, start: Offset) -> Result<(), LogError> {
+    let (log, disk, folder) = (&partition.log, &*partition.runtime.disk, &partition.folder.path);
+    let delete = async || {
+        producers::keep_before(partition, start).await?;
+        log.delete_before(start).await.map(drop)
+    };
+    let (mut deleted, mut released) = (delete().await, 0);
+    while deleted.as_ref().is_err_and(|error| error.kind() == ErrorKind::Exhausted) {
+        let freed = freed_bytes(log, start);
+        if freed == 0 || !release_for_deletion(disk, folder, freed).await {
+            break;
+        }
+        (deleted, released) = (delete().await, released + 1);
+    }
+    take_back_reserve(disk, folder, released).await;
+    deleted
+}
+
+/// Returns the size of the segments that end at or before `start`.
+fn freed_bytes(log: &Log, start: Offset) -> u64 {
+    if start >= log.log_end() {
+        return log.size();
+    }
+    let kept = log.segment_bases(Offset::ZERO).into_iter().rfind(|base| *base <= start);
+    kept.map_or(0, |kept| log.size().saturating_sub(log.size_from(kept)))
 }
 
 /// Syncs all appended records of a data folder.

@@ -270,6 +270,21 @@ async fn a_broken_disk_of_one_replica_concerns_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_returns_without_its_newest_records_does_not_lead() {
+    for fault in [Fault::Missing, Fault::WriteError] {
+        let cluster = Cluster::start(&[A, B], &[]).await;
+        cluster.append(A, batch(&["acknowledged"]), Acks::All).await.unwrap();
+        cluster.disk(A).set_fault(Some(fault));
+        cluster.partitions(A).revive_now().await;
+        cluster.disk(A).crash(|_| 0);
+        cluster.partitions(A).revive_now().await;
+        assert_eq!(cluster.state(T).leader, B);
+        cluster.equal(T).await;
+        assert_eq!(split(content(&cluster.on(A, T)).await).unwrap().len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_disk_moves_all_leaders_until_it_has_ample_room() {
     let cluster = Cluster::start(&[A, B], &[]).await;
     cluster.create(NEW, "single", &[A]);

@@ -22,7 +22,9 @@ pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use real_disk::RealDisk;
-pub use reserve::{RESERVE_ROOM, ease_start, fill_reserve, refill_reserve, release_for_retention, release_reserve};
+pub use reserve::{
+    RESERVE_ROOM, ease_start, fill_reserve, refill_reserve, release_for_deletion, release_reserve, take_back_reserve,
+};
 pub use sim_disk::{Fault, SimDisk};
 pub use tasks::{Shutdown, Tasks};
 pub use turns::take_short_turns;

@@ -1,7 +1,7 @@
 //! Disk space reserved by a file in the data folder. On a full disk it is released for the writes that make room: a lower
 //! retention, the deletion of a topic, the start of the node.
 
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode};
 use bytes::Bytes;
 use std::io;
 use std::path::Path;
@@ -24,12 +24,7 @@ pub async fn fill_reserve(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     if free < RESERVE_ROOM {
         return Ok(());
     }
-    let file = disk.open(&folder.join(FILE), OpenMode::Append).await?;
-    let piece = [Bytes::from(vec![0; usize::try_from(PIECE).map_err(io::Error::other)?])];
-    while file.len() < PIECES * PIECE {
-        file.append(&piece).await?;
-    }
-    Ok(())
+    grow(&*disk.open(&folder.join(FILE), OpenMode::Append).await?, PIECES * PIECE).await
 }
 
 /// Fills the reserve again if the data folder has one.
@@ -45,16 +40,34 @@ pub async fn release_reserve(disk: &dyn Disk, folder: &Path) -> bool {
     release_above(disk, folder, 0).await
 }
 
-/// Like [`release_reserve`], but keeps half of the reserve for the metadata and the next start. Retention runs again and again,
-/// and another program may take each released piece.
-pub async fn release_for_retention(disk: &dyn Disk, folder: &Path) -> bool {
-    release_above(disk, folder, PIECES / 2 * PIECE).await
+/// Like [`release_reserve`], for a deletion that will free `freed` bytes. Small deletions are frequent, and another writer may take
+/// each released piece. They therefore leave half of the reserve for the metadata and the next start.
+pub async fn release_for_deletion(disk: &dyn Disk, folder: &Path, freed: u64) -> bool {
+    release_above(disk, folder, if freed < PIECES * PIECE { PIECES / 2 * PIECE } else { 0 }).await
+}
+
+/// Reserves released pieces again after a deletion, as far as the disk has room, before other writers take the freed space.
+pub async fn take_back_reserve(disk: &dyn Disk, folder: &Path, pieces: u64) {
+    if pieces > 0
+        && let Ok(file) = disk.open(&folder.join(FILE), OpenMode::Append).await
+    {
+        // A later refill adds what does not fit now.
+        let _ = grow(&*file, file.len() + pieces * PIECE).await;
+    }
 }
 
 /// Releases one piece of the reserve if the disk has no space for the files that a starting node writes.
 pub async fn ease_start(disk: &dyn Disk, folder: &Path) -> bool {
     let is_full = disk.space(folder).await.is_ok_and(|(free, _)| free < PIECE);
     is_full && release_reserve(disk, folder).await
+}
+
+async fn grow(file: &dyn DiskFile, len: u64) -> io::Result<()> {
+    let piece = [Bytes::from(vec![0; usize::try_from(PIECE).map_err(io::Error::other)?])];
+    while file.len() < len.min(PIECES * PIECE) {
+        file.append(&piece).await?;
+    }
+    Ok(())
 }
 
 async fn release_above(disk: &dyn Disk, folder: &Path, kept: u64) -> bool {
@@ -79,16 +92,17 @@ mod tests {
     use crate::SimDisk;
 
     #[tokio::test]
-    async fn retention_leaves_half_of_the_reserve() {
+    async fn small_deletions_leave_half_of_the_reserve() {
         let (disk, folder, mut released) = (SimDisk::new(), Path::new("/data"), [0, 0]);
         disk.create_dir_durable(folder).await.unwrap();
         fill_reserve(&disk, folder).await.unwrap();
-        while release_for_retention(&disk, folder).await {
+        while release_for_deletion(&disk, folder, PIECE).await {
             released[0] += 1;
         }
-        while release_reserve(&disk, folder).await {
+        take_back_reserve(&disk, folder, 1).await;
+        while release_for_deletion(&disk, folder, PIECES * PIECE).await {
             released[1] += 1;
         }
-        assert_eq!(released, [PIECES / 2; 2]);
+        assert_eq!(released, [PIECES / 2, PIECES / 2 + 1]);
     }
 }

@@ -9,7 +9,7 @@ use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
     AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener,
-    LogReport, Partition, Record, ReportLogs, ReportOffline, encode, topics,
+    LogReport, Partition, Record, ReplicaHealth, ReportLogs, ReportOffline, encode, topics,
 };
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
@@ -503,9 +503,9 @@ fn a_removed_broker_leaves_its_replicas_to_others() {
     assert!(refused.contains("broker 1 has the only complete copy of t-0"), "{refused}");
 }
 
-fn report_disk(image: &mut Image, id: i32, is_offline: bool) {
+fn report_disk(image: &mut Image, id: i32, health: ReplicaHealth) {
     let (broker, broker_epoch) = (BrokerId(id), epoch(image, id));
-    let decided = ReportOffline { broker, broker_epoch, replicas: vec![(first(), is_offline)] }.decide(image);
+    let decided = ReportOffline { broker, broker_epoch, replicas: vec![(first(), health)] }.decide(image);
     commit(image, decided);
 }
 
@@ -513,11 +513,11 @@ fn report_disk(image: &mut Image, id: i32, is_offline: bool) {
 fn an_offline_replica_gives_up_the_home_and_rejoins_only_when_it_works() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
-    report_disk(&mut image, 1, true);
+    report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
     assert_eq!((seen(&image), image.home(), image.is_alive(HOME)), ((2, vec![2, 3], vec![]), BrokerId(2), true));
     let rejoin = |image: &mut Image| alter_isr(image, &request(image, &[2, 3, 1]));
     assert_eq!(rejoin(&mut image), Err(IsrRefused::Ineligible { broker: HOME }));
-    report_disk(&mut image, 1, false);
+    report_disk(&mut image, 1, ReplicaHealth::Online);
     assert_eq!((rejoin(&mut image), image.home()), (Ok(()), BrokerId(2)));
 }
 
@@ -525,13 +525,13 @@ fn an_offline_replica_gives_up_the_home_and_rejoins_only_when_it_works() {
 fn full_disks_on_all_nodes_keep_the_minimum_in_sync_until_others_have_room() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", "2")]);
-    (1..=3).for_each(|id| report_disk(&mut image, id, true));
+    (1..=3).for_each(|id| report_disk(&mut image, id, ReplicaHealth::ReadOnly));
     assert_eq!((seen(&image), image.home()), ((3, vec![2, 3], vec![]), BrokerId(3)));
-    report_disk(&mut image, 1, false);
+    report_disk(&mut image, 1, ReplicaHealth::Online);
     let joins = request(&image, &[2, 3, 1]);
     alter_isr(&mut image, &joins).unwrap();
     assert_eq!((seen(&image), image.home()), ((1, vec![2, 3, 1], vec![]), HOME));
-    report_disk(&mut image, 2, false);
+    report_disk(&mut image, 2, ReplicaHealth::Online);
     assert_eq!(seen(&image), (1, vec![2, 1], vec![]));
 }
 
@@ -546,4 +546,17 @@ fn the_home_returns_to_the_node_with_the_unreplicated_topics_once_it_is_in_sync(
     let joins = request(&image, &[2, 3, 1]);
     alter_isr(&mut image, &joins).unwrap();
     assert_eq!((image.home(), state(&image).leader), (HOME, HOME));
+}
+
+#[test]
+fn a_failed_replica_stays_eligible_only_if_no_other_is() {
+    let mut image = cluster(3);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", "2")]);
+    [3, 2].into_iter().for_each(|id| stop(&mut image, id));
+    unfence(&mut image, 2);
+    report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
+    assert_eq!(seen(&image), (1, vec![1], vec![2]));
+    report_disk(&mut image, 1, ReplicaHealth::Failed);
+    report_disk(&mut image, 2, ReplicaHealth::Failed);
+    assert_eq!(seen(&image), (2, vec![2], vec![]));
 }

@@ -4,7 +4,7 @@ use crate::node::{Brokers, Fetch, Log, Node, Process, assignment};
 use millstream_metadata::brokers::{self, Fence, Heartbeat, Register};
 use millstream_metadata::topics::{Create, Layout};
 use millstream_metadata::{
-    AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReportLogs, ReportOffline,
+    AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReplicaHealth, ReportLogs, ReportOffline,
 };
 use millstream_replica::{Acks, Change, Fetched, SyncRules};
 use millstream_types::{
@@ -61,7 +61,7 @@ pub enum Event {
     /// The node reports its log, because the partition has no leader.
     Report(usize),
     /// The node reports that its replica has gone offline, or that it works again.
-    DiskChange(usize),
+    DiskChange(usize, ReplicaHealth),
     Crash(usize),
     /// The node crashes and loses its newest record.
     PowerFailure(usize),
@@ -112,7 +112,7 @@ impl Event {
                 | Self::PowerFailure(_)
                 | Self::Fence(_)
                 | Self::Delay(_)
-                | Self::DiskChange(_)
+                | Self::DiskChange(..)
         )
     }
 }
@@ -189,15 +189,25 @@ impl Simulation {
                 (self.left.delays > 0 && process.asked.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
                 (!is_current, Event::Apply(place)),
                 (self.left.reports > 0 && is_current && state.needs_log_reports(), Event::Report(place)),
-                (self.left.disk_changes > 0, Event::DiskChange(place)),
                 (self.left.crashes > 0, Event::Crash(place)),
                 (self.left.power_failures > 0 && self.has_other_copy(place), Event::PowerFailure(place)),
                 (self.left.crashes > 0 && !fenced, Event::Fence(place)),
                 (fenced, Event::Unfence(place)),
             ];
             events.extend(candidates.into_iter().filter(|(possible, _)| *possible).map(|(_, event)| event));
+            events.extend(self.disk_changes(place));
         }
         events
+    }
+
+    /// A failed disk counts as a loss of records, so it has the same condition as a power failure.
+    fn disk_changes(&self, node: usize) -> impl Iterator<Item = Event> {
+        let is_possible = move |health: &ReplicaHealth| {
+            let is_covered = *health != ReplicaHealth::Failed || self.has_other_copy(node);
+            self.left.disk_changes > 0 && is_covered && health.changes(self.state(), id(node))
+        };
+        let states = [ReplicaHealth::Online, ReplicaHealth::ReadOnly, ReplicaHealth::Failed];
+        states.into_iter().filter(is_possible).map(move |health| Event::DiskChange(node, health))
     }
 
     /// Returns whether a power failure is within the guarantee of KIP-966 for `min.insync.replicas=2`: another replica may
@@ -236,7 +246,7 @@ impl Simulation {
             }
             Event::Apply(node) => self.apply(node),
             Event::Report(node) => return self.report(node),
-            Event::DiskChange(node) => self.change_disk(node),
+            Event::DiskChange(node, health) => self.change_disk(node, health),
             Event::Crash(node) => {
                 self.left.crashes -= 1;
                 self.crash(node);
@@ -422,11 +432,10 @@ impl Simulation {
         commit(&mut self.image, &ReportLogs { broker, broker_epoch: *broker_epoch, logs })
     }
 
-    fn change_disk(&mut self, node: usize) {
+    fn change_disk(&mut self, node: usize, health: ReplicaHealth) {
         self.left.disk_changes -= 1;
         let (broker, broker_epoch) = (id(node), self.nodes[node].process.as_ref().unwrap().epoch);
-        let replicas = vec![(partition(), !self.state().offline.contains(&broker))];
-        commit(&mut self.image, &ReportOffline { broker, broker_epoch, replicas });
+        commit(&mut self.image, &ReportOffline { broker, broker_epoch, replicas: vec![(partition(), health)] });
     }
 
     fn crash(&mut self, node: usize) {

@@ -4,9 +4,9 @@ use super::truncation::end_after;
 use crate::partition::Partition;
 use crate::port::{FetchPosition, ReplicaRecords, ReplicaRefused};
 use crate::written::Written;
-use crate::{Error, folder_health, producers, writer};
+use crate::{Error, folder_health, producers, upkeep, writer};
 use millstream_record::{Batch, check_stored};
-use millstream_runtime::release_for_retention;
+use millstream_runtime::{release_for_deletion, take_back_reserve};
 use millstream_storage::{EpochEnd, Error as LogError};
 use millstream_types::{LeaderEpoch, Offset};
 use std::sync::Arc;
@@ -150,23 +150,11 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
     let log = &partition.log;
     let start = log_start.min(log.log_end());
     if start > log.log_start() {
-        let first_end = log.segment_bases(log.local_start() + 1).first().copied().unwrap_or(log.log_end());
-        if start >= first_end {
-            make_room_to_delete(partition).await;
-        }
-        producers::keep_before(partition, start).await?;
-        log.delete_before(start).await?;
+        upkeep::delete_before(partition, start).await?;
         partition.take_log_start();
     }
     partition.leader_local_start.store(local_start.0, Ordering::Release);
     Ok(())
-}
-
-/// Releases reserved space on a full disk, because a log stores its new offsets before it deletes segments.
-async fn make_room_to_delete(partition: &Partition) {
-    if partition.folder.refusal().is_some() {
-        release_for_retention(&*partition.runtime.disk, &partition.folder.path).await;
-    }
 }
 
 /// Removes the records that the leader does not have.
@@ -229,8 +217,7 @@ async fn restart(
         tracing::info!(partition = %partition.name, log_end = %position.offset, %log_start, "{reason}; copying its log from the start");
         let _files = partition.producer_files.write().await;
         let restarted = async {
-            make_room_to_delete(partition).await;
-            partition.log.reset(log_start).await?;
+            reset(partition, log_start).await?;
             partition.has_earlier_records.store(false, Ordering::Release);
             reload(partition).await
         };
@@ -239,6 +226,16 @@ async fn restart(
     let restarted = restarted.await;
     turn.drain();
     restarted
+}
+
+/// Deletes all records. A failed attempt takes the log offline, so a full disk gets reserved space beforehand.
+async fn reset(partition: &Partition, log_start: Offset) -> Result<(), LogError> {
+    let (disk, folder) = (&*partition.runtime.disk, &partition.folder);
+    let is_released =
+        folder.refusal().is_some() && release_for_deletion(disk, &folder.path, partition.log.size()).await;
+    let outcome = partition.log.reset(log_start).await;
+    take_back_reserve(disk, &folder.path, is_released.into()).await;
+    outcome
 }
 
 /// Loads the offsets and the producer state again after records were removed.
