@@ -60,10 +60,16 @@ impl Written<'_> {
     }
 }
 
-/// Syncs the log if the topic requires it before the response.
+/// Syncs the log if the topic requires it before the response. After an error the log is reopened, because it has records that
+/// the replica state does not count.
 pub(crate) async fn sync_due(partition: &Partition) -> Result<(), millstream_storage::Error> {
     let is_due = partition.log.unflushed_records() >= partition.log.config().flush_messages;
-    if is_due { partition.log.flush().await } else { Ok(()) }
+    let synced = if is_due { partition.log.flush().await } else { Ok(()) };
+    synced.inspect_err(|error| {
+        if partition.log.failure().is_none() {
+            partition.log.take_offline(&error.to_string());
+        }
+    })
 }
 
 /// Applies a batch to the producer state. Returns the transaction that it completes.

@@ -251,8 +251,10 @@ impl Handle {
         let is_ready = |id: &ReplicaId| {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|last| last.index));
             let is_near = matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
-            // A node that has just died is not fenced yet. As the second voter it would stop all decisions.
-            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS);
+            // A node that has just died is not fenced yet. As the second voter it would stop all decisions. It must therefore have
+            // answered recently, and since the last change of members.
+            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS)
+                && matched >= metrics.membership_config.log_id().as_ref().map(|change| change.index);
             is_near && answers && image.is_alive(id.node)
         };
         let member = |id: &ReplicaId| Member { is_voter: voters.contains(id), is_ready: is_ready(id) };

@@ -212,22 +212,36 @@ async fn a_broken_header_is_never_served() {
     assert!(log.read(first.next, Offset(60), 1 << 20, true).await.is_ok());
 }
 
-/// Found by the model test with seed 6033: the background sync after a roll hits the full disk before an append does.
 #[tokio::test]
-async fn a_log_that_a_full_disk_took_offline_before_an_append_comes_back() {
+async fn a_log_whose_new_epoch_does_not_fit_on_the_disk_can_still_delete_records() {
+    let node = Node::new();
+    let log = node.open(Recovery::CLEAN).await;
+    log.append(&[batch(0), batch(1)], LeaderEpoch(1)).await.unwrap();
+    node.disk.set_fault(Some(Fault::Full));
+    assert_eq!(log.flush().await.unwrap_err().kind(), ErrorKind::Exhausted);
+    assert_eq!(log.delete_before(Offset(1)).await.unwrap_err().kind(), ErrorKind::Exhausted);
+    node.disk.set_fault(None);
+    log.delete_before(Offset(1)).await.unwrap();
+    log.retire().await;
+    assert_eq!(node.open(Recovery::KILLED).await.log_start(), Offset(1));
+}
+
+/// Found by the model test with seed 6033: the background sync after a roll hits the fault before an append does.
+#[tokio::test]
+async fn a_log_that_a_failed_sync_took_offline_before_an_append_comes_back() {
     let mut node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, 3).await;
     // The sync after the roll has a new epoch to store.
     log.append(&[batch(3)], LeaderEpoch(1)).await.unwrap();
     log.roll().await.unwrap();
-    node.disk.set_fault(Some(Fault::Full));
+    node.disk.set_fault(Some(Fault::WriteError));
     let offline = async {
         while log.failure().is_none() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), offline).await.expect("the sync meets the full disk");
+    tokio::time::timeout(Duration::from_secs(60), offline).await.expect("the sync meets the fault");
     let error = log.append(&[batch(4)], LeaderEpoch(1)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     node.disk.set_fault(None);

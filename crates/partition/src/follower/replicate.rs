@@ -149,7 +149,9 @@ fn learn(partition: &Partition, position: FetchPosition, high_watermark: Offset)
 async fn advance_log_start(partition: &Partition, log_start: Offset, local_start: Offset) -> Result<(), LogError> {
     let log = &partition.log;
     let start = log_start.min(log.log_end());
-    if start > log.log_start() {
+    // After a failed deletion, the log has the new offset but still has its segments.
+    let deleted_to = partition.replica.lock().log_start();
+    if start > deleted_to {
         upkeep::delete_before(partition, start).await?;
         partition.take_log_start();
     }

@@ -4,7 +4,7 @@ use super::{Log, Shared};
 use crate::error::Error;
 use crate::segment::Segment;
 use bytes::Bytes;
-use millstream_types::Offset;
+use millstream_types::{ErrorKind, Offset};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors. After a failed sync the content of the disk is unknown, so the log accepts no more writes.
+    /// It stays writable if only a new leader epoch did not fit on the disk.
     pub async fn flush(&self) -> Result<(), Error> {
         self.0.flush_below(self.log_end()).await
     }
@@ -97,10 +98,14 @@ impl Shared {
             let folder = state.folder_is_unsynced();
             (state.truncations, state.recovery_point, state.log_end(), unsynced, folder, state.folder_changes)
         };
-        let result = self.sync_all(&segments, folder).await;
-        if let Err(error) = result {
+        let synced = self.sync_all(&segments, folder).await;
+        let is_synced = synced.is_ok();
+        let stored = if is_synced { self.store_epochs().await } else { synced };
+        if let Err(error) = stored {
             let error = self.cause(error);
-            if !matches!(error, Error::Deleted { .. }) {
+            // A full disk leaves the old epochs file intact. The log stays writable, so that retention can make room.
+            let lacks_room = is_synced && error.kind() == ErrorKind::Exhausted;
+            if !lacks_room && !matches!(error, Error::Deleted { .. }) {
                 self.fail(&error);
             }
             return Err(error);
@@ -121,7 +126,6 @@ impl Shared {
                 segment.sync_indexes().await?;
             }
         }
-        self.store_epochs().await?;
         if folder {
             // The folder may be new, and its own name may be unsynced.
             self.sync_claim().await?;

@@ -93,17 +93,17 @@ impl Shared {
     /// Raises the log start offset. The caller holds `writer`. The new offset is stored before any file is deleted, so
     /// segments that a crash restores are below it.
     pub(super) async fn start_at(self: &Arc<Self>, start: Offset) -> Result<(), Error> {
-        let moved = {
+        let is_unstored = {
             let mut state = self.state.lock();
-            let moved = start > state.log_start;
-            if moved {
+            if start > state.log_start {
                 // Retention would have deleted the missing records by now.
                 state.missing.retain(|missing| missing.end >= start);
             }
             state.log_start = state.log_start.max(start);
-            moved
+            // An earlier call may have failed to store the offset.
+            state.log_start > state.stored.log_start
         };
-        if moved {
+        if is_unstored {
             self.store_checkpoint().await?;
             self.change_epochs(|epochs| epochs.truncate_start(start)).await?;
         }
