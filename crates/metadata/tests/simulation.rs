@@ -66,7 +66,7 @@ fn all_histories_with_disk_faults_during_an_isr_request_keep_a_record() {
     use Event::{Apply, AskIsr, Fence, Fetch, Unfence};
     let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), AskIsr(0)];
     for min_isr in [(1, 1), (2, 2)] {
-        explore(min_isr, Faults { records: 1, disk_changes: 2, ..Faults::default() }, &prefix);
+        explore(min_isr, Faults { records: 1, crashes: 1, disk_changes: 2, ..Faults::default() }, &prefix);
     }
 }
 
