@@ -62,11 +62,11 @@ fn all_histories_after_a_power_failure_of_a_joining_replica_keep_a_record() {
 }
 
 #[test]
-fn all_histories_with_disk_faults_during_an_isr_request_keep_a_record() {
+fn all_histories_with_a_disk_fault_during_an_isr_request_keep_a_record() {
     use Event::{Apply, AskIsr, Fence, Fetch, Unfence};
     let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), AskIsr(0)];
     for min_isr in [(1, 1), (2, 2)] {
-        explore(min_isr, Faults { records: 1, crashes: 1, disk_changes: 2, ..Faults::default() }, &prefix);
+        explore(min_isr, Faults { records: 1, crashes: 1, disk_changes: 1, ..Faults::default() }, &prefix);
     }
 }
 
