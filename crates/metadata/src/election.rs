@@ -63,7 +63,7 @@ impl<'a> Election<'a> {
     ) -> Partition {
         let required = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1).min(replicas.len());
         let offline: Vec<BrokerId> = now.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
-        // Below the minimum the high watermark would stop, and the records on a full disk are still readable.
+        // Offline replicas stay as far as the minimum needs them. Otherwise the high watermark would stop, and reads with it.
         if isr.iter().filter(|one| !offline.contains(one)).count() >= required {
             isr.retain(|one| !offline.contains(one));
         }

@@ -277,7 +277,7 @@ impl Folder {
         let bytes = self.refused_bytes.load(Ordering::Acquire);
         let (free, _) = self.disk.space(&self.path).await.ok()?;
         if free < margin {
-            return Some(format!("the disk is nearly full: {free} bytes are free; make room for {margin} bytes"));
+            return Some(format!("the disk is nearly full: {free} bytes are free; {} MiB are needed", margin >> 20));
         }
         (free < bytes).then(|| {
             format!("the disk is nearly full: a batch of {bytes} bytes was rejected, {free} bytes are free; make room")

@@ -222,9 +222,10 @@ async fn check_end(
 ) -> Result<Offset, LogError> {
     let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
     let closed = shared.closed_logs.lock().get(&TopicPartition::new(topic.id, index)).copied();
-    // Other replicas may have the missing records, or may have committed them with this one.
-    if let Some(closed) = closed.filter(|_| replicas > 1) {
-        log.continue_at(closed.log_end, true).await?;
+    if let Some(closed) = closed.filter(|closed| log.log_end() < closed.log_end) {
+        tracing::warn!(folder = %log.folder().display(), first = log.log_end().0, last = closed.log_end.0 - 1, "the disk has returned without records that were not synced");
+        // Other replicas may have committed these records with this one. An only replica skips their offsets.
+        log.continue_at(closed.log_end, replicas > 1).await?;
     }
     let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0));
     // A partition that was assigned to this broker after its start has no files yet.

@@ -59,8 +59,8 @@ pub(crate) async fn retire(shared: &Shared, partition: &Arc<Partition>) {
     shared.cleaners.keep(partition, &partition.folder);
 }
 
-/// Marks replicas for reopening if their writes fail although the disk has room: their files may be on a former mount. An only
-/// replica stays open, so that it stays readable.
+/// Marks replicas for reopening after an I/O error, because their open files may belong to a former mount. An only replica stays
+/// open, so that it stays readable.
 fn fail_unwritable_replicas(shared: &Shared, folder: &Arc<Folder>) {
     if folder.refusal().is_none() {
         return;

@@ -48,8 +48,8 @@ pub struct Config {
     pub seeds: Vec<String>,
     /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster adds it.
     pub form: bool,
-    /// Set if the settings give the cluster listener a fixed address.
-    pub has_fixed_address: bool,
+    /// Set if the cluster listener has a fixed address, or this machine has the folder of another member.
+    pub may_have_members: bool,
     /// Calls that have arrived while the quorum starts.
     pub early_calls: EarlyCalls,
     pub unfence: Unfence,
@@ -88,7 +88,7 @@ impl Config {
             trusts_disk: false,
             seeds: Vec::new(),
             form: true,
-            has_fixed_address: false,
+            may_have_members: false,
             early_calls: EarlyCalls::default(),
             unfence: Unfence::AtStart,
             static_configs: BTreeMap::new(),
@@ -101,9 +101,9 @@ impl Config {
         }
     }
 
-    /// Returns whether the settings prepare the node for other nodes. A data folder that knows no other node may then be from
+    /// Returns whether anything outside the data folder suggests other nodes. A folder that knows no other node may then be from
     /// before they joined.
     pub(crate) fn expects_members(&self) -> bool {
-        self.has_fixed_address || !self.seeds.is_empty()
+        self.may_have_members || !self.seeds.is_empty()
     }
 }

@@ -171,12 +171,7 @@ impl Handle {
         }
         let ahead_ms = beat.sent_at_ms.map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
         if let Some(ahead_ms) = ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(beat.broker, *ahead_ms)) {
-            tracing::warn!(
-                "the clock of node {} is {} s {} the clock of this node; synchronize the clocks, for example with NTP. Otherwise a failover can abort open transactions, and retention can delete records too early",
-                beat.broker,
-                ahead_ms.unsigned_abs() / 1_000,
-                if ahead_ms > 0 { "ahead of" } else { "behind" }
-            );
+            warn_of_clock(beat.broker, ahead_ms);
         }
         Ok(has_majority && self.image().broker(beat.broker).is_some_and(|known| known.epoch == beat.epoch))
     }
@@ -260,4 +255,11 @@ impl Handle {
         let member = |id: &ReplicaId| Member { is_voter: voters.contains(id), is_ready: is_ready(id) };
         membership.nodes().map(|(id, _)| (*id, member(id))).collect()
     }
+}
+
+fn warn_of_clock(node: BrokerId, ahead_ms: i64) {
+    let (seconds, direction) = (ahead_ms.unsigned_abs() / 1_000, if ahead_ms > 0 { "ahead of" } else { "behind" });
+    tracing::warn!(
+        "the clock of node {node} is {seconds} s {direction} the clock of this node; synchronize the clocks, for example with NTP. Otherwise a failover can abort open transactions, and retention can delete records too early"
+    );
 }

@@ -23,7 +23,8 @@ impl Handle {
         let (shared, path) = (self.shared(), &self.shared().config.data_dir);
         let (config, witnesses) = (&shared.config, &shared.witnesses);
         let is_doubtful = if learners.is_empty() { witnesses.may_predate_members } else { !witnesses.confirm(config) };
-        if shared.past.is_accepted || !(witnesses.is_restored || is_doubtful && self.finds_folder_old(learners).await) {
+        let is_old = async || witnesses.is_restored || is_doubtful && self.finds_folder_old(learners).await;
+        if shared.past.is_accepted || !is_old().await {
             return Ok(());
         }
         shared.hard.update(Stored::note_outdated).await.while_at("write", path)?;

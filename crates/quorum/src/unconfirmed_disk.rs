@@ -56,7 +56,7 @@ pub(crate) struct Witnesses {
     pub is_restored: bool,
     /// Set if every folder has all writes of the last process.
     is_current: bool,
-    /// Set if the settings expect other nodes, and the machine can't remember whether they have joined.
+    /// Set if the node expects other nodes, and the machine can't remember whether they have joined.
     pub may_predate_members: bool,
 }
 
@@ -103,7 +103,7 @@ impl Witnesses {
     }
 }
 
-/// Starts the witnesses once the node has caught up. A single node without cluster settings has no use for them.
+/// Starts the witnesses once the node has caught up. A single node that expects no others has no use for them.
 pub(crate) async fn start_witnesses(quorum: Handle) {
     let (shared, mut images) = (quorum.shared(), quorum.watch());
     let was_restored = shared.witnesses.all.iter().any(|witness| witness.state() == FolderState::Restored);
@@ -186,7 +186,7 @@ impl<'a> DiskWait<'a> {
         let folder = self.shared.config.data_dir.display();
         if missing.is_empty() {
             tracing::warn!(
-                "this node has cluster settings and can't tell whether its data folder {folder} is a snapshot from before other nodes joined, so it waits. If other nodes have joined, start them. If not, run `millstream cluster confirm-disk {folder}` on this machine. While the node stays alone, cluster.trust.disk=true avoids this wait"
+                "this node can't tell whether its data folder {folder} is a snapshot from before other nodes joined, so it waits. If other nodes have joined, start them. If not, run `millstream cluster confirm-disk {folder}` on this machine. While the node stays alone, cluster.trust.disk=true avoids this wait"
             );
         } else if self.shared.witnesses.is_restored {
             tracing::warn!(

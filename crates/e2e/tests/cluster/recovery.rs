@@ -126,6 +126,21 @@ fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
 }
 
 #[test]
+fn on_localhost_a_backup_from_before_the_others_joined_waits_while_they_are_down() {
+    let mut cluster = Cluster { nodes: vec![Node::start(&[])] };
+    back_up(&mut cluster.nodes[0]);
+    cluster.grow(3, &[]);
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    restore(&mut cluster.nodes[0]);
+    let (data, log) = (cluster.nodes[0].data(), cluster.nodes[0].folder().join("node.log"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.nodes[0].restart());
+        until_logged(&log, "other nodes may have joined its cluster");
+        run_program(Command::new(binary()).args(["cluster", "accept-copy"]).arg(&data), "");
+    });
+}
+
+#[test]
 fn a_wiped_first_node_forms_no_second_cluster() {
     let mut cluster = node_with_a_record(&[]);
     cluster.grow(3, &[]);

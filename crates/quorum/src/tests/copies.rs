@@ -109,7 +109,7 @@ fn the_backup_of_a_single_node_needs_acceptance_only_if_it_expects_members() {
         let plain = start_node(&runtime, &net, settings(&net, 1), &Arc::new(backup.copied())).await;
         assert_eq!(topic_names(&plain.image()), ["kept"]);
 
-        let expecting = || Config { has_fixed_address: true, ..settings(&net, 1) };
+        let expecting = || Config { may_have_members: true, ..settings(&net, 1) };
         let copy = Arc::new(backup.copied());
         assert!(try_open(&runtime, expecting(), &copy).await.is_none());
         let copy = released(&copy);
@@ -242,7 +242,7 @@ fn a_marked_snapshot_waits_for_the_node_with_the_newest_log() {
 fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
     life(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
-        let own = Config { has_fixed_address: true, ..settings(&cluster.net, 1) };
+        let own = Config { may_have_members: true, ..settings(&cluster.net, 1) };
         let calls = own.early_calls.clone();
         let (opened, ()) = tokio::join!(try_open(&runtime, own, &snapshot), async {
             runtime.clock.sleep(Duration::from_secs(1)).await;

@@ -1,7 +1,7 @@
 //! List of the data folders that belong to clusters on localhost, kept outside those folders.
 //!
 //! On localhost an empty folder forms a cluster without `cluster init`. The list reveals that the folder was a member of a
-//! cluster whose other nodes still have their data, even while they are stopped.
+//! cluster whose other nodes still have their data, even while they are stopped. It does the same for a backup from before they joined.
 //!
 //! ```text
 //! $XDG_STATE_HOME/millstream/local-clusters/<cluster id>.<node id>   absolute path of the node's first data folder
@@ -12,7 +12,7 @@ use crate::settings::absolute;
 use bytes::Bytes;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::{Disk, Runtime};
-use millstream_types::ClusterId;
+use millstream_types::{BrokerId, ClusterId};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -56,6 +56,17 @@ pub async fn former_cluster(disk: &dyn Disk, data_dir: &Path) -> Option<(Cluster
         }
     }
     former
+}
+
+/// Returns whether the data folder of another node than `own` still belongs to the cluster.
+pub async fn has_other_folder(disk: &dyn Disk, cluster: ClusterId, own: BrokerId) -> bool {
+    for (_, folder) in clusters(disk).await.remove(&cluster).unwrap_or_default() {
+        if folder_identity(disk, &folder).await.is_some_and(|found| found.cluster_id == cluster && found.node_id != own)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Removes `data_dir` from the list, because an operator lets it form a new cluster.

@@ -234,7 +234,8 @@ async fn enter(
     config.directory = links.directory;
     config.form = links.directory.is_none();
     config.seeds.clone_from(&settings.cluster.join);
-    config.has_fixed_address = !settings.cluster.is_default && settings.cluster.listener.port() != 0;
+    config.may_have_members = !settings.cluster.is_default && settings.cluster.listener.port() != 0
+        || local_members::has_other_folder(&*runtime.disk, links.cluster_id, settings.node_id).await;
     config.early_calls = links.services.early_calls.clone();
     config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
