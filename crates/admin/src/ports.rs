@@ -84,6 +84,9 @@ pub struct TopicRow {
     pub cleanup_policy: String,
     /// `remote.storage.enable`.
     pub cold: bool,
+    /// Reason why `records` and `bytes` leave out some partitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 /// A topic with its partitions.

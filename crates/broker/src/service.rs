@@ -205,6 +205,10 @@ impl Handler for Service {
                 };
             }
         };
+        if matches!(request.body, RequestKind::Metadata(_)) && broker.quorum.has_withdrawn() {
+            // The image may still name this node as the leader, so the client has to ask another node.
+            return Answer::Close("this node can't store metadata".to_owned());
+        }
         let user = match connection.authentication.is_needed() {
             false => None,
             true => match broker.admit(connection, &request) {

@@ -50,11 +50,7 @@ impl Client {
         let figures = self.figures(&topics, Some(&[CLEANUP_POLICY, REMOTE_STORAGE])).await?;
         let row = |topic: &MetadataResponseTopic| {
             let detail = figures.detail(topic);
-            let mut row = figures.without_unknown(&detail, json!(detail.row));
-            if let Some(problem) = detail.partition_details.iter().find_map(|one| one.problem.as_ref()) {
-                row["problem"] = json!(problem);
-            }
-            row
+            figures.without_unknown(&detail, json!(detail.row))
         };
         Ok(topics.iter().map(row).collect())
     }
@@ -185,6 +181,7 @@ impl Figures {
             bytes: partitions.iter().filter_map(|one| one.bytes).sum(),
             cleanup_policy: option(CLEANUP_POLICY),
             cold: option(REMOTE_STORAGE) == "true",
+            problem: partitions.iter().find_map(|one| one.problem.clone()),
         };
         let configs = options.map(|options| options.own.clone()).unwrap_or_default();
         TopicDetail { row, configs, partition_details: partitions }

@@ -61,6 +61,8 @@ pub(crate) struct Folder {
 
 struct State {
     id: Option<DirectoryId>,
+    /// [`Disk::mount_id`] when the folder was opened.
+    mount_id: Option<u64>,
     recovery: Recovery,
     /// Reason why the folder is offline. `None` while it is online.
     failure: Option<String>,
@@ -77,6 +79,7 @@ impl Folder {
     pub(crate) fn new(runtime: &Runtime, path: &Path, place: usize) -> Self {
         let state = State {
             id: None,
+            mount_id: None,
             recovery: Recovery::POWER_LOST,
             failure: Some("it is not open".into()),
             refusal: None,
@@ -162,7 +165,9 @@ impl Folder {
         if let Some(boot) = boot.filter(|_| !same_boot) {
             write_small(&*self.disk, &self.path.join(BOOT_ID), boot.to_owned()).await?;
         }
+        let mount_id = self.disk.mount_id(&self.path).await;
         let mut state = self.state.lock();
+        state.mount_id = mount_id;
         state.recovery = Recovery { clean, same_boot };
         state.failure = None;
         Ok(())
@@ -172,6 +177,12 @@ impl Folder {
     /// lost.
     pub(crate) async fn check_present(&self) -> Result<(), String> {
         let expected = self.id();
+        let mounted = self.state.lock().mount_id;
+        if mounted.is_some() && self.disk.mount_id(&self.path).await.is_some_and(|now| Some(now) != mounted) {
+            // The quorum can't reopen its files and its lock.
+            let advice = if self.place == 0 { "; restart the node" } else { "" };
+            return Err(format!("its disk was mounted again{advice}"));
+        }
         let Some(expected) = expected else {
             return match self.disk.exists(&self.path).await {
                 Ok(true) => Ok(()),

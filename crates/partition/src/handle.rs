@@ -2,7 +2,7 @@
 
 use crate::partition::Partition;
 use crate::writer::Appending;
-use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, producers};
+use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, producers, upkeep};
 use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
 use millstream_storage::{ClosedSegment, Epochs, Log};
@@ -202,8 +202,7 @@ impl PartitionHandle {
         if before < Offset::ZERO || before > end {
             return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: before, start, end }));
         }
-        producers::keep_before(partition, before).await.map_err(|error| partition.failed(error))?;
-        partition.log.delete_before(before).await.map_err(|error| partition.failed(error))?;
+        upkeep::delete_before(partition, before).await.map_err(|error| partition.failed(error))?;
         Ok(partition.take_log_start())
     }
 

@@ -131,7 +131,7 @@ impl Handle {
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
         let sent_at_ms = Some(self.shared().runtime.clock.now().0);
-        let beat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.is_withdrawn(), sent_at_ms };
+        let beat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.wants_fence(), sent_at_ms };
         let Ok(body) = wire::to_json(&beat) else { return };
         let error = match peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await {
             Ok(answer) => {

@@ -326,14 +326,15 @@ impl Handle {
         Err(forked(&shared.config))
     }
 
-    /// Returns [`Error::Forked`] once the cluster has overwritten entries that this node has committed, or [`Error::Removed`]. The
-    /// node must stop then, because it would serve partitions by metadata that no other node has.
+    /// Returns [`Error::Forked`] once the cluster has overwritten entries that this node has committed, [`Error::Removed`], or
+    /// [`Error::Stopped`] after a disk error. The node must stop then, because it would serve partitions by outdated metadata.
     pub async fn until_excluded(&self) -> Error {
         let mut is_forked = self.shared().forked.subscribe();
         tokio::select! {
             biased;
             // The handle keeps the sender alive.
             _ = is_forked.wait_for(|is_forked| *is_forked) => forked(&self.shared().config),
+            error = self.until_raft_fails() => error,
             () = self.until_removed() => Error::Removed { node: self.node_id() },
         }
     }

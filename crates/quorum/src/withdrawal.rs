@@ -4,10 +4,11 @@
 //! controller's role. This needs no write to its disk. It withdraws only while the others can do without it, so that records stay
 //! readable. Other disk faults concern only the replicas on that disk: see `millstream_metadata`'s `offline_replicas.rs`.
 
-use crate::Handle;
+use crate::{Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::Image;
 use millstream_types::BrokerId;
+use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -69,6 +70,21 @@ impl Handle {
         }
     }
 
+    /// Returns whether this node has withdrawn. Its image may be outdated then.
+    #[must_use]
+    pub fn has_withdrawn(&self) -> bool {
+        *self.shared().is_withdrawn.borrow()
+    }
+
+    /// Returns once a disk error has stopped the Raft library of a member. Only a new process can take part again.
+    pub(crate) async fn until_raft_fails(&self) -> Error {
+        self.until_several_brokers().await;
+        let mut metrics = self.shared().raft.metrics();
+        while metrics.borrow_watched().running_state.is_ok() && metrics.changed().await.is_ok() {}
+        tracing::error!("this node can't store metadata, so it stops; repair its disk and start it again");
+        self.stopped()
+    }
+
     async fn others_can_do_without(&self) -> bool {
         let (image, own) = (self.image(), self.node_id());
         let others = image.brokers().filter(|broker| broker.id != own && !broker.fenced).map(|broker| broker.id);
@@ -82,9 +98,9 @@ impl Handle {
     }
 
     /// Returns whether the controller should fence this broker although it gets its heartbeats.
-    pub(crate) fn is_withdrawn(&self) -> bool {
+    pub(crate) fn wants_fence(&self) -> bool {
         let shared = self.shared();
         let is_overdue = |check: &DiskCheck| shared.runtime.clock.elapsed().saturating_sub(check.at) > CHECK_OVERDUE;
-        *shared.is_withdrawn.borrow() || shared.disk_check.lock().as_ref().is_some_and(is_overdue)
+        self.has_withdrawn() || shared.disk_check.lock().as_ref().is_some_and(is_overdue)
     }
 }

@@ -40,6 +40,13 @@ pub struct QuorumCluster {
     startup: Startup,
 }
 
+fn offline(state: &millstream_metadata::Partition) -> Option<String> {
+    state
+        .offline
+        .first()
+        .map(|node| format!("the replica on node {node} takes no writes; see `millstream cluster status`"))
+}
+
 fn refused(error: &QuorumError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
@@ -70,6 +77,7 @@ impl QuorumCluster {
             bytes,
             cleanup_policy: policy.iter().filter(|(set, _)| *set).map(|(_, word)| *word).collect::<Vec<_>>().join(","),
             cold: topic.config.remote_storage_enable,
+            problem: topic.partitions().find_map(|(index, _)| self.log.elsewhere(TopicPartition::new(topic.id, index))),
         }
     }
 
@@ -88,7 +96,7 @@ impl QuorumCluster {
                 log_start: bounds.map(|bounds| bounds.log_start.0),
                 high_watermark: bounds.map(|bounds| bounds.high_watermark.0),
                 bytes: handle.map(|handle| handle.size()),
-                problem: self.log.partitions.problem(id),
+                problem: self.log.partitions.problem(id).or_else(|| self.log.elsewhere(id)).or_else(|| offline(state)),
             }
         };
         TopicDetail {

@@ -110,11 +110,15 @@ fn awaited(image: &Image, broker: &Broker) -> String {
     let has_replaced =
         |other: &&Arc<Broker>| !other.fenced && address.is_some() && cluster_address(image, other.id) == address;
     let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
-    match partitions.filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node)).count() {
+    let offline: Vec<_> = partitions.filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node)).collect();
+    match offline.len() {
         0 => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
             let successor = successor.id;
             format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that node {successor} gets the replicas and the vote")
         }),
+        count if offline.iter().all(|one| one.replicas.len() == 1) => {
+            format!("{count} partitions are offline now, because they have no other replica: start this node")
+        }
         count => format!(
             "{count} partitions are offline now: start this node, or accept a possible loss with `millstream cluster accept-loss`"
         ),

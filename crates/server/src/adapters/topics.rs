@@ -17,7 +17,9 @@ use millstream_runtime::Runtime;
 use millstream_task::{
     Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics, check_not_internal,
 };
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{
+    BrokerId, ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +104,25 @@ impl LogTopics {
                 format!("partition {partition} does not exist: its topic was deleted"),
             ));
         }
-        self.partitions.ready(partition, OPEN_LIMIT).await.map_err(|error| failed(&error))
+        let opened = self.partitions.ready(partition, OPEN_LIMIT).await;
+        opened.map_err(|error| {
+            self.elsewhere(partition).map_or_else(|| failed(&error), |why| Error::new(error.kind(), why))
+        })
+    }
+
+    /// Explains where a partition is, if this node has no replica of it.
+    pub fn elsewhere(&self, id: TopicPartition) -> Option<String> {
+        let (image, own) = (self.quorum.image(), self.quorum.node_id());
+        let state = image.partition(id).filter(|state| !state.replicas.contains(&own))?;
+        let name = format!("{}-{}", image.topic(id.topic)?.name, id.partition);
+        Some(match state.leader {
+            BrokerId::NONE => format!(
+                "{name} is offline, and node {own} has no replica; `millstream cluster status` says which node to start"
+            ),
+            leader => format!(
+                "node {leader} leads {name}, and node {own} has no replica; use a Kafka client, or `millstream topic` with --brokers"
+            ),
+        })
     }
 
     /// Returns the offsets of a partition. After a failover the high watermark is only a lower bound until the followers
