@@ -1,8 +1,9 @@
 //! Nodes whose metadata disks fail while their processes run.
 
 use super::cluster::{disks, three, until};
-use super::life;
-use crate::DiskHealth;
+use super::{life, topic};
+use crate::{DiskHealth, Error};
+use millstream_runtime::Fault;
 use millstream_types::BrokerId;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -36,5 +37,17 @@ fn a_node_with_a_failed_disk_is_fenced_while_the_others_can_do_without_it() {
         until(&runtime, third, |image| image.is_alive(first) && !image.is_alive(BrokerId(2))).await;
         failed.lock().clear();
         until(&runtime, third, |image| image.brokers().all(|broker| !broker.fenced)).await;
+    });
+}
+
+#[test]
+fn a_member_stops_after_a_failed_write_of_metadata() {
+    let disks = disks();
+    life(1, &disks[0], async |runtime| {
+        let cluster = three(&runtime, &disks).await;
+        disks[2].set_fault(Some(Fault::WriteError));
+        cluster.nodes[0].ask(topic("orders", 1)).await.unwrap();
+        let excluded = tokio::time::timeout(Duration::from_secs(10), cluster.nodes[2].until_excluded()).await;
+        assert!(matches!(excluded, Ok(Error::Stopped { .. })), "{excluded:?}");
     });
 }
