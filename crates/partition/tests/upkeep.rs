@@ -149,10 +149,11 @@ async fn retention_makes_room_on_a_full_disk_that_has_a_reserve() {
     }
 }
 
-/// Makes a sync fail. The content of the disk is unknown afterwards.
+/// Makes a sync fail, and leaves the disk with `fault`. The content of the disk is unknown afterwards.
 async fn fail_a_sync(node: &Node, disk: &SimDisk, fault: Fault) {
-    disk.set_fault(Some(fault));
+    disk.set_fault(Some(Fault::WriteError));
     node.partitions.flush_now().await;
+    disk.set_fault(Some(fault));
     assert!(node.t0().log().failure().is_some(), "{fault:?}");
 }
 
