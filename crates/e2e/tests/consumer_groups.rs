@@ -84,9 +84,11 @@ fn members_share_and_resume(family: Family) {
     have_read(&[&first, &second], &expected);
     second.kill();
     holds_all(&first);
+    // The killed member may not have committed its last record. The first one reads that record before these.
+    have_read(&[&first], &produce(&node, 18));
     first.leave();
 
-    let more = produce(&node, 18);
+    let more = produce(&node, 27);
     let third = family.group_with(&node.kafka, TOPIC, GROUP, "consumer");
     have_read(&[&third], &more);
     assert_eq!(read(&[&third]).len(), more.len(), "{family:?} read again what was committed");
