@@ -125,6 +125,19 @@ impl LogTopics {
         })
     }
 
+    /// Waits while only the image names this node as the leader. A request can reach a new home node before its replicas lead.
+    async fn until_role_applied(&self, handle: &PartitionHandle) {
+        let mut changes = self.partitions.changes();
+        let is_elected =
+            || self.quorum.image().partition(handle.id()).is_some_and(|now| now.leader == self.quorum.node_id());
+        let applied = async { while !handle.bounds().is_leader && is_elected() && changes.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = applied => {}
+            () = self.runtime.clock.sleep(HIGH_WATERMARK_LIMIT) => {}
+        }
+    }
+
     /// Returns the offsets of a partition. After a failover the high watermark is only a lower bound until the followers
     /// have fetched (KIP-207), so a query or a restore that ended there would miss acknowledged records.
     async fn settled_bounds(&self, handle: &PartitionHandle) -> Result<PartitionBounds, Error> {
@@ -219,6 +232,7 @@ impl Topics for LogTopics {
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         let handle = self.partition(partition).await?;
+        self.until_role_applied(&handle).await;
         let bounds = self.settled_bounds(&handle).await?;
         if !bounds.is_leader {
             // This happens while the node starts: only the leader knows the high watermark.
