@@ -119,6 +119,8 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     raise_file_limit();
     let data_dir = settings.data_dir.clone();
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
+    // A script can send SIGTERM as soon as it has read the addresses.
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut out = std::io::stdout();
     for (_, address) in &node.bound().kafka {
         writeln!(out, "kafka {address}")?;
@@ -133,7 +135,8 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     tracing::info!(data = %data_dir.display(), "serving");
     let failure = tokio::select! {
         biased;
-        interrupted = interrupted() => interrupted.map(|()| None)?,
+        _ = terminate.recv() => None,
+        interrupted = tokio::signal::ctrl_c() => interrupted.map(|()| None)?,
         failure = node.failure() => Some(failure.to_string()),
     };
     tracing::info!("stopping");
