@@ -210,8 +210,8 @@ async fn check_disk(
     log: &LogStore,
     is_in_cluster: bool,
 ) -> Result<Witnesses, Error> {
-    let hard = log.hard();
-    let mut witnesses = Witnesses::open(runtime, config, identity, log.last_index().is_some()).await;
+    let (hard, has_log) = (log.hard(), log.last_index().is_some());
+    let mut witnesses = Witnesses::open(runtime, config, identity, has_log).await;
     if let Some(first) = witnesses.all.first() {
         hard.witness.get_or_init(|| first.clone());
     }
@@ -225,9 +225,7 @@ async fn check_disk(
         stored.boot.clone_from(&config.boot_id);
     });
     update.await.while_at("write", &config.data_dir)?;
-    if log.last_index().is_some() {
-        witnesses.note_reboot(config, hard.get().await.has_rebooted);
-    }
+    witnesses.note_start(config, has_log && hard.get().await.has_rebooted).await;
     Ok(witnesses)
 }
 

@@ -56,13 +56,15 @@ pub(crate) struct Witnesses {
     pub is_restored: bool,
     /// Set if every folder has all writes of the last process.
     is_current: bool,
+    /// Set if the machine has no record of the last process.
+    is_forgotten: bool,
     /// Set if the node expects other nodes, and the machine can't remember whether they have joined.
     pub may_predate_members: bool,
 }
 
 impl Witnesses {
     pub(crate) async fn open(runtime: &Runtime, config: &Config, identity: FolderIdentity, has_log: bool) -> Self {
-        let Some(store) = &config.witness_store else { return Self::default() };
+        let Some(store) = &config.witness_store else { return Self { is_forgotten: has_log, ..Self::default() } };
         let mut witnesses = Self { is_current: true, ..Self::default() };
         for folder in std::iter::once(&config.data_dir).chain(&config.other_dirs) {
             let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.clone());
@@ -72,6 +74,7 @@ impl Witnesses {
             // An empty folder is a new or missing disk, which other checks notice.
             let is_used = has_log && runtime.disk.exists(&folder.join(FolderIdentity::FILE)).await.unwrap_or(false);
             witnesses.is_current &= !is_used || witness.state() == FolderState::Current;
+            witnesses.is_forgotten |= is_used && witness.is_forgotten();
             if is_used && witness.state() == FolderState::Restored {
                 tracing::warn!(folder = %folder.display(), "the data folder lacks writes that this machine has seen, so it was restored");
                 witnesses.is_restored = true;
@@ -86,10 +89,20 @@ impl Witnesses {
         self.is_current || self.trusts(config)
     }
 
-    /// Notes whether the machine has lost its memory of the folders. A new container has the same boot id.
-    pub(crate) fn note_reboot(&mut self, config: &Config, has_rebooted: bool) {
-        let is_forgotten = has_rebooted || self.all.iter().any(|witness| witness.is_forgotten());
+    /// Notes whether the machine has lost its memory of the folders, and lets it remember this process. A new container has no
+    /// memory either, although its boot id is the same.
+    pub(crate) async fn note_start(&mut self, config: &Config, has_rebooted: bool) {
+        let is_forgotten = has_rebooted || self.is_forgotten;
         self.may_predate_members = is_forgotten && config.expects_members() && !self.confirm(config);
+        // A restart of the process must not end the wait for a confirmation.
+        if self.may_predate_members {
+            return;
+        }
+        for witness in &self.all {
+            if let Err(error) = witness.remember().await {
+                tracing::debug!(%error, "could not write to cluster.witness.dir; a start with cluster settings may need a confirmation");
+            }
+        }
     }
 
     const fn trusts(&self, config: &Config) -> bool {

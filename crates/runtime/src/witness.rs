@@ -69,6 +69,14 @@ impl Count {
         let count = Self { writes: u64::from_be_bytes(*writes), mount_id: u64::from_be_bytes(*mount_id) };
         (rest == boot_id.as_bytes()).then_some(count)
     }
+
+    fn encode(self, boot_id: &str) -> Bytes {
+        let mut content = BytesMut::with_capacity(16 + boot_id.len());
+        content.put_u64(self.writes);
+        content.put_u64(self.mount_id);
+        content.put_slice(boot_id.as_bytes());
+        content.freeze()
+    }
 }
 
 /// Witness of one data folder.
@@ -79,6 +87,8 @@ pub struct Witness {
     stored_path: PathBuf,
     state: FolderState,
     is_forgotten: bool,
+    /// Set if neither the folder nor the memory has a counter.
+    is_uncounted: bool,
     is_started: AtomicBool,
     /// Number of calls of [`Witness::advance`].
     calls: AtomicU64,
@@ -105,7 +115,7 @@ impl Witness {
         };
         let in_memory = Count::parse(&store.disk.read(&stored_path).await.unwrap_or_default(), &store.boot_id);
         let state = FolderState::of(count, in_memory);
-        let is_forgotten = !content.is_empty() && in_memory.is_none_or(|seen| count.writes.abs_diff(seen.writes) > 1);
+        let is_forgotten = in_memory.is_none_or(|seen| count.writes.abs_diff(seen.writes) > 1);
         if state != FolderState::Current {
             // A new series starts at the time in microseconds, so that no other copy of the folder has one of its values.
             let now = u64::try_from(runtime.clock.now().0).unwrap_or(0).saturating_mul(1_000);
@@ -118,6 +128,7 @@ impl Witness {
             stored_path,
             state,
             is_forgotten,
+            is_uncounted: content.is_empty() && in_memory.is_none(),
             is_started: AtomicBool::new(state == FolderState::Current),
             calls: AtomicU64::new(0),
             counter: Mutex::new(Counter { count, covered: 0, files: None, has_failed: false }),
@@ -130,10 +141,23 @@ impl Witness {
         self.state
     }
 
-    /// Returns whether the folder had a counter that the memory did not have: after a reboot, in a new container, or on another machine.
+    /// Returns whether the memory had no record of the folder's last process: after a reboot, in a new container, or on another machine.
     #[must_use]
     pub const fn is_forgotten(&self) -> bool {
         self.is_forgotten
+    }
+
+    /// Records in the memory that a folder without a counter is in use, so that it is not forgotten at the next start. This does not
+    /// confirm the folder, and its writes are not counted.
+    ///
+    /// # Errors
+    /// The store can't be written.
+    pub async fn remember(&self) -> io::Result<()> {
+        if !self.is_uncounted {
+            return Ok(());
+        }
+        let content = Count { writes: 0, mount_id: NO_MOUNT_ID }.encode(&self.store.boot_id);
+        self.store.disk.open(&self.stored_path, OpenMode::Append).await?.append_at(0, &[content]).await
     }
 
     /// Declares the folder current, and counts its writes from here on.
@@ -169,11 +193,7 @@ impl Witness {
 
     async fn write(&self, counter: &mut Counter) -> io::Result<()> {
         counter.count.writes = counter.count.writes.wrapping_add(1);
-        let mut content = BytesMut::with_capacity(16 + self.store.boot_id.len());
-        content.put_u64(counter.count.writes);
-        content.put_u64(counter.count.mount_id);
-        content.put_slice(self.store.boot_id.as_bytes());
-        let content: Bytes = content.freeze();
+        let content = counter.count.encode(&self.store.boot_id);
         let [on_disk, in_memory] = match &mut counter.files {
             Some(files) => files,
             none => none.insert([
@@ -225,6 +245,19 @@ mod tests {
         open(&disk, &new_disk().await, "other").await.start().await;
         let witness = open(&disk, &memory, "first").await;
         assert_eq!((witness.state(), witness.is_forgotten()), (FolderState::Unknown, true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_remembered_folder_is_neither_current_nor_forgotten() {
+        let (disk, memory) = (new_disk().await, new_disk().await);
+        open(&disk, &memory, "first").await.remember().await.unwrap();
+        assert!(open(&disk, &new_disk().await, "first").await.is_forgotten());
+        let witness = open(&disk, &memory, "first").await;
+        assert_eq!((witness.state(), witness.is_forgotten()), (FolderState::Unknown, false));
+        let snapshot = Arc::new(disk.after_power_cut(|len| len));
+        witness.start().await;
+        open(&snapshot, &memory, "first").await.remember().await.unwrap();
+        assert_eq!(open(&snapshot, &memory, "first").await.state(), FolderState::Restored);
     }
 
     #[tokio::test(start_paused = true)]

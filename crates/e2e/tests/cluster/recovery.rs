@@ -305,6 +305,22 @@ fn a_reboot_while_another_machine_is_dead_needs_a_confirmation() {
 }
 
 #[test]
+fn a_single_node_in_a_new_container_grows_with_the_template_of_three() {
+    let mut first = node_with_a_record(&["cluster.witness.dir="]).nodes.remove(0);
+    assert!(first.stop());
+    let (log, new) = (first.folder().join("node.log"), [reserved_address(), reserved_address()]);
+    let join = format!("cluster.join={},{},{}", first.cluster, new[0], new[1]);
+    let [second, third] = std::thread::scope(|scope| {
+        scope.spawn(|| first.restart_with(&join));
+        until_logged(&log, "is a snapshot from before other nodes joined");
+        let join = join.as_str();
+        let starts = new.map(|own| scope.spawn(move || Node::start(&[join, &format!("cluster.listener={own}")])));
+        starts.map(|start| start.join().unwrap())
+    });
+    until_copied(&Cluster { nodes: vec![first, second, third] });
+}
+
+#[test]
 fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
     let mut cluster = node_with_a_record(&[]);
     back_up(&mut cluster.nodes[0]);

@@ -288,9 +288,9 @@ fn a_node_that_joins_its_own_address_does_not_count_its_own_answer() {
 
 #[test]
 fn a_snapshot_from_before_the_third_node_joined_never_serves_alone() {
-    for nodes in 1..=2 {
+    for (nodes, seeds_before) in [(1, 0), (1, 3), (2, 3)] {
         with_new_machines(1, async |machines| {
-            machines.seeds = (1..=3).map(address).collect();
+            machines.seeds = (1..=seeds_before).map(address).collect();
             (1..=nodes).for_each(|node| machines.start(node));
             machines.pause(10_000).await;
             let snapshot = machines.snapshot(1);
@@ -299,6 +299,7 @@ fn a_snapshot_from_before_the_third_node_joined_never_serves_alone() {
                 machines.reboot(node).await;
             }
             machines.restore(1, &snapshot).await;
+            machines.seeds = (1..=3).map(address).collect();
             for node in 1..=3 {
                 machines.start(node);
                 // The second node alone has no majority, but it reveals the snapshot.
@@ -347,15 +348,18 @@ fn a_snapshot_that_serves_alone_stops_when_the_members_start() {
 #[test]
 fn a_rebooted_only_voter_waits_for_the_second_node_or_a_confirmation() {
     with_new_machines(1, async |machines| {
-        machines.seeds = vec![address(2)];
-        for _ in 0..2 {
+        for seeds in [vec![], vec![address(2)], vec![address(2)]] {
             machines.kill(1).await;
+            machines.seeds = seeds;
             machines.start(1);
             assert!(machines.change(1, WAITING).await, "a restart of the process needs nothing");
         }
         machines.reboot(1).await;
-        machines.start(1);
-        assert!(!machines.change(1, WAITING).await);
+        for _ in 0..2 {
+            machines.kill(1).await;
+            machines.start(1);
+            assert!(!machines.change(1, WAITING).await);
+        }
         machines.confirm_disk(1).await;
         machines.start(2);
         assert!(machines.change(2, WAITING).await);
