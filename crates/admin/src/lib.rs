@@ -51,7 +51,9 @@ pub use ports::{
     GroupMember, GroupOffset, GroupRow, Groups, LeftOut, Matches, Measures, NewTopic, Node, NodeStatus,
     PartitionDetail, QueryAnswer, Schemas, SchemasError, Sql, TierRow, Tiering, TopicDetail, TopicRow, UncleanElection,
 };
-pub use records::{Appended, Consume, Decode, Headers, Produce, Reader, Records, RequestContent, exact, parse_time};
+pub use records::{
+    Appended, Consume, Decode, Headers, Produce, ReadPosition, Reader, Records, RequestContent, exact, parse_time,
+};
 pub use reset::{Done, Reset, refuse_members};
 pub use traffic::Traffic;
 

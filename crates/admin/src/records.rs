@@ -5,6 +5,7 @@ mod content;
 mod dry_run;
 mod moment;
 mod reader;
+mod resume;
 mod select;
 mod tail;
 mod translate;
@@ -14,6 +15,7 @@ pub use self::content::{Headers, RequestContent, exact};
 pub use self::dry_run::routes as dry_run_routes;
 pub use self::moment::parse as parse_time;
 pub use self::reader::Reader;
+pub use self::resume::ReadPosition;
 pub use self::translate::Decode;
 
 use self::reader::Cursor;
@@ -85,6 +87,8 @@ fn consume_about() -> About {
     .query("limit", "Maximum number of records.")
     .query("last", "Return only the last N records of all partitions by time.")
     .query("follow", "`true` waits for new records at the end.")
+    .query("offsets", "Start offsets of single partitions, such as 0:41,2:7. They take precedence over from. Use them to continue after an interruption.")
+    .query("show_start", "`true` adds a first line with the start offset of each partition: {\"start\": {\"offsets\": {\"0\": 41}, \"since\": null}}.")
     .query(
         "decode",
         "`text` decodes keys and values by their schemas and returns them as strings, Avro as JSON text. `json` returns objects and arrays as JSON instead of strings.",
@@ -126,6 +130,9 @@ pub struct Consume {
     pub last: Option<u64>,
     #[serde(default)]
     pub follow: bool,
+    pub offsets: Option<String>,
+    #[serde(default)]
+    pub show_start: bool,
     #[serde(default)]
     pub decode: Decode,
 }
@@ -181,7 +188,9 @@ impl Records {
             ranges.iter_mut().zip(starts).for_each(|(range, start)| range.1 = start);
             unfit = left_out;
         }
+        let starts = ranges.iter().map(|(partition, start, _)| (*partition, *start));
         Ok(Reader {
+            start: query.show_start.then(|| ReadPosition::new(starts, since)),
             source,
             cursors: ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect(),
             decoder: Decoder::new(name, query.decode, self.lookup.clone()),
@@ -242,6 +251,7 @@ impl Consume {
             (None, Some(_)) => TopicPosition::Latest,
             (None, None) => begin(text, now)?,
         };
+        let given = self.offsets.as_deref().map(resume::parse_offsets).transpose()?.unwrap_or_default();
         let begin = from.offsets(topics, &source.name, partitions).await?;
         let mut ranges = Vec::with_capacity(partitions.len());
         for (partition, mut start) in partitions.iter().copied().zip(begin) {
@@ -249,6 +259,9 @@ impl Consume {
             let mut end = bounds.high_watermark;
             if let Some(back) = back {
                 start = bounds.log_start.max(Offset(end.0.saturating_sub(back)));
+            }
+            if let Some(offset) = given.get(&partition.partition.0) {
+                start = bounds.log_start.max(Offset(*offset));
             }
             if let Some(until) = until {
                 end = topics.offset_for_time(partition, until).await?.map_or(end, |first| first.min(end));

@@ -100,16 +100,19 @@ impl Backend {
         match self {
             Self::Node(client) => {
                 let request = client.request(Method::GET, &(topic_path(name) + "/records")).query(query);
-                let cut_off = |error: reqwest::Error| Error::Node(format!("the records were cut off ({error}), because a node has stopped or the connection was lost; run the command again, with --since or --from to skip printed records"));
-                Ok(client.send(request).await?.bytes_stream().map(move |piece| piece.map_err(cut_off)).boxed_local())
+                let advice = if query.follow { "" } else { "; run the command again, with --since or --from to skip printed records" };
+                let cut_off = move |error: reqwest::Error| Error::Unavailable(format!("the records were cut off ({error}), because a node has stopped or the connection was lost{advice}"));
+                Ok(client.attempt(request).await?.bytes_stream().map(move |piece| piece.map_err(cut_off)).boxed_local())
             }
             Self::Kafka(_) if query.condition.is_some() => Err(Error::Usage(
                 "--where needs the SQL engine of a Millstream node: name one with --http, or select with --key, --since and --until, or pipe `-o json --decode` to jq".to_owned(),
             )),
             Self::Kafka(client) => {
-                let reader = records(open(client, name).await?).read(name, query, None).await?;
-                let pieces = futures::stream::try_unfold(reader, |mut reader| async move {
-                    let lines = reader.next().await?;
+                let failed = |error: millstream_client::Error| Error::of_kind(error.kind, error.message);
+                let log = open(client, name).await.map_err(failed)?;
+                let reader = records(log).read(name, query, None).await.map_err(failed)?;
+                let pieces = futures::stream::try_unfold(reader, move |mut reader| async move {
+                    let lines = reader.next().await.map_err(failed)?;
                     Ok::<_, Error>(lines.map(|lines| (lines, reader)))
                 });
                 Ok(pieces.boxed_local())
@@ -163,8 +166,8 @@ fn typed<T: DeserializeOwned>(body: &impl Serialize) -> Result<T, Error> {
     converted.map_err(|error| Error::Local(error.to_string()))
 }
 
-async fn open(client: &Client, name: &str) -> Result<Arc<Log>, Error> {
-    Ok(Arc::new(Log::open(client, BTreeSet::from([name.to_owned()])).await?))
+async fn open(client: &Client, name: &str) -> Result<Arc<Log>, millstream_client::Error> {
+    Log::open(client, BTreeSet::from([name.to_owned()])).await.map(Arc::new)
 }
 
 fn records(log: Arc<Log>) -> Records {

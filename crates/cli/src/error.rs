@@ -1,5 +1,6 @@
 //! Errors of commands, and their exit codes.
 
+use millstream_types::ErrorKind;
 use std::io;
 use std::process::ExitCode;
 
@@ -11,6 +12,9 @@ pub enum Error {
     /// The node or a broker refused the request with this message.
     #[error("{0}")]
     Node(String),
+    /// The request may succeed later, for example after a failover.
+    #[error("{0}")]
+    Unavailable(String),
     #[error(
         "no node answers at {address} ({reason}); start one with `millstream serve`, or name another with --http HOST:PORT"
     )]
@@ -28,9 +32,14 @@ impl Error {
     pub fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
-            Self::Node(_) | Self::Unreachable { .. } | Self::Local(_) => ExitCode::from(1),
+            Self::Node(_) | Self::Unavailable(_) | Self::Unreachable { .. } | Self::Local(_) => ExitCode::from(1),
             Self::PipeClosed => ExitCode::SUCCESS,
         }
+    }
+
+    /// An error of a node or broker, for a caller that repeats its request if `kind` allows it.
+    pub const fn of_kind(kind: ErrorKind, message: String) -> Self {
+        if kind.is_retriable() { Self::Unavailable(message) } else { Self::Node(message) }
     }
 
     /// An error of the operation `what` (such as "read") on the file `path`.

@@ -10,6 +10,8 @@ use std::path::Path;
 
 /// The characters that a path segment has to escape.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// Statuses of a node that may answer the same request later.
+const TEMPORARY: [StatusCode; 2] = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
 pub struct Client {
     profile: Profile,
@@ -67,17 +69,19 @@ impl Client {
         request.send().await.map_err(|error| self.unreachable(&error))
     }
 
-    /// As [`Self::get`], but a node that does not listen or is unavailable gives the inner error, which may be temporary.
-    pub async fn poll(&self, path: &str) -> Result<Result<Value, Error>, Error> {
-        let response = match self.exchange(self.request(Method::GET, path)).await {
-            Err(error @ Error::Unreachable { .. }) => return Ok(Err(error)),
-            response => response?,
-        };
-        let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
-        match successful(response).await {
-            Err(error) if is_unavailable => Ok(Err(error)),
-            response => json(response?).await.map(Ok),
+    /// As [`Self::send`], but a node that does not listen or can't answer now gives [`Error::Unavailable`].
+    pub async fn attempt(&self, request: RequestBuilder) -> Result<Response, Error> {
+        let unavailable = |error: Error| Error::Unavailable(error.to_string());
+        match self.exchange(request).await {
+            Err(error @ Error::Unreachable { .. }) => Err(unavailable(error)),
+            Ok(response) if TEMPORARY.contains(&response.status()) => successful(response).await.map_err(unavailable),
+            response => successful(response?).await,
         }
+    }
+
+    /// As [`Self::get`], with the errors of [`Self::attempt`].
+    pub async fn poll(&self, path: &str) -> Result<Value, Error> {
+        json(self.attempt(self.request(Method::GET, path)).await?).await
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, Error> {

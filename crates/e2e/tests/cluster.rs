@@ -18,11 +18,12 @@ mod readme;
 mod recovery;
 
 use driver::{Driver, Sent};
-use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_script};
+use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_program, run_script};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const PARTITIONS: u64 = 3;
@@ -191,4 +192,30 @@ fn work_goes_on_after_the_home_node_is_killed() {
             json!({"n": sent.count}).to_string()
         );
     }
+}
+
+#[test]
+fn a_reader_that_follows_a_topic_gets_each_record_once_through_a_failover() {
+    let cluster = Cluster::start(3, &[]);
+    let (home, other) = (&cluster.nodes[0], &cluster.nodes[2]);
+    let produce = |lines: &str| {
+        run_program(Command::new(binary()).args(["topic", "produce", "t", "--http", &other.http]), lines);
+    };
+    other.ok(&["topic", "create", "t", "--partitions", &PARTITIONS.to_string()]);
+    produce("1\n");
+    let mut follower = Command::new(binary())
+        .args(["topic", "consume", "t", "--follow", "--since", "1h", "-n", "6", "--http", &other.http])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "1");
+    // A paused node keeps its connections open.
+    home.signal("STOP");
+    eventually("another node is the home", PATIENCE, || (cluster.home(2) != 0).then_some(()));
+    produce("2\n3\n4\n5\n6\n");
+    assert!(eventually("the reader ends", PATIENCE, || follower.try_wait().unwrap()).success());
+    let mut rest: Vec<String> = lines.collect();
+    rest.sort();
+    assert_eq!(rest, ["2", "3", "4", "5", "6"]);
 }

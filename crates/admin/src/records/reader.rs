@@ -1,6 +1,7 @@
 //! Records of several partitions as JSON lines, merged by time.
 
 use super::content::Shown;
+use super::resume::ReadPosition;
 use super::select::{Piece, Source};
 use super::translate::Decoder;
 use bytes::Bytes;
@@ -43,6 +44,8 @@ impl Cursor {
 
 /// Reads records until the end of the ranges, or until the client disconnects.
 pub struct Reader {
+    /// Position for the first line, until that line is returned.
+    pub start: Option<ReadPosition>,
     pub source: Source,
     pub cursors: Vec<Cursor>,
     pub decoder: Decoder,
@@ -74,6 +77,9 @@ impl Reader {
     /// # Errors
     /// As [`Source::read`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        if let Some(start) = self.start.take() {
+            return Ok(Some(format!("{}\n", json!({"start": start})).into()));
+        }
         loop {
             self.fill().await?;
             let lines = self.merge();

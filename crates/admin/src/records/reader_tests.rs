@@ -23,7 +23,17 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
         cursors.push(Cursor::new(partition, bounds.log_start, bounds.high_watermark));
     }
     let decoder = Decoder::new("t", Decode::None, Arc::new(MemorySchemas::new()));
-    Reader { source, cursors, decoder, left: u64::MAX, follow: false, discovery: None, unfit: 0, counts_unfit: true }
+    Reader {
+        start: None,
+        source,
+        cursors,
+        decoder,
+        left: u64::MAX,
+        follow: false,
+        discovery: None,
+        unfit: 0,
+        counts_unfit: true,
+    }
 }
 
 async fn lines(mut reader: Reader) -> Vec<Value> {

@@ -108,13 +108,14 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
     let is_complete = |nodes: &[Value]| nodes.iter().filter(is_in_sync).count() >= count && is_safe(nodes);
     let mut reported = Instant::now();
     loop {
-        let reason = match client.poll("/v1/cluster").await?.map(rows) {
+        let reason = match client.poll("/v1/cluster").await.map(rows) {
             Ok(nodes) if is_complete(&nodes) => return Ok(nodes),
             Ok(nodes) => {
                 let (ready, all) = (nodes.iter().filter(is_in_sync).count(), nodes.len().max(count));
                 format!("{ready} of {all} nodes run and are in sync{}", first_risk(&nodes))
             }
-            Err(error) => error.to_string(),
+            Err(Error::Unavailable(reason)) => reason,
+            Err(error) => return Err(error),
         };
         if reported.elapsed() >= REPORT {
             eprintln!("waiting: {reason}");

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// Longest wait for a home node after the last one failed.
 const FAILOVER_MAX: Duration = Duration::from_secs(10);
+/// Time that a former home node has to finish its responses after it was fenced.
+const FINISH_MAX: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The home node according to the metadata.
@@ -35,14 +37,14 @@ impl Home for HomeFinder {
     }
 
     async fn connect(&self) -> Result<Option<Box<dyn Connection>>, Error> {
-        let Some(stream) = self.open(Channel::Http).await? else { return Ok(None) };
-        self.speak_http(stream).await.map(Some).map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
+        let Some((home, stream)) = self.open(Channel::Http).await? else { return Ok(None) };
+        self.speak_http(home, stream).await.map(Some).map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
     }
 }
 
 impl HomeFinder {
-    /// Opens a stream to the home node, or returns `None` if this node is the home. Waits during a failover.
-    pub async fn open(&self, channel: Channel) -> Result<Option<Stream>, Error> {
+    /// Returns the home node and a stream to it, or `None` if this node is the home. Waits during a failover.
+    pub async fn open(&self, channel: Channel) -> Result<Option<(BrokerId, Stream)>, Error> {
         let clock = &*self.runtime.clock;
         let deadline = clock.elapsed() + FAILOVER_MAX;
         loop {
@@ -58,7 +60,7 @@ impl HomeFinder {
                 true = async { images.wait_for(|image| image.home() != home).await.is_ok() } => continue,
             };
             let reason = match connected {
-                Ok(connection) => return Ok(Some(connection)),
+                Ok(connection) => return Ok(Some((home, connection))),
                 Err(reason) => reason,
             };
             if clock.elapsed() >= deadline {
@@ -76,12 +78,24 @@ impl HomeFinder {
         Ok(self.client.open(&address, channel).await?)
     }
 
-    async fn speak_http(&self, stream: Stream) -> Result<Box<dyn Connection>, String> {
+    /// Returns once `home` is fenced and replaced. A node that is paused or cut off would otherwise never end its connections.
+    async fn until_replaced(&self, home: BrokerId) {
+        // The quorum keeps the sender alive.
+        let _ = self.quorum.watch().wait_for(|image| image.home() != home && !image.is_alive(home)).await.map(drop);
+        self.runtime.clock.sleep(FINISH_MAX).await;
+    }
+
+    async fn speak_http(&self, home: BrokerId, stream: Stream) -> Result<Box<dyn Connection>, String> {
         let (sender, connection) =
             handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let finder = self.clone();
         self.runtime.tasks.spawn_until_stopped("http to the home node", async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection to the home node ended early");
+            tokio::select! {
+                biased;
+                ended = connection => if let Err(error) = ended {
+                    tracing::debug!(%error, "a connection to the home node ended early");
+                },
+                () = finder.until_replaced(home) => {}
             }
         });
         Ok(Box::new(Passing(sender)))

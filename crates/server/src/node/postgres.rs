@@ -12,6 +12,7 @@ use millstream_net::Tls;
 use millstream_peer::{Channel, Stream};
 use millstream_postgres::{Hello, Io, Negotiated, Server, negotiate, refuse};
 use millstream_runtime::Runtime;
+use millstream_types::BrokerId;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -135,9 +136,9 @@ impl Sessions {
         let hello = Hello { packet, from, principal, needs_login: self.access.needs_login() };
         match self.home.open(Channel::Postgres).await {
             Ok(None) => self.local(stream, hello).await,
-            Ok(Some(mut home)) => {
+            Ok(Some((node, mut home))) => {
                 hello.write(&mut home).await?;
-                self.relay(stream, home).await?;
+                self.relay(stream, home, node).await?;
             }
             Err(error) => refuse(stream, &error.message).await,
         }
@@ -145,15 +146,15 @@ impl Sessions {
     }
 
     /// Relays bytes in both directions until one side closes or the home node changes. The old home node may hang and never close.
-    async fn relay(&self, client: Box<dyn Io>, home: Stream) -> io::Result<()> {
-        let (mut images, first) = (self.home.quorum.watch(), self.home.quorum.image().home());
+    async fn relay(&self, client: Box<dyn Io>, home: Stream, node: BrokerId) -> io::Result<()> {
+        let mut images = self.home.quorum.watch();
         let ((mut requests, mut to_client), (mut responses, mut to_home)) =
             (tokio::io::split(client), tokio::io::split(home));
         tokio::select! {
             biased;
             copied = tokio::io::copy(&mut responses, &mut to_client) => copied.map(drop),
             copied = tokio::io::copy(&mut requests, &mut to_home) => copied.map(drop),
-            _ = async { images.wait_for(|image| image.home() != first).await.is_ok() } => Ok(()),
+            _ = async { images.wait_for(|image| image.home() != node).await.is_ok() } => Ok(()),
         }
     }
 

@@ -10,14 +10,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use futures::StreamExt;
-use millstream_admin::Decode;
+use millstream_admin::{Decode, ReadPosition};
+use millstream_types::ErrorKind;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::io::{IsTerminal, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Interval at which `--follow` checks that standard output is still open.
 const PIPE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which `--follow` tries to continue after an interruption, and the pause between two attempts.
+const RESUME_MAX: Duration = Duration::from_secs(60);
+const RESUME_PAUSE: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -45,7 +50,7 @@ pub struct Consume {
     /// Stop after this many records. Without --from, --since or --follow the latest records of all partitions are printed.
     #[arg(long, short = 'n', value_name = "COUNT")]
     limit: Option<u64>,
-    /// Continue with new records as they arrive.
+    /// Continue with new records as they arrive, also after a failover or a restart of the node within a minute.
     #[arg(long, short = 'F')]
     follow: bool,
     /// The first record: earliest, latest, an offset, -N for N before the end of each partition, or a time as for --since.
@@ -83,22 +88,48 @@ pub struct Consume {
 #[derive(Deserialize)]
 enum Message {
     #[serde(rename = "error")]
-    Error { message: String },
+    Error { kind: ErrorKind, message: String },
     #[serde(rename = "notice")]
     Notice { message: String },
+    #[serde(rename = "start")]
+    Start(ReadPosition),
 }
 
-/// Prints the records.
+/// The fields of a record's line that identify it.
+#[derive(Deserialize)]
+struct RecordId {
+    partition: i32,
+    offset: i64,
+}
+
+/// Prints the records. With `--follow`, continues after an interruption at the first record that was not printed.
 pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<(), Error> {
-    let mut writer = Writer::new(node.output, consume)?;
-    let mut body = backend.read(&consume.name, &consume.query(node.output)).await?;
-    let mut partial: Vec<u8> = Vec::new();
+    let (mut writer, mut query) = (Writer::new(node.output, consume)?, consume.query(node.output));
+    let mut interrupted_at = None;
     loop {
-        let piece = tokio::select! {
-            piece = body.next() => piece,
+        let printed = tokio::select! {
+            printed = print(backend, &query, &mut writer) => printed,
             () = reader_gone(), if consume.follow => return Err(Error::PipeClosed),
         };
-        let Some(piece) = piece else { break };
+        let Err(Error::Unavailable(reason)) = &printed else { return printed };
+        if let Some(position) = writer.position.take() {
+            position.resume(&mut query);
+            query.limit = consume.limit.map(|limit| limit.saturating_sub(writer.records));
+            eprintln!("note: {reason}; trying to continue");
+            interrupted_at = Some(Instant::now());
+        }
+        if interrupted_at.is_none_or(|at| at.elapsed() >= RESUME_MAX) {
+            return printed;
+        }
+        tokio::time::sleep(RESUME_PAUSE).await;
+    }
+}
+
+/// Prints the response to one request.
+async fn print(backend: &Backend, query: &millstream_admin::Consume, writer: &mut Writer) -> Result<(), Error> {
+    let mut body = backend.read(&writer.topic, query).await?;
+    let mut partial: Vec<u8> = Vec::new();
+    while let Some(piece) = body.next().await {
         partial.extend_from_slice(&piece?);
         let Some(end) = partial.iter().rposition(|byte| *byte == b'\n') else { continue };
         let lines: Vec<u8> = partial.drain(..=end).collect();
@@ -126,6 +157,8 @@ impl Consume {
             limit: self.limit.filter(|_| !is_last),
             last: self.limit.filter(|_| is_last),
             follow: self.follow,
+            offsets: None,
+            show_start: self.follow,
             decode,
         }
     }
@@ -151,6 +184,9 @@ struct Writer {
     template: Option<Template>,
     is_terminal: bool,
     has_heading: bool,
+    /// Position after the printed records, and their number. Kept with `--follow` only.
+    position: Option<ReadPosition>,
+    records: u64,
 }
 
 impl Writer {
@@ -165,7 +201,15 @@ impl Writer {
             _ => None,
         };
         let is_terminal = std::io::stdout().is_terminal() && !consume.raw;
-        Ok(Self { topic: consume.name.clone(), output, template, is_terminal, has_heading: false })
+        Ok(Self {
+            topic: consume.name.clone(),
+            output,
+            template,
+            is_terminal,
+            has_heading: false,
+            position: None,
+            records: 0,
+        })
     }
 
     /// Prints complete lines of the node's response.
@@ -174,14 +218,18 @@ impl Writer {
         let mut outcome = Ok(());
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             if !line.starts_with(b"{\"partition\"") {
-                match serde_json::from_slice(line) {
+                match parse(line) {
                     Ok(Message::Notice { message }) => eprintln!("note: {message}"),
-                    Ok(Message::Error { message }) => outcome = Err(Error::Node(message)),
-                    Err(error) => {
-                        outcome = Err(Error::Node(format!("the node sent a record that can't be parsed: {error}")))
-                    }
+                    Ok(Message::Start(position)) => self.position = Some(position),
+                    Ok(Message::Error { kind, message }) => outcome = Err(Error::of_kind(kind, message)),
+                    Err(error) => outcome = Err(error),
                 }
                 continue;
+            }
+            if let Some(position) = &mut self.position {
+                let RecordId { partition, offset } = parse(line)?;
+                position.advance(partition, offset);
+                self.records += 1;
             }
             match &self.template {
                 None if self.output == Format::Json => {
@@ -189,9 +237,7 @@ impl Writer {
                     out.push(b'\n');
                 }
                 template => {
-                    let record: Record = serde_json::from_slice(line).map_err(|error| {
-                        Error::Node(format!("the node sent a record that can't be parsed: {error}"))
-                    })?;
+                    let record: Record = parse(line)?;
                     match template {
                         Some(template) => template.write(&self.topic, &record, self.is_terminal, &mut out),
                         None => csv_row(&record, !std::mem::replace(&mut self.has_heading, true), &mut out)?,
@@ -204,6 +250,11 @@ impl Writer {
         stdout.flush()?;
         outcome
     }
+}
+
+fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(line)
+        .map_err(|error| Error::Node(format!("the node sent a record that can't be parsed: {error}")))
 }
 
 fn csv_row(record: &Record, with_heading: bool, out: &mut Vec<u8>) -> Result<(), Error> {
