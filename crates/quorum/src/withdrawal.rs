@@ -81,8 +81,11 @@ impl Handle {
         self.until_several_brokers().await;
         let mut metrics = self.shared().raft.metrics();
         while metrics.borrow_watched().running_state.is_ok() && metrics.changed().await.is_ok() {}
-        tracing::error!("this node can't store metadata, so it stops; repair its disk and start it again");
-        self.stopped()
+        let cause = metrics.borrow_watched().running_state.clone().err();
+        let cause = cause.map_or_else(|| "it has ended".to_owned(), |fatal| fatal.to_string());
+        Error::Stopped {
+            reason: format!("this node can't store metadata ({cause}); repair its disk and start it again"),
+        }
     }
 
     async fn others_can_do_without(&self) -> bool {

@@ -7,7 +7,7 @@ mod show;
 mod steps;
 mod view;
 
-use crate::commands::serve::{environment, interrupted};
+use crate::commands::serve::{environment, interruption};
 use crate::error::Error;
 use crate::http::Client;
 use clap::Args;
@@ -77,7 +77,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         show.next(&kafka, &bound.http.to_string(), command.keep);
     }
     if command.keep && outcome.is_ok() {
-        interrupted().await?;
+        interruption()?.await;
     }
     let stopped =
         node.stop().await.map_err(|error| Error::Local(format!("the node did not shut down cleanly: {error}")));
@@ -92,7 +92,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
 async fn unless_interrupted(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     tokio::select! {
         biased;
-        signal = interrupted() => signal.and(Err(Error::Local("the demo was interrupted".to_owned()))),
+        () = interruption()? => Err(Error::Local("the demo was interrupted".to_owned())),
         outcome = work => outcome,
     }
 }

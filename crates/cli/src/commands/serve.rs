@@ -6,6 +6,7 @@ use millstream_server::{Node, Settings, Sources, all_definitions};
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Format of log lines on standard error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -120,7 +121,7 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     let data_dir = settings.data_dir.clone();
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
     // A script can send SIGTERM as soon as it has read the addresses.
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let interrupted = interruption()?;
     let mut out = std::io::stdout();
     for (_, address) in &node.bound().kafka {
         writeln!(out, "kafka {address}")?;
@@ -135,8 +136,7 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     tracing::info!(data = %data_dir.display(), "serving");
     let failure = tokio::select! {
         biased;
-        _ = terminate.recv() => None,
-        interrupted = tokio::signal::ctrl_c() => interrupted.map(|()| None)?,
+        () = interrupted => None,
         failure = node.failure() => Some(failure.to_string()),
     };
     tracing::info!("stopping");
@@ -157,13 +157,14 @@ fn raise_file_limit() {
     }
 }
 
-/// Returns at Ctrl-C or SIGTERM.
-pub async fn interrupted() -> Result<(), Error> {
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        biased;
-        outcome = tokio::signal::ctrl_c() => outcome?,
-        _ = terminate.recv() => {}
-    }
-    Ok(())
+/// Handles Ctrl-C and SIGTERM from here on. The future returns at the first of them.
+pub fn interruption() -> Result<impl Future<Output = ()>, Error> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            biased;
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }

@@ -38,7 +38,7 @@ pub async fn run(command: Sql) -> Result<(), Error> {
         if command.follow {
             return tokio::select! {
                 biased;
-                interrupted = crate::commands::serve::interrupted() => interrupted.map(drop),
+                () = crate::commands::serve::interruption()? => Ok(()),
                 ended = follow(&client, query) => ended,
             };
         }

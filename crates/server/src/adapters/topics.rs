@@ -93,8 +93,16 @@ fn refusal(records: &Columns, at: usize, rules: &ValidationRules) -> Option<Stri
 }
 
 impl LogTopics {
-    /// Returns the partition if its topic exists. Waits for a new partition to open.
+    /// Returns the partition if its topic exists. Waits for a new partition to open, and for a new leader to take its role.
     pub async fn partition(&self, partition: TopicPartition) -> Result<PartitionHandle, Error> {
+        let handle = self.opened(partition).await?;
+        if !handle.bounds().is_leader {
+            self.until_role_applied(&handle).await;
+        }
+        Ok(handle)
+    }
+
+    async fn opened(&self, partition: TopicPartition) -> Result<PartitionHandle, Error> {
         if let Ok(handle) = self.partitions.get(partition) {
             return Ok(handle);
         }
@@ -232,7 +240,6 @@ impl Topics for LogTopics {
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         let handle = self.partition(partition).await?;
-        self.until_role_applied(&handle).await;
         let bounds = self.settled_bounds(&handle).await?;
         if !bounds.is_leader {
             // This happens while the node starts: only the leader knows the high watermark.
