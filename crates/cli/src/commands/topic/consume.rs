@@ -16,13 +16,16 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval at which `--follow` checks that standard output is still open.
 const PIPE_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which `--follow` tries to continue after an interruption, and the pause between two attempts.
 const RESUME_MAX: Duration = Duration::from_secs(60);
 const RESUME_PAUSE: Duration = Duration::from_millis(500);
+/// Duration of a response after which its failure counts as a new interruption.
+const RECOVERED: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -107,6 +110,7 @@ pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<()
     let (mut writer, mut query) = (Writer::new(node.output, consume)?, consume.query(node.output));
     let mut interrupted_at = None;
     loop {
+        let begun = Instant::now();
         let printed = tokio::select! {
             printed = print(backend, &query, &mut writer) => printed,
             () = reader_gone(), if consume.follow => return Err(Error::PipeClosed),
@@ -115,8 +119,10 @@ pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<()
         if let Some(position) = writer.position.take() {
             position.resume(&mut query);
             query.limit = consume.limit.map(|limit| limit.saturating_sub(writer.records));
-            eprintln!("note: {reason}; trying to continue");
-            interrupted_at = Some(Instant::now());
+            if interrupted_at.is_none() || begun.elapsed() >= RECOVERED {
+                eprintln!("note: {reason}; trying to continue");
+                interrupted_at = Some(Instant::now());
+            }
         }
         if interrupted_at.is_none_or(|at| at.elapsed() >= RESUME_MAX) {
             return printed;
