@@ -88,7 +88,7 @@ fn consume_about() -> About {
     .query("last", "Return only the last N records of all partitions by time.")
     .query("follow", "`true` waits for new records at the end.")
     .query("offsets", "Start offsets of single partitions, such as 0:41,2:7. They take precedence over from. Use them to continue after an interruption.")
-    .query("show_start", "`true` adds a first line with the start offset of each partition: {\"start\": {\"offsets\": {\"0\": 41}, \"since\": null}}.")
+    .query("show_start", "`true` adds a first line with the start offset of each partition: {\"start\": {\"topic_id\": \"...\", \"offsets\": {\"0\": 41}, \"since\": null}}.")
     .query(
         "decode",
         "`text` decodes keys and values by their schemas and returns them as strings, Avro as JSON text. `json` returns objects and arrays as JSON instead of strings.",
@@ -170,8 +170,8 @@ impl Records {
         query: &Consume,
         condition: Option<Arc<dyn Condition>>,
     ) -> Result<Reader, Error> {
-        let partitions = topic(self.topics.as_ref(), name).and_then(|topic| query.partitions(&topic));
-        let partitions = partitions.map_err(|Refusal(error)| error)?;
+        let topic = topic(self.topics.as_ref(), name).map_err(|Refusal(error)| error)?;
+        let partitions = query.partitions(&topic).map_err(|Refusal(error)| error)?;
         let now = self.runtime.clock.now();
         let (since, until) = query.times(now)?;
         if query.from.is_some() && since.is_some() {
@@ -190,7 +190,7 @@ impl Records {
         }
         let starts = ranges.iter().map(|(partition, start, _)| (*partition, *start));
         Ok(Reader {
-            start: query.show_start.then(|| ReadPosition::new(starts, since)),
+            start: query.show_start.then(|| ReadPosition::new(topic.id, starts, since)),
             source,
             cursors: ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect(),
             decoder: Decoder::new(name, query.decode, self.lookup.clone()),

@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::{Arc, Once};
 
 pub enum Backend {
@@ -117,6 +118,14 @@ impl Backend {
                 });
                 Ok(pieces.boxed_local())
             }
+        }
+    }
+
+    /// See [`http::Client::report_silence`]. Requests to brokers have timeouts instead.
+    pub async fn report_silence(&self) -> Infallible {
+        match self {
+            Self::Node(client) => client.report_silence().await,
+            Self::Kafka(_) => std::future::pending().await,
         }
     }
 

@@ -6,18 +6,24 @@ use millstream_types::with_causes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Certificate, ClientBuilder, Identity, Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
+use std::convert::Infallible;
 use std::path::Path;
+use std::sync::Once;
+use std::time::Duration;
 
 /// The characters that a path segment has to escape.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// Statuses of a node that may answer the same request later.
 const TEMPORARY: [StatusCode; 2] = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
+/// Time without a response after which the client checks that the node runs, and timeout of that check.
+const SILENCE: Duration = Duration::from_secs(4);
 
 pub struct Client {
     profile: Profile,
     inner: reqwest::Client,
     /// Error of the profile or its files. Every request fails with it.
     problem: Option<String>,
+    silence_note: Once,
 }
 
 impl Client {
@@ -28,6 +34,7 @@ impl Client {
             profile: Profile::default(),
             inner: reqwest::Client::new(),
             problem: Some(error.to_string()),
+            silence_note: Once::new(),
         })
     }
 
@@ -45,7 +52,7 @@ impl Client {
         }
         let inner =
             builder.build().map_err(|error| Error::Local(format!("can't set up TLS: {}", with_causes(&error))))?;
-        Ok(Self { profile, inner, problem: None })
+        Ok(Self { profile, inner, problem: None, silence_note: Once::new() })
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -66,7 +73,31 @@ impl Client {
         if let Some(problem) = &self.problem {
             return Err(Error::Local(problem.clone()));
         }
-        request.send().await.map_err(|error| self.unreachable(&error))
+        tokio::select! {
+            biased;
+            response = request.send() => response.map_err(|error| self.unreachable(&error)),
+            never = self.report_silence() => match never {},
+        }
+    }
+
+    /// Tells the user once if the node hangs. The work goes on, because a node that is only slow may still finish it.
+    pub async fn report_silence(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(SILENCE).await;
+            let probe = self.inner.get(format!("{}/healthz", self.profile.url)).timeout(SILENCE).send().await;
+            if probe.is_err_and(|error| error.is_timeout()) {
+                self.silence_note.call_once(|| {
+                    eprintln!(
+                        "note: {} does not answer; it may be paused or cut off. Wait, or name another node with --http",
+                        self.address()
+                    )
+                });
+            }
+        }
+    }
+
+    fn address(&self) -> &str {
+        self.profile.url.trim_start_matches("http://")
     }
 
     /// As [`Self::send`], but a node that does not listen or can't answer now gives [`Error::Unavailable`].
@@ -104,7 +135,7 @@ impl Client {
             reason = inner.to_string();
             source = inner.source();
         }
-        let address = self.profile.url.trim_start_matches("http://").to_owned();
+        let address = self.address().to_owned();
         if reason.contains("invalid peer certificate") {
             return Error::Local(format!(
                 "can't trust {address} ({reason}); use a host name of its certificate, and name its authority with `millstream profile login --ca-file` or MILLSTREAM_CA_FILE"

@@ -114,9 +114,15 @@ impl Client {
             Some(connection) => connection,
             None => self.dialer.connect(address).await?,
         };
-        let response = connection.call(request).await?;
-        self.state.lock().idle.entry(address.to_owned()).or_default().push(connection);
-        Ok(response)
+        let response = connection.call(request).await;
+        let mut state = self.state.lock();
+        if response.is_ok() {
+            state.idle.entry(address.to_owned()).or_default().push(connection);
+        } else {
+            // A paused broker would delay the search for its successor by another timeout.
+            state.candidates.sort_by_key(|candidate| candidate == address);
+        }
+        response
     }
 
     /// Sends a request to the broker with this node id.

@@ -27,7 +27,7 @@ const RETENTION_OPTIONS: &[&str] = &["retention.ms", "cleanup.policy", "message.
 
 pub struct Log {
     client: Client,
-    /// The ids are local, because brokers before Kafka 2.8 have none.
+    /// Brokers before Kafka 2.8 have no topic ids. Their topics get local ones.
     topics: Mutex<BTreeMap<TopicId, TopicView>>,
     bounds: Mutex<BTreeMap<Partition, Result<Bounds, Error>>>,
     /// Offsets by the timestamp that was searched.
@@ -47,12 +47,13 @@ impl Log {
         let (mut topics, names) = (BTreeMap::new(), Vec::from_iter(names));
         let mut options = client.retry(|| client.options(&names, Some(RETENTION_OPTIONS))).await?;
         for (number, name) in (1..).zip(names) {
-            let partitions = match client.retry(|| client.topic_metadata(&name)).await {
-                Ok(topic) => i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            let topic = match client.retry(|| client.topic_metadata(&name)).await {
+                Ok(topic) => topic,
                 Err(error) if error.kind == ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
-            let id = TopicId(Uuid::from_u128(number));
+            let id = TopicId(if topic.topic_id.is_nil() { Uuid::from_u128(number) } else { topic.topic_id });
+            let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             let configs = options.remove(&name).unwrap_or_default().effective;
             topics.insert(id, TopicView { id, name, partitions, configs });
         }
@@ -143,7 +144,9 @@ impl Topics for Log {
     }
 
     fn topics(&self) -> Vec<TopicView> {
-        self.topics.lock().values().cloned().collect()
+        let mut topics: Vec<TopicView> = self.topics.lock().values().cloned().collect();
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        topics
     }
 
     async fn create(&self, _: &str, _: i32, _: &BTreeMap<String, String>) -> Result<TopicView, Error> {

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const PARTITIONS: u64 = 3;
@@ -194,6 +194,15 @@ fn work_goes_on_after_the_home_node_is_killed() {
     }
 }
 
+/// Starts `topic consume t --follow`, and returns the process and its lines.
+fn follow(node: &Node, options: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
+    let mut command = Command::new(binary());
+    command.args(["topic", "consume", "t", "--follow", "--http", &node.http]).args(options);
+    let mut follower = command.stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(follower.stdout.take().unwrap()).lines().map(Result::unwrap);
+    (follower, lines)
+}
+
 #[test]
 fn a_reader_that_follows_a_topic_gets_each_record_once_through_a_failover() {
     let cluster = Cluster::start(3, &[]);
@@ -203,12 +212,7 @@ fn a_reader_that_follows_a_topic_gets_each_record_once_through_a_failover() {
     };
     other.ok(&["topic", "create", "t", "--partitions", &PARTITIONS.to_string()]);
     produce("1\n");
-    let mut follower = Command::new(binary())
-        .args(["topic", "consume", "t", "--follow", "--since", "1h", "-n", "6", "--http", &other.http])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let (mut follower, mut lines) = follow(other, &["--since", "1h", "-n", "6"]);
     assert_eq!(lines.next().unwrap(), "1");
     // A paused node keeps its connections open.
     home.signal("STOP");
@@ -218,4 +222,22 @@ fn a_reader_that_follows_a_topic_gets_each_record_once_through_a_failover() {
     let mut rest: Vec<String> = lines.collect();
     rest.sort();
     assert_eq!(rest, ["2", "3", "4", "5", "6"]);
+}
+
+#[test]
+fn a_reader_does_not_continue_in_a_topic_that_was_created_again() {
+    let node = Node::start(&[]);
+    let create = || {
+        node.ok(&["topic", "create", "t"]);
+        run_program(Command::new(binary()).args(["topic", "produce", "t", "--http", &node.http]), "1\n");
+    };
+    create();
+    let (mut follower, mut lines) = follow(&node, &[]);
+    assert_eq!(lines.next().unwrap(), "1");
+    let signal = |name: &str| run_program(Command::new("kill").args([name, &follower.id().to_string()]), "");
+    signal("-STOP");
+    node.ok(&["topic", "delete", "t"]);
+    create();
+    signal("-CONT");
+    assert!(!eventually("the reader ends", PATIENCE, || follower.try_wait().unwrap()).success());
 }

@@ -24,7 +24,6 @@ use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -75,7 +74,7 @@ pub(crate) struct Shared {
     /// Set if a power failure may have lost the newest records of this node's logs.
     pub lost_writes: bool,
     /// Set after this node has learned that it runs alone on an old copy of its data folder.
-    pub diverged: AtomicBool,
+    pub diverged: watch::Sender<bool>,
     /// Set after this node has learned that its cluster has overwritten committed entries.
     pub forked: watch::Sender<bool>,
     /// State of the disk at the start.
@@ -190,7 +189,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Stopped`], [`Error::OldCopy`], [`Error::Forked`], and [`Error::DiskFull`] until there is free space.
     pub fn health(&self) -> Result<(), Error> {
-        if self.0.diverged.load(Ordering::Acquire) {
+        if *self.0.diverged.borrow() {
             return Err(self.old_copy());
         }
         if *self.0.forked.borrow() {
@@ -264,8 +263,6 @@ impl Handle {
         let epoch = self.broker_epoch().unwrap_or(BrokerEpoch::NONE);
         if want_fence {
             self.0.is_active.send_replace(false);
-        } else if self.0.hard.get().await.diverged {
-            return Err(self.old_copy());
         }
         let request = brokers::Heartbeat { broker: self.node_id(), epoch, want_fence };
         let is_fenced = match self.ask(request).await {

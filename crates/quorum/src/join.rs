@@ -2,8 +2,6 @@
 
 use crate::forward::{Forwarded, Reply};
 use crate::{Error, Peers, wire};
-use bytes::Bytes;
-use futures::future::join_all;
 use millstream_metadata::{Answer, Command, Error as Refusal, Join, Joined};
 use millstream_peer::Error as CallError;
 use millstream_runtime::Clock;
@@ -82,14 +80,6 @@ pub async fn join(
         }
         clock.sleep(RETRY).await;
     }
-}
-
-/// Returns whether `addresses` lead to other nodes, and all of those answer that they belong to no cluster.
-pub(crate) async fn are_all_new(peers: &dyn Peers, addresses: &[String]) -> bool {
-    let calls = addresses.iter().map(|address| peers.call(address, wire::DESCRIBE, Bytes::new(), LIMIT));
-    let mut answers = join_all(calls).await;
-    answers.retain(|answer| !matches!(answer, Err(CallError::Itself { .. })));
-    !answers.is_empty() && answers.iter().all(|answer| matches!(answer, Err(CallError::Joining { .. })))
 }
 
 /// Fails if every other node has refused the connection, or if there is none. `others` is the number of other nodes.

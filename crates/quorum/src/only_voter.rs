@@ -2,12 +2,12 @@
 //!
 //! The only voter needs no majority, so `unconfirmed_disk.rs` does not stop it. On a snapshot it would acknowledge records that
 //! its cluster never gets. If nothing confirms its disk, it therefore waits for an answer of the second node, or for an operator.
-//! A node that was always alone also continues if all nodes of its `--join` list are new.
+//! A node that knows no second one also continues if all nodes of its `--join` list are new.
 
 use crate::error::DiskContext;
 use crate::hard_state::Stored;
 use crate::unconfirmed_disk::DiskWait;
-use crate::{Error, Handle, join};
+use crate::{Error, Handle};
 use millstream_types::BrokerId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,17 +42,13 @@ impl Handle {
                 return true;
             }
             let has_learner_answered = learners.iter().any(|node| round.log_ends.contains_key(node));
-            if has_learner_answered || wait.is_confirmed().await || self.is_first_growth().await {
+            let is_first_growth = learners.is_empty() && shared.past.are_seeds_new(&shared.config).await;
+            if has_learner_answered || is_first_growth || wait.is_confirmed().await {
                 return false;
             }
             wait.allow_confirmation().await;
             wait.report(learners);
             shared.runtime.clock.sleep(PAUSE).await;
         }
-    }
-
-    async fn is_first_growth(&self) -> bool {
-        let shared = self.shared();
-        shared.past.was_always_alone && join::are_all_new(&*shared.config.peers, &shared.config.seeds).await
     }
 }

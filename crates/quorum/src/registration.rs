@@ -13,7 +13,7 @@ use uuid::Builder;
 
 /// Interval between log messages while the node waits for a controller.
 const REPORT: Duration = Duration::from_secs(5);
-/// Pause before another attempt to register while the previous process of this broker seems to be alive.
+/// Pause before another attempt to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
 
 impl Handle {
@@ -115,7 +115,8 @@ impl Handle {
                 }
                 // The same incarnation can register again, so an unknown outcome does no harm.
                 Err(Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown) if waits => {
-                    self.report_waiting()
+                    self.report_waiting();
+                    clock.sleep(REGISTER_RETRY).await;
                 }
                 Err(Error::Refused(Refusal::DirectoryChanged { .. })) if clock.elapsed() < fencing_patience => {
                     clock.sleep(REGISTER_RETRY).await;

@@ -5,7 +5,7 @@
 //! decides what follows.
 //!
 //! `vote_guard.rs` repeats the questions for members that start later. A node on a snapshot from before the others joined
-//! knows no member to ask, unless it is started with `--join`. That node stops serving when a member calls it.
+//! knows no member to ask, unless it is started with `--join`. That node stops when a member calls it.
 
 use crate::error::DiskContext;
 use crate::log_store::{LogReader, LogStore};
@@ -13,8 +13,10 @@ use crate::network::{Peers, cluster_address, listener_address};
 use crate::raft_types::{LogPosition, ReplicaId, TypeConfig};
 use crate::vote_guard::Round;
 use crate::{Config, Error, Handle, wire};
+use bytes::Bytes;
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
+use millstream_peer::Error as CallError;
 use millstream_runtime::{Disk, EntryKind};
 use millstream_types::{BrokerEpoch, BrokerId, DirectoryId, FolderIdentity};
 use openraft::async_runtime::WatchReceiver;
@@ -22,7 +24,6 @@ use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -266,6 +267,19 @@ impl Past {
         }
     }
 
+    /// Returns whether the `--join` list has other nodes, and all of them answer that they have no metadata yet.
+    pub(crate) async fn are_seeds_new(&self, config: &Config) -> bool {
+        let mut answers = calls(&*config.peers, &config.seeds, self.own, LIMIT).await;
+        answers.retain(|answer| !matches!(answer, Err(CallError::Itself { .. })));
+        let is_new = |answer: &Result<Bytes, CallError>| match answer {
+            Ok(body) => {
+                wire::from_json(body).is_ok_and(|one: Recalled| one.member.is_some() && one.last_entry.is_none())
+            }
+            Err(error) => matches!(error, CallError::Joining { .. }),
+        };
+        !answers.is_empty() && answers.iter().all(is_new)
+    }
+
     /// Returns the answers of the other members, and of the controller that they name.
     async fn recall(&self, peers: &dyn Peers) -> Vec<Recalled> {
         let mut answers = memories(peers, &self.addresses, self.own, LIMIT).await;
@@ -279,9 +293,18 @@ impl Past {
 
 /// Returns the memories of the members that answer within `limit`.
 async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Recalled> {
+    let answers = calls(peers, addresses, own, limit).await;
+    answers.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
+}
+
+async fn calls(
+    peers: &dyn Peers,
+    addresses: &[String],
+    own: ReplicaId,
+    limit: Duration,
+) -> Vec<Result<Bytes, CallError>> {
     let Ok(question) = wire::to_json(&own) else { return Vec::new() };
-    let calls = addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit));
-    join_all(calls).await.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
+    join_all(addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit))).await
 }
 
 pub(crate) fn forked(config: &Config) -> Error {
@@ -290,7 +313,7 @@ pub(crate) fn forked(config: &Config) -> Error {
 
 impl Handle {
     /// Checks a node that calls as a member. The only voter of a cluster knows every node that ever joined it, so an
-    /// unknown caller proves that this data folder is an old copy. The broker then gives up its partitions permanently.
+    /// unknown caller proves that this data folder is an old copy. The node then stops for good: see [`Self::until_excluded`].
     pub(crate) async fn check_caller(&self, caller: BrokerId) -> Result<(), Error> {
         // The image is complete only after the registration. Until then the check can wait, because the caller retries.
         let (shared, is_registered, image) = (self.shared(), self.broker_epoch().is_some(), self.image());
@@ -299,13 +322,11 @@ impl Handle {
             return Ok(());
         }
         shared.config.early_calls.note_member();
-        if is_registered && !shared.diverged.load(Ordering::Acquire) {
-            let stored = shared.hard.update(|stored| stored.diverged = true).await;
-            stored.while_at("write", &shared.config.data_dir)?;
-            self.heartbeat(true).await?;
-            if !shared.diverged.swap(true, Ordering::AcqRel) {
-                tracing::error!(error = %self.old_copy(), "the node does not serve its partitions any more");
+        if is_registered && !*shared.diverged.borrow() {
+            if let Err(error) = shared.hard.update(|stored| stored.diverged = true).await {
+                tracing::warn!(%error, "could not store that the data folder is an old copy");
             }
+            shared.diverged.send_replace(true);
         }
         Err(self.old_copy())
     }
@@ -326,13 +347,14 @@ impl Handle {
         Err(forked(&shared.config))
     }
 
-    /// Returns [`Error::Forked`] once the cluster has overwritten entries that this node has committed, [`Error::Removed`], or
-    /// [`Error::Stopped`] after a disk error. The node must stop then, because it would serve partitions by outdated metadata.
+    /// Returns once the node must stop, because it would serve partitions by outdated metadata: with [`Error::Forked`],
+    /// [`Error::OldCopy`], [`Error::Removed`], or with [`Error::Stopped`] after a disk error.
     pub async fn until_excluded(&self) -> Error {
-        let mut is_forked = self.shared().forked.subscribe();
+        let (mut is_forked, mut has_diverged) = (self.shared().forked.subscribe(), self.shared().diverged.subscribe());
         tokio::select! {
             biased;
-            // The handle keeps the sender alive.
+            // The handle keeps the senders alive.
+            _ = has_diverged.wait_for(|has_diverged| *has_diverged) => self.old_copy(),
             _ = is_forked.wait_for(|is_forked| *is_forked) => forked(&self.shared().config),
             error = self.until_raft_fails() => error,
             () = self.until_removed() => Error::Removed { node: self.node_id() },

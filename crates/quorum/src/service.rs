@@ -153,7 +153,7 @@ async fn build(
         vote_guard: Mutex::new(vote_guard),
         past,
         witnesses,
-        diverged: false.into(),
+        diverged: watch::Sender::new(false),
         forked: watch::Sender::new(false),
         is_active: watch::Sender::new(false),
         disk_check: Mutex::default(),

@@ -199,7 +199,7 @@ impl<'a> DiskWait<'a> {
         let folder = self.shared.config.data_dir.display();
         if missing.is_empty() {
             tracing::warn!(
-                "this node can't tell whether its data folder {folder} is a snapshot from before other nodes joined, so it waits. If other nodes have joined, start them. If not, run `millstream cluster confirm-disk {folder}` on this machine. While the node stays alone, cluster.trust.disk=true avoids this wait"
+                "this node can't tell whether its data folder {folder} is a snapshot from before other nodes joined, so it waits. If other nodes have joined, start them. If the folder was not restored, run `millstream cluster confirm-disk {folder}` on this machine. While the node stays alone, cluster.trust.disk=true avoids this wait"
             );
         } else if self.shared.witnesses.is_restored {
             tracing::warn!(

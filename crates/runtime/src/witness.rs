@@ -46,7 +46,7 @@ impl FolderState {
     const fn of(on_disk: Count, in_memory: Option<Count>) -> Self {
         match in_memory {
             Some(seen) if on_disk.writes < seen.writes => Self::Restored,
-            _ if on_disk.mount_id == NO_MOUNT_ID => Self::Unknown,
+            _ if on_disk.mount_id == NO_MOUNT_ID || on_disk.writes == 0 => Self::Unknown,
             // A process can die between its two writes.
             Some(seen) if on_disk.writes - seen.writes <= 1 && on_disk.mount_id == seen.mount_id => Self::Current,
             _ => Self::Unknown,
@@ -87,7 +87,7 @@ pub struct Witness {
     stored_path: PathBuf,
     state: FolderState,
     is_forgotten: bool,
-    /// Set if neither the folder nor the memory has a counter.
+    /// Set if no write to the folder was ever counted.
     is_uncounted: bool,
     is_started: AtomicBool,
     /// Number of calls of [`Witness::advance`].
@@ -115,7 +115,8 @@ impl Witness {
         };
         let in_memory = Count::parse(&store.disk.read(&stored_path).await.unwrap_or_default(), &store.boot_id);
         let state = FolderState::of(count, in_memory);
-        let is_forgotten = in_memory.is_none_or(|seen| count.writes.abs_diff(seen.writes) > 1);
+        let is_forgotten =
+            in_memory.is_none_or(|seen| count.writes.abs_diff(seen.writes) > 1 || count.mount_id != seen.mount_id);
         if state != FolderState::Current {
             // A new series starts at the time in microseconds, so that no other copy of the folder has one of its values.
             let now = u64::try_from(runtime.clock.now().0).unwrap_or(0).saturating_mul(1_000);
@@ -128,7 +129,7 @@ impl Witness {
             stored_path,
             state,
             is_forgotten,
-            is_uncounted: content.is_empty() && in_memory.is_none(),
+            is_uncounted: content.is_empty() && in_memory.is_none_or(|seen| seen.writes == 0),
             is_started: AtomicBool::new(state == FolderState::Current),
             calls: AtomicU64::new(0),
             counter: Mutex::new(Counter { count, covered: 0, files: None, has_failed: false }),
@@ -141,7 +142,8 @@ impl Witness {
         self.state
     }
 
-    /// Returns whether the memory had no record of the folder's last process: after a reboot, in a new container, or on another machine.
+    /// Returns whether the memory had no record of the folder's last process: after a reboot, in a new container, on another machine,
+    /// or on another mount.
     #[must_use]
     pub const fn is_forgotten(&self) -> bool {
         self.is_forgotten
@@ -156,7 +158,7 @@ impl Witness {
         if !self.is_uncounted {
             return Ok(());
         }
-        let content = Count { writes: 0, mount_id: NO_MOUNT_ID }.encode(&self.store.boot_id);
+        let content = Count { writes: 0, ..self.counter.lock().await.count }.encode(&self.store.boot_id);
         self.store.disk.open(&self.stored_path, OpenMode::Append).await?.append_at(0, &[content]).await
     }
 
@@ -252,6 +254,7 @@ mod tests {
         let (disk, memory) = (new_disk().await, new_disk().await);
         open(&disk, &memory, "first").await.remember().await.unwrap();
         assert!(open(&disk, &new_disk().await, "first").await.is_forgotten());
+        assert!(open(&Arc::new(disk.copied()), &memory, "first").await.is_forgotten(), "it is another mount");
         let witness = open(&disk, &memory, "first").await;
         assert_eq!((witness.state(), witness.is_forgotten()), (FolderState::Unknown, false));
         let snapshot = Arc::new(disk.after_power_cut(|len| len));

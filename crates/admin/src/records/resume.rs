@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, SecondsFormat};
 use millstream_task::Error;
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -12,15 +12,22 @@ type Offsets = BTreeMap<i32, i64>;
 /// Position of a reader. The response begins with it if the request sets `show_start`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadPosition {
+    /// A topic that is deleted and created again gets another id, and its offsets name other records.
+    pub topic_id: String,
     offsets: Offsets,
     /// The request's `since` as a date and time, because an age would mean another time in the next request.
     since: Option<String>,
 }
 
 impl ReadPosition {
-    pub(super) fn new(starts: impl Iterator<Item = (TopicPartition, Offset)>, since: Option<TimestampMs>) -> Self {
+    pub(super) fn new(
+        topic: TopicId,
+        starts: impl Iterator<Item = (TopicPartition, Offset)>,
+        since: Option<TimestampMs>,
+    ) -> Self {
         let since = since.and_then(|time| DateTime::from_timestamp_millis(time.0));
         Self {
+            topic_id: topic.to_string(),
             offsets: starts.map(|(partition, start)| (partition.partition.0, start.0)).collect(),
             since: since.map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true)),
         }

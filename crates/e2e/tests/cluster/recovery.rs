@@ -411,11 +411,8 @@ fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
     });
     cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
     let first = &mut cluster.nodes[0];
-    eventually("the node gives up its partitions", PATIENCE, || {
-        let leads = first.metric("kafka_server_replicamanager_leadercount");
-        (leads == 0 && first.log().contains("is an old copy from before")).then_some(())
-    });
-    first.kill();
+    until_logged(&log, "is an old copy from before");
+    assert!(!first.ended_well());
     let error = refusal(&["--data-dir", first.data().to_str().unwrap()]);
     assert!(error.contains("millstream cluster remove 1"), "{error}");
 

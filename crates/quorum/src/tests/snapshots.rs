@@ -374,6 +374,19 @@ fn a_rebooted_only_voter_waits_for_the_second_node_or_a_confirmation() {
 }
 
 #[test]
+fn a_rebooted_first_node_continues_if_the_other_nodes_have_no_metadata_yet() {
+    with_new_machines(1, async |machines| {
+        machines.seeds = vec![address(2), address(3)];
+        machines.start(1);
+        assert!(machines.change(1, WAITING).await);
+        machines.reboot(1).await;
+        (1..=2).for_each(|node| machines.start(node));
+        assert!(!machines.change(1, WAITING).await, "the third node could have newer metadata");
+        machines.expect_all_changes().await;
+    });
+}
+
+#[test]
 fn acknowledged_changes_survive_random_restores_of_one_disk() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     let mut total = 0;

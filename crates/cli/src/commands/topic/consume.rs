@@ -108,23 +108,23 @@ struct RecordId {
 /// Prints the records. With `--follow`, continues after an interruption at the first record that was not printed.
 pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<(), Error> {
     let (mut writer, mut query) = (Writer::new(node.output, consume)?, consume.query(node.output));
-    let mut interrupted_at = None;
+    let mut deadline = None;
     loop {
-        let begun = Instant::now();
         let printed = tokio::select! {
             printed = print(backend, &query, &mut writer) => printed,
             () = reader_gone(), if consume.follow => return Err(Error::PipeClosed),
+            never = backend.report_silence(), if consume.follow => match never {},
         };
         let Err(Error::Unavailable(reason)) = &printed else { return printed };
-        if let Some(position) = writer.position.take() {
-            position.resume(&mut query);
-            query.limit = consume.limit.map(|limit| limit.saturating_sub(writer.records));
-            if interrupted_at.is_none() || begun.elapsed() >= RECOVERED {
-                eprintln!("note: {reason}; trying to continue");
-                interrupted_at = Some(Instant::now());
-            }
+        let Some(position) = &writer.position else { return printed };
+        position.resume(&mut query);
+        query.limit = consume.limit.map(|limit| limit.saturating_sub(writer.records));
+        let has_recovered = writer.started_at.take().is_some_and(|at| at.elapsed() >= RECOVERED);
+        if has_recovered || deadline.is_none() {
+            eprintln!("note: {reason}; trying to continue");
+            deadline = Some(Instant::now() + RESUME_MAX);
         }
-        if interrupted_at.is_none_or(|at| at.elapsed() >= RESUME_MAX) {
+        if deadline <= Some(Instant::now()) {
             return printed;
         }
         tokio::time::sleep(RESUME_PAUSE).await;
@@ -193,6 +193,8 @@ struct Writer {
     /// Position after the printed records, and their number. Kept with `--follow` only.
     position: Option<ReadPosition>,
     records: u64,
+    /// Time at which the current response began.
+    started_at: Option<Instant>,
 }
 
 impl Writer {
@@ -215,7 +217,19 @@ impl Writer {
             has_heading: false,
             position: None,
             records: 0,
+            started_at: None,
         })
+    }
+
+    fn start(&mut self, position: ReadPosition) -> Result<(), Error> {
+        if self.position.as_ref().is_some_and(|earlier| earlier.topic_id != position.topic_id) {
+            let topic = &self.topic;
+            return Err(Error::Node(format!(
+                "topic {topic:?} was deleted and created again; repeat the command to read the new topic"
+            )));
+        }
+        (self.position, self.started_at) = (Some(position), Some(Instant::now()));
+        Ok(())
     }
 
     /// Prints complete lines of the node's response.
@@ -226,7 +240,7 @@ impl Writer {
             if !line.starts_with(b"{\"partition\"") {
                 match parse(line) {
                     Ok(Message::Notice { message }) => eprintln!("note: {message}"),
-                    Ok(Message::Start(position)) => self.position = Some(position),
+                    Ok(Message::Start(position)) => self.start(position)?,
                     Ok(Message::Error { kind, message }) => outcome = Err(Error::of_kind(kind, message)),
                     Err(error) => outcome = Err(error),
                 }
