@@ -35,6 +35,8 @@ pub(crate) struct Classic {
     previous: ClassicState,
     state_since: Option<TimestampMs>,
     generation: i32,
+    /// Generation in the stored record that the group was loaded from.
+    loaded_generation: Option<i32>,
     protocol_type: Option<String>,
     protocol: Option<String>,
     leader: Option<Arc<str>>,
@@ -67,6 +69,7 @@ impl Classic {
             previous: ClassicState::Dead,
             state_since: now,
             generation: 0,
+            loaded_generation: None,
             protocol_type: None,
             protocol: None,
             leader: None,
@@ -88,7 +91,7 @@ impl Classic {
     pub(crate) fn loaded(id: Arc<str>, stored: StoredGroup) -> Self {
         let mut group = Self::new(id, stored.state_since);
         group.is_stored = true;
-        group.generation = stored.generation;
+        (group.generation, group.loaded_generation) = (stored.generation, Some(stored.generation));
         group.protocol = stored.protocol;
         group.state = if stored.members.is_empty() { ClassicState::Empty } else { ClassicState::Stable };
         let protocol_type = Some(stored.protocol_type).filter(|text| !text.is_empty());

@@ -260,6 +260,20 @@ fn members_are_there_after_a_reload_and_silent_ones_go() {
 }
 
 #[test]
+fn a_member_joins_again_if_its_generation_was_lost_in_a_failover() {
+    let mut harness = harness();
+    let (ids, generation) = harness.stable(1);
+    let join = harness.join(join_of(&ids[0]));
+    assert_eq!(harness.joined(join).generation, generation + 1);
+    harness.reload();
+    let sync = harness.sync(&ids[0], generation + 1, &[]);
+    assert_eq!(harness.synced(sync), Err(Error::RebalanceInProgress { group: GROUP.into() }));
+    harness.join(join_of(&ids[0]));
+    let sync = harness.sync(&ids[0], generation + 2, &[]);
+    assert!(matches!(harness.synced(sync), Err(Error::IllegalGeneration { .. })));
+}
+
+#[test]
 fn waiters_fail_when_the_group_is_unloaded() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);

@@ -1,10 +1,11 @@
-//! The records of `__transaction_state`, byte for byte as Kafka 4.3 with `transaction.version=2` writes them. Stored: never renumber.
+//! The records of `__transaction_state`, as Kafka 4.3 with `transaction.version=2` writes them, plus one tag. Stored: never renumber.
 //!
 //! ```text
 //! key    i16 0   transactionalId: i16 length, UTF-8
 //! value  i16 1   producerId i64 | producerEpoch i16 | timeoutMs i32 | status i8
 //!                | partitions: null while empty, else by topic: (topic, [partition i32], no tags)
-//!                | lastUpdate i64 | start i64 | tags: 0 previous producer id i64, 1 next producer id i64, 2 client's version i16
+//!                | lastUpdate i64 | start i64 | tags: 0 previous producer id i64, 1 next producer id i64, 2 client's version i16,
+//!                                                     100 last producer epoch i16
 //! value  i16 0   the same without tags, lengths i16 and i32
 //! ```
 //!
@@ -26,6 +27,8 @@ const FLEXIBLE: i16 = 1;
 const PREVIOUS_PRODUCER_TAG: usize = 0;
 const NEXT_PRODUCER_TAG: usize = 1;
 const CLIENT_VERSION_TAG: usize = 2;
+/// Kafka lacks this tag, and its tools skip it. Without it, a failover would fence a producer that has missed its new epoch.
+const LAST_EPOCH_TAG: usize = 100;
 
 /// One change that a record of `__transaction_state` describes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,9 +100,9 @@ fn partitions(out: &mut StoredWriter, partitions: &BTreeSet<Partition>) {
 }
 
 fn tags(out: &mut StoredWriter, transaction: &Transaction) {
-    let Transaction { previous_producer, next_producer, version, .. } = transaction;
+    let Transaction { previous_producer, next_producer, version, last_epoch, .. } = transaction;
     let (previous, next) = (previous_producer.0.to_be_bytes(), next_producer.0.to_be_bytes());
-    let level = version.level().to_be_bytes();
+    let (level, last) = (version.level().to_be_bytes(), last_epoch.0.to_be_bytes());
     let mut fields: Vec<(usize, &[u8])> = Vec::new();
     if *previous_producer != ProducerId::NONE {
         fields.push((PREVIOUS_PRODUCER_TAG, &previous));
@@ -109,6 +112,9 @@ fn tags(out: &mut StoredWriter, transaction: &Transaction) {
     }
     if version.level() != 0 {
         fields.push((CLIENT_VERSION_TAG, &level));
+    }
+    if *last_epoch != ProducerEpoch::NONE {
+        fields.push((LAST_EPOCH_TAG, &last));
     }
     out.tags(&fields);
 }
@@ -172,6 +178,7 @@ fn read_tags(value: &mut StoredReader<'_>, transaction: &mut Transaction) -> Res
             PREVIOUS_PRODUCER_TAG => transaction.previous_producer = ProducerId(content.i64("previous producer id")?),
             NEXT_PRODUCER_TAG => transaction.next_producer = ProducerId(content.i64("next producer id")?),
             CLIENT_VERSION_TAG => transaction.version = Version::of_level(content.i16("client's version")?),
+            LAST_EPOCH_TAG => transaction.last_epoch = ProducerEpoch(content.i16("last producer epoch")?),
             _ => {}
         }
         Ok(())

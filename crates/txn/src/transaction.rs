@@ -43,7 +43,7 @@ pub struct Transaction {
     pub next_producer: ProducerId,
     /// Producer epoch, [`ProducerEpoch::NONE`] until the first initialization is stored.
     pub epoch: ProducerEpoch,
-    /// Previous epoch, with which a client can repeat its initialization. Not stored.
+    /// Previous epoch, with which a client can repeat its initialization.
     pub last_epoch: ProducerEpoch,
     /// Transaction timeout.
     pub timeout_ms: i32,

@@ -280,6 +280,19 @@ fn a_client_goes_on_after_an_error_unless_another_took_over() {
 }
 
 #[test]
+fn a_client_that_has_missed_its_new_epoch_goes_on_after_a_failover() {
+    let mut harness = Harness::at_epoch(3);
+    harness.add(me(3), &[0]).unwrap();
+    harness.end(me(3), Outcome::Commit).unwrap();
+    harness.reload();
+    harness.mark();
+    assert_eq!(harness.init(Some(me(3))), Ok(me(4)));
+    assert_eq!(harness.init(None), Ok(me(5)));
+    harness.reload();
+    assert_eq!(harness.init(Some(me(4))), fenced(4, 5), "another instance has taken over");
+}
+
+#[test]
 fn used_up_epochs_lead_to_another_producer_id() {
     let last = i16::MAX - 1;
     let after = Identity { producer: FRESH, epoch: ProducerEpoch(0) };

@@ -35,6 +35,11 @@ impl Classic {
         if self.state == ClassicState::Dead {
             return Err(self.not_available());
         }
+        // The previous coordinator has answered the join, but has not stored that generation. franz-go would pass any other
+        // error on to the application.
+        if self.loaded_generation == Some(self.generation) && request.generation > self.generation {
+            return Err(self.rebalancing());
+        }
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
         let differs = |sent: &Option<String>, own: &Option<String>| sent.is_some() && own.is_some() && sent != own;
