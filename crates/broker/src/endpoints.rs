@@ -15,9 +15,14 @@ pub(crate) struct Endpoint<'a> {
     pub(crate) fenced: bool,
 }
 
-/// Returns the address of every unfenced broker that has the listener.
+/// Returns the address of every unfenced broker that has the listener. While all brokers are fenced, returns all of them:
+/// after an empty list, librdkafka drops its bootstrap addresses too and never connects again.
 pub(crate) fn of_all<'a>(image: &'a Image, listener: &'a str) -> impl Iterator<Item = Endpoint<'a>> {
-    image.brokers().filter(|broker| !broker.fenced).filter_map(move |broker| on(broker, listener))
+    let are_all_fenced = image.brokers().all(|broker| broker.fenced);
+    image
+        .brokers()
+        .filter(move |broker| are_all_fenced || !broker.fenced)
+        .filter_map(move |broker| on(broker, listener))
 }
 
 /// Returns the broker's address, or `None` if it is fenced or does not have the listener.

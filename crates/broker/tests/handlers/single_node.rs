@@ -7,8 +7,8 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, ElectLeadersRequest, ListConfigResourcesRequest, UnregisterBrokerRequest,
-    UpdateFeaturesRequest, describe_quorum_request,
+    DescribeTopicPartitionsResponse, ElectLeadersRequest, ListConfigResourcesRequest, MetadataRequest,
+    UnregisterBrokerRequest, UpdateFeaturesRequest, describe_quorum_request,
 };
 use millstream_protocol::ResponseError;
 
@@ -37,6 +37,13 @@ fn told(page: &DescribeTopicPartitionsResponse) -> TopicPage {
 
 fn name(text: &str) -> String {
     text.to_owned()
+}
+
+#[tokio::test(start_paused = true)]
+async fn metadata_lists_a_broker_while_all_are_fenced() {
+    let node = Node::start().await;
+    assert!(node.quorum.heartbeat(true).await.unwrap());
+    assert_eq!(node.ask(12, &MetadataRequest::default()).await.brokers.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,6 +15,8 @@ pub type Log = BTreeMap<Position, String>;
 #[derive(Default)]
 pub struct History {
     acked: Vec<(Position, String)>,
+    /// Partitions and values of acknowledgements without an offset. librdkafka infers them from that of a later batch.
+    inferred: Vec<(i64, String)>,
     committed: BTreeSet<String>,
     read: Log,
     /// Last offset that the consumer has read of each partition since its assignment.
@@ -38,7 +40,11 @@ impl History {
             |error: &str| self.is_outage && error.starts_with("consumer") && error.contains("unable to dial");
         let error = text("error").filter(|error| !is_expected(error));
         self.violations.extend(error.map(|error| format!("error in the application: {error}")));
-        self.acked.extend(text("acked").map(|value| (position(line), value)));
+        if line["offset"].is_null() {
+            self.inferred.extend(line["partition"].as_i64().zip(text("acked")));
+        } else {
+            self.acked.extend(text("acked").map(|value| (position(line), value)));
+        }
         self.committed.extend(text("committed"));
         self.rounds.extend(text("done").zip(line["rounds"].as_u64()));
         if line["assigned"] == true {
@@ -72,6 +78,10 @@ impl History {
         let mut found = self.violations.clone();
         let lost = self.promised().filter(|(position, value)| log.get(position) != Some(value));
         found.extend(lost.map(|record| format!("lost write: {record:?}")));
+        let is_stored =
+            |(own, acked): &(i64, String)| log.iter().any(|((partition, _), value)| partition == own && value == acked);
+        let lost = self.inferred.iter().filter(|record| !self.is_aborted(&record.1) && !is_stored(record));
+        found.extend(lost.map(|record| format!("lost write: {record:?}")));
         let aborted = log.iter().chain(&self.read).filter(|(_, value)| self.is_aborted(value));
         found.extend(aborted.map(|record| format!("aborted read: {record:?}")));
         let vanished = self.read.iter().filter(|(position, value)| log.get(position) != Some(value));
@@ -79,8 +89,9 @@ impl History {
         let is_behind = |(partition, offset): &Position| self.last_read.get(partition) > Some(offset);
         let skipped = log.iter().filter(|(position, _)| is_behind(position) && !self.read.contains_key(position));
         found.extend(skipped.map(|record| format!("skipped by the consumer: {record:?}")));
-        if self.rounds.values().sum::<u64>() * PARTITIONS != self.acked.len() as u64 {
-            found.push(format!("unanswered writes: {} answers to the rounds {:?}", self.acked.len(), self.rounds));
+        let answers = self.acked.len() + self.inferred.len();
+        if self.rounds.values().sum::<u64>() * PARTITIONS != answers as u64 {
+            found.push(format!("unanswered writes: {answers} answers to the rounds {:?}", self.rounds));
         }
         found.extend(out_of_sequence(log));
         found
@@ -111,9 +122,10 @@ fn out_of_sequence(log: &Log) -> Vec<String> {
 #[test]
 fn each_kind_of_violation_is_found() {
     let line = |kind: &str, value: &str, offset: i64| json!({kind: value, "partition": 0, "offset": offset});
-    let cases: [(&str, Vec<Value>, &[&str]); 9] = [
+    let cases: [(&str, Vec<Value>, &[&str]); 10] = [
         ("error in the application", vec![json!({"error": "timeout"})], &[]),
         ("lost write", vec![line("acked", "plain 0", 0)], &["plain 1"]),
+        ("lost write", vec![json!({"acked": "plain 0", "partition": 0, "offset": null})], &["plain 1"]),
         ("aborted read", vec![], &["transactional 2"]),
         ("duplicate", vec![], &["idempotent 0", "idempotent 0"]),
         ("offset went back", vec![line("read", "plain 0", 0); 2], &["plain 0"]),
