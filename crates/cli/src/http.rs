@@ -86,11 +86,9 @@ impl Client {
             tokio::time::sleep(SILENCE).await;
             let probe = self.inner.get(format!("{}/healthz", self.profile.url)).timeout(SILENCE).send().await;
             if probe.is_err_and(|error| error.is_timeout()) {
+                let (address, advice) = (self.address(), "wait, or name another node with --http");
                 self.silence_note.call_once(|| {
-                    eprintln!(
-                        "note: {} does not answer; it may be paused or cut off. Wait, or name another node with --http",
-                        self.address()
-                    )
+                    eprintln!("note: {address} does not answer, so it may be paused or cut off; {advice}")
                 });
             }
         }

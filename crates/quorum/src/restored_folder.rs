@@ -269,7 +269,7 @@ impl Past {
 
     /// Returns whether the `--join` list has other nodes, and all of them answer that they have no metadata yet.
     pub(crate) async fn are_seeds_new(&self, config: &Config) -> bool {
-        let mut answers = calls(&*config.peers, &config.seeds, self.own, LIMIT).await;
+        let mut answers = ask_each(&*config.peers, &config.seeds, self.own, LIMIT).await;
         answers.retain(|answer| !matches!(answer, Err(CallError::Itself { .. })));
         let is_new = |answer: &Result<Bytes, CallError>| match answer {
             Ok(body) => {
@@ -293,11 +293,11 @@ impl Past {
 
 /// Returns the memories of the members that answer within `limit`.
 async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Recalled> {
-    let answers = calls(peers, addresses, own, limit).await;
+    let answers = ask_each(peers, addresses, own, limit).await;
     answers.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
 }
 
-async fn calls(
+async fn ask_each(
     peers: &dyn Peers,
     addresses: &[String],
     own: ReplicaId,

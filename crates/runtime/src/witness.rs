@@ -6,6 +6,8 @@
 //! An equal counter confirms the folder only on the same mount. After an unmount, the disk may be a snapshot that has the counter
 //! but lacks other unsynced pages, or it may have served on another machine. A folder without a mount id is never confirmed.
 //!
+//! A single node does not count its writes. Its store has the counter 0, which shows only that the folder was in use on this mount.
+//!
 //! ```text
 //! <data folder>/millstream.witness   counter u64
 //! <store>/<name>                     counter u64 | mount id u64 | boot id
