@@ -4,6 +4,11 @@ use crate::service::Broker;
 use millstream_metadata::{Broker as Registered, Image, Partition};
 use millstream_protocol::ResponseError;
 use millstream_types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest wait of a Metadata request while all brokers are fenced, as after a restart of all nodes.
+const UNFENCING_WAIT: Duration = Duration::from_secs(3);
 
 /// A broker's address on one listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,14 +20,9 @@ pub(crate) struct Endpoint<'a> {
     pub(crate) fenced: bool,
 }
 
-/// Returns the address of every unfenced broker that has the listener. While all brokers are fenced, returns all of them:
-/// after an empty list, librdkafka drops its bootstrap addresses too and never connects again.
+/// Returns the address of every unfenced broker that has the listener.
 pub(crate) fn of_all<'a>(image: &'a Image, listener: &'a str) -> impl Iterator<Item = Endpoint<'a>> {
-    let are_all_fenced = image.brokers().all(|broker| broker.fenced);
-    image
-        .brokers()
-        .filter(move |broker| are_all_fenced || !broker.fenced)
-        .filter_map(move |broker| on(broker, listener))
+    image.brokers().filter(|broker| !broker.fenced).filter_map(move |broker| on(broker, listener))
 }
 
 /// Returns the broker's address, or `None` if it is fenced or does not have the listener.
@@ -41,6 +41,22 @@ pub(crate) struct PartitionLeadership {
 }
 
 impl Broker {
+    /// Waits until the image can tell a client where to go. After an error, the client has to ask another node.
+    pub(crate) async fn until_routable(&self) -> Result<(), &'static str> {
+        if self.quorum.has_withdrawn() {
+            // The image may still name this node as the leader.
+            return Err("this node can't store metadata");
+        }
+        // After an empty list of brokers, librdkafka drops its bootstrap addresses too, and never connects again.
+        let mut images = self.quorum.watch();
+        let has_broker = |image: &Arc<Image>| image.brokers().any(|broker| !broker.fenced);
+        tokio::select! {
+            biased;
+            true = async { images.wait_for(has_broker).await.is_ok() } => Ok(()),
+            () = async { self.runtime.clock.sleep(UNFENCING_WAIT).await } => Err("all brokers are fenced"),
+        }
+    }
+
     /// Returns the leader and offline replicas of a partition. A replica on this node is offline if its data directory
     /// is.
     pub(crate) fn standing(

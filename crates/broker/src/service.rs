@@ -205,9 +205,9 @@ impl Handler for Service {
                 };
             }
         };
-        if matches!(request.body, RequestKind::Metadata(_)) && broker.quorum.has_withdrawn() {
-            // The image may still name this node as the leader, so the client has to ask another node.
-            return Answer::Close("this node can't store metadata".to_owned());
+        let is_metadata = matches!(request.body, RequestKind::Metadata(_));
+        if is_metadata && let Err(reason) = broker.until_routable().await {
+            return Answer::Close(reason.to_owned());
         }
         let user = match connection.authentication.is_needed() {
             false => None,

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     DescribeTopicPartitionsResponse, ElectLeadersRequest, ListConfigResourcesRequest, MetadataRequest,
     UnregisterBrokerRequest, UpdateFeaturesRequest, describe_quorum_request,
 };
+use millstream_net::Answer;
 use millstream_protocol::ResponseError;
 
 async fn page(node: &Node, topics: &[&str], limit: i32, from: Option<(&str, i32)>) -> DescribeTopicPartitionsResponse {
@@ -40,10 +41,12 @@ fn name(text: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metadata_lists_a_broker_while_all_are_fenced() {
-    let node = Node::start().await;
+async fn metadata_never_has_an_empty_list_of_brokers() {
+    let (node, request) = (Node::start().await, MetadataRequest::default());
     assert!(node.quorum.heartbeat(true).await.unwrap());
-    assert_eq!(node.ask(12, &MetadataRequest::default()).await.brokers.len(), 1);
+    assert!(matches!(node.send(12, &request).await, Answer::Close(_)));
+    let (response, is_fenced) = tokio::join!(biased; node.ask(12, &request), node.quorum.heartbeat(false));
+    assert_eq!((response.brokers.len(), is_fenced.unwrap()), (1, false));
 }
 
 #[tokio::test(start_paused = true)]
