@@ -87,7 +87,7 @@ impl Session {
             }
             FollowerRead::Records(read) => Ok(ReplicaRecords {
                 records: match read.records.first() {
-                    Some(chunk) => chunk.read().await.unwrap(),
+                    Some(chunk) => chunk.read().await.map_err(|error| cut_off(&error))?,
                     None => bytes::Bytes::new(),
                 },
                 high_watermark: read.bounds.high_watermark,
@@ -100,6 +100,12 @@ impl Session {
 
 fn is_urgent(fetched: &ReplicaFetched) -> bool {
     !fetched.result.as_ref().is_ok_and(|found| found.records.is_empty())
+}
+
+/// A former leader can truncate its log while a range is being sent. The real broker then closes the connection.
+fn cut_off(error: &std::io::Error) -> ReplicaRefused {
+    assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof, "{error}");
+    ReplicaRefused::Other(error.to_string())
 }
 
 fn refusal(error: Error) -> ReplicaRefused {
