@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { defineConfig, type Plugin } from 'vite'
 
-const output = '../crates/admin/console'
+const output = '../crates/api/admin/console'
 
 /** Writes the hash of the sources next to the built files. A test of the crate `admin` compares it. */
 function sources(): Plugin {

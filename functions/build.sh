@@ -30,7 +30,7 @@ javascript() { # folder
     # No lock file is needed: package.json has exact versions, and so do the dependencies.
     npm install --no-audit --no-fund --no-package-lock --loglevel=error
     trap 'rm -f .entry.js .bundle.js' EXIT
-    # The same steps as in crates/function/src/project/javascript.rs.
+    # The same steps as in crates/processing/function/src/project/javascript.rs.
     printf 'import { component } from "millstream";\nexport const transform = component(() => require("./src/index.js"));\n' > .entry.js
     npx esbuild .entry.js --bundle --format=esm --external:'millstream:*' --external:'wasi:*' --supported:async-await=false \
       --supported:async-generator=false --supported:for-await=false --minify --log-level=warning --outfile=.bundle.js

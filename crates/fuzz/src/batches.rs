@@ -58,13 +58,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
 /// Files of `record/tests/golden`, except for the largest.
 pub(crate) const fn golden() -> [&'static [u8]; 8] {
     [
-        include_bytes!("../../record/tests/golden/codec-gzip.bin"),
-        include_bytes!("../../record/tests/golden/codec-lz4.bin"),
-        include_bytes!("../../record/tests/golden/codec-snappy.bin"),
-        include_bytes!("../../record/tests/golden/codec-zstd.bin"),
-        include_bytes!("../../record/tests/golden/control-commit.bin"),
-        include_bytes!("../../record/tests/golden/log-append-time.bin"),
-        include_bytes!("../../record/tests/golden/no-timestamp.bin"),
-        include_bytes!("../../record/tests/golden/transactional.bin"),
+        include_bytes!("../../base/record/tests/golden/codec-gzip.bin"),
+        include_bytes!("../../base/record/tests/golden/codec-lz4.bin"),
+        include_bytes!("../../base/record/tests/golden/codec-snappy.bin"),
+        include_bytes!("../../base/record/tests/golden/codec-zstd.bin"),
+        include_bytes!("../../base/record/tests/golden/control-commit.bin"),
+        include_bytes!("../../base/record/tests/golden/log-append-time.bin"),
+        include_bytes!("../../base/record/tests/golden/no-timestamp.bin"),
+        include_bytes!("../../base/record/tests/golden/transactional.bin"),
     ]
 }

@@ -87,6 +87,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
         IDENTITY.to_vec(),
         encode_producer_snapshot(&[]).to_vec(),
         encode_producer_snapshot(&[entry, entry]).to_vec(),
-        include_bytes!("../../storage/tests/golden/small-0/00000000000000000820.snapshot").to_vec(),
+        include_bytes!("../../log/storage/tests/golden/small-0/00000000000000000820.snapshot").to_vec(),
     ]
 }

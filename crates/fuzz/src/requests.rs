@@ -35,7 +35,7 @@ fn has_a_large_tag(frame: &[u8]) -> bool {
 /// Returns a frame of every API and version, encoded by Kafka's own classes, and one that once revealed a bug.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let golden = include_str!("../../protocol/tests/golden/requests.txt").lines();
+    let golden = include_str!("../../kafka/protocol/tests/golden/requests.txt").lines();
     let broke = include_bytes!("../kept/requests-a-tag-beyond-31-bits").to_vec();
     golden.filter_map(|line| bytes_of(line.rsplit(' ').next()?)).chain([broke]).collect()
 }

@@ -74,8 +74,8 @@ fn marker(key: &[u8], value: &[u8]) {
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let golden: [(u8, &[u8]); 2] = [
-        (GROUPS, include_bytes!("../../group/golden/records.bin")),
-        (SHARES, include_bytes!("../../group/golden/share_states.bin")),
+        (GROUPS, include_bytes!("../../kafka/group/golden/records.bin")),
+        (SHARES, include_bytes!("../../kafka/group/golden/share_states.bin")),
     ];
     let stored = golden.into_iter().flat_map(|(kind, file)| {
         let mut rest = file;

@@ -94,7 +94,7 @@ fn main() -> ExitCode {
     let outcome = match Args::parse().step {
         Step::Test { only, all } => test::run(&root(), &only, all),
         Step::Programs => programs::run(&root()),
-        Step::Shapes { jar } => shapes::run(&jar, &root().join("crates/protocol/src/shape/kafka.shapes")),
+        Step::Shapes { jar } => shapes::run(&jar, &root().join("crates/kafka/protocol/src/shape/kafka.shapes")),
         Step::Guests { names } => guests::build(&root(), &names.iter().map(String::as_str).collect::<Vec<_>>()),
         Step::Mutants { only } => mutants::run(&root(), &only),
         Step::Fuzz { only, seconds } => fuzz::run(&root(), &only, seconds),

@@ -4,7 +4,7 @@
 use crate::harness::{Body, Draw};
 use std::collections::BTreeMap;
 
-const TABLE: &str = include_str!("../../../protocol/src/shape/kafka.shapes");
+const TABLE: &str = include_str!("../../../kafka/protocol/src/shape/kafka.shapes");
 /// Maximum number of elements in a generated array.
 const ELEMENTS_MAX: u64 = 3;
 /// Names used in requests. There are only a few, so that requests refer to the same resources and create few of them.

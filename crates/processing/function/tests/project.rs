@@ -1,0 +1,251 @@
+//! Tests that create, build and run functions with the toolchains of this machine.
+
+#![cfg(test)]
+
+use bytes::Bytes;
+use millstream_function::project::{Language, Trial, TrialRow, build, scaffold, test};
+use millstream_runtime::Runtime;
+use std::path::{Path, PathBuf};
+
+fn cache() -> PathBuf {
+    std::env::var_os("HOME").map_or_else(std::env::temp_dir, PathBuf::from).join(".cache/millstream")
+}
+
+fn sample(folder: &Path) -> Vec<Bytes> {
+    std::fs::read_to_string(folder.join("sample.jsonl"))
+        .unwrap()
+        .lines()
+        .map(|line| Bytes::from(line.to_owned()))
+        .collect()
+}
+
+async fn from_folder_to_answer(language: Language) {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("my-function");
+    scaffold(&project, language, "my-function").unwrap();
+    let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(built.path, project.join("my-function.wasm"));
+    let component = Bytes::from(std::fs::read(&built.path).unwrap());
+    let trial = |settings: &str| Trial {
+        component: component.clone(),
+        settings: settings.into(),
+        values: sample(&project),
+        cache: Some(folder.path().join("code")),
+    };
+    let runtime = Runtime::real();
+    let report = test(&runtime, trial("{}")).await.unwrap();
+    assert_eq!(report.rows[0], TrialRow::Dropped { input: 0 });
+    assert!(
+        matches!(&report.rows[1], TrialRow::Written { input: 1, topic: 0, value: Some(value), .. } if value.contains("\"large\":true")),
+        "{report:?}"
+    );
+    assert!(
+        matches!(&report.rows[2], TrialRow::Failed { input: 2, message } if message.contains("not JSON")),
+        "{report:?}"
+    );
+    let report = test(&runtime, trial(r#"{"min": 100}"#)).await.unwrap();
+    assert!(matches!(&report.rows[0], TrialRow::Written { input: 0, .. }), "{report:?}");
+    let refused = test(&runtime, trial(r#"{"min": "much"}"#)).await.unwrap_err();
+    assert!(refused.to_string().contains("expected a number"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_rust_function_builds_and_answers() {
+    from_folder_to_answer(Language::Rust).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_javascript_function_builds_and_answers() {
+    from_folder_to_answer(Language::JavaScript).await;
+}
+
+/// Uses every output type for a record, and text beyond ASCII and Latin-1.
+const TYPED: &str = r#"import type { Output, Record } from "millstream";
+export function process(record: Record, out: Output): void {
+  if (record.index === 0) {
+    out.keep(1);
+    out.row({ topic: 2, key: "k\u00eb", value: "snow \u2603 \ud83d\ude00", headers: [["h", "1"], ["h", null]], timestamp: 5 });
+    out.keep(2);
+  } else if (record.index === 1) {
+    out.value("caf\u00e9");
+    const reused = new Uint8Array([104, 105]);
+    out.row({ key: null, value: reused });
+    reused.fill(0);
+    out.value(null);
+    out.keep();
+  } else if (record.index === 3) {
+    out.json(record.json());
+  } else {
+    out.keep(1);
+    out.value("taken back");
+    throw new Error("not th\u00efs one");
+  }
+}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn typescript_is_built_and_says_everything_an_output_can_be() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("typed");
+    scaffold(&project, Language::JavaScript, "typed").unwrap();
+    std::fs::remove_file(project.join("src/index.js")).unwrap();
+    std::fs::write(project.join("src/index.ts"), TYPED).unwrap();
+    let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
+    let component = Bytes::from(std::fs::read(&built.path).unwrap());
+    let exact = r#"{"id":9007199254740993,"a":[-18446744073709551615,0.30000000000000004],"s":"\"9007199254740993"}"#;
+    let values = ["zero \u{e9}", "one", "two", exact].map(|value| Bytes::from_static(value.as_bytes())).into();
+    let trial = Trial { component, settings: "{}".into(), values, cache: None };
+    let report = test(&Runtime::real(), trial).await.unwrap();
+    let written = |input, topic, value: Option<&str>| TrialRow::Written {
+        input,
+        topic,
+        key: None,
+        value: value.map(str::to_owned),
+        headers: Vec::new(),
+    };
+    let routed = TrialRow::Written {
+        input: 0,
+        topic: 2,
+        key: Some("k\u{eb}".into()),
+        value: Some("snow \u{2603} \u{1f600}".into()),
+        headers: vec![("h".into(), Some("1".into())), ("h".into(), None)],
+    };
+    let failed = TrialRow::Failed { input: 2, message: "not th\u{ef}s one".into() };
+    let [kept, first, second, third] =
+        [(0, 1, Some("zero \u{e9}")), (1, 0, Some("caf\u{e9}")), (1, 0, Some("hi")), (1, 0, None)]
+            .map(|(a, b, c)| written(a, b, c));
+    let (again, last, exact) =
+        (written(0, 2, Some("zero \u{e9}")), written(1, 0, Some("one")), written(3, 0, Some(exact)));
+    assert_eq!(report.rows, [kept, routed, again, first, second, third, last, failed, exact]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_traps_fails_alone() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../functions/hostile/hostile.wasm");
+    let trial = Trial {
+        component: std::fs::read(path).unwrap().into(),
+        settings: r#"{"deed": "trap-on-seven"}"#.into(),
+        values: ["one", "two", "seven", "eight"].map(|value| Bytes::from_static(value.as_bytes())).into(),
+        cache: None,
+    };
+    let report = test(&Runtime::real(), trial).await.unwrap();
+    let failed: Vec<bool> = report.rows.iter().map(|row| matches!(row, TrialRow::Failed { .. })).collect();
+    assert_eq!(failed, [false, false, true, false], "{report:?}");
+    assert!(
+        matches!(&report.rows[2], TrialRow::Failed { input: 2, message } if message.contains("seven")),
+        "{report:?}"
+    );
+}
+
+#[test]
+fn a_folder_in_use_and_a_bad_name_are_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("precious"), "").unwrap();
+    let taken = scaffold(folder.path(), Language::Rust, "f").unwrap_err();
+    assert!(taken.to_string().contains("the folder is not empty"), "{taken}");
+    for name in ["", "My Function", "../x", "1st"] {
+        assert!(scaffold(&folder.path().join("new"), Language::Rust, name).is_err(), "{name}");
+    }
+    let nothing = build(&folder.path().join("nowhere"), folder.path()).unwrap_err();
+    assert!(nothing.to_string().contains("millstream function new"), "{nothing}");
+}
+
+#[test]
+fn what_the_compiler_says_reaches_the_author() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("broken");
+    scaffold(&project, Language::Rust, "broken").unwrap();
+    std::fs::write(project.join("src/lib.rs"), "fn broken( {}").unwrap();
+    // The build replaces the SDK of another version.
+    std::fs::write(project.join("sdk/Cargo.toml"), "[package]\nname = \"millstream\"\nversion = \"1.0.0\"\n").unwrap();
+    std::fs::write(project.join("sdk/src/output.rs"), "outdated").unwrap();
+    let error = build(&project, &cache()).unwrap_err();
+    assert!(error.to_string().contains("src/lib.rs:1") && !error.to_string().contains("outdated"), "{error}");
+}
+
+/// Each record contains the body of `process`, so that one build runs all cases.
+const BODIES: &str = r#"const began = Date.now();
+export async function process(record: any, out: any) {
+  await null;
+  return new Function("record", "out", "began", record.text())(record, out, began);
+}
+"#;
+
+/// Function body with the value that it writes, or with the start of its error message.
+const TRIED: [(&str, Result<&str, &str>); 29] = [
+    ("return Promise.resolve(7).then((it) => out.json(it))", Ok("7")),
+    ("Promise.resolve('later').then((it) => out.value(it))", Ok("later")),
+    ("out.json(Math.abs(Date.now() - began) < 60000 && began > 1.7e12)", Ok("true")),
+    ("out.json(Math.random() !== Math.random() && crypto.randomUUID().length === 36)", Ok("true")),
+    ("out.value(new TextDecoder().decode(new TextEncoder().encode('h\u{e9}')))", Ok("h\u{e9}")),
+    ("console.log('%s has', 'ada', { amount: [1, 2n] }); out.json(structuredClone({ a: [1] }))", Ok("{\"a\":[1]}")),
+    (
+        "const it = structuredClone({ view: new DataView(new ArrayBuffer(8), 2, 4), error: new RangeError('far', { cause: 5 }) }); \
+         out.json([it.view.byteOffset, it.view.byteLength, it.error instanceof RangeError, it.error.message, it.error.cause])",
+        Ok("[2,4,true,\"far\",5]"),
+    ),
+    ("return { user: 'ada' }", Err("process returned a value ({user: \"ada\"}), which goes nowhere: say")),
+    ("return Promise.resolve(5)", Err("process returned a value (5), which goes nowhere")),
+    ("return (function* () {})()", Err("process returned a generator, which nothing runs")),
+    ("return new Promise(() => {})", Err("it waits for something that never comes: a function has no timers")),
+    ("Promise.reject(new Error('nobody looks'))", Err("nobody looks")),
+    ("fetch('http://localhost')", Err("fetch is not defined: a function has no network")),
+    (
+        "out.value((1.5).toLocaleString('de'))",
+        Err("toLocaleString can't follow a locale or options: functions have no Intl"),
+    ),
+    ("globalThis.before = record; out.json(1)", Ok("1")),
+    ("out.json(record.index - before.index)", Ok("1")),
+    ("out.json({ id: 9007199254740993n, text: 'a\"b' })", Ok("{\"id\":9007199254740993,\"text\":\"a\\\"b\"}")),
+    ("out.row({ user: 'ada' })", Err("out.row got the field \"user\"; expected an object with some of topic")),
+    ("out.row('text')", Err("out.row got text; expected")),
+    ("out.row({ headers: ['name', 'value'] })", Err("a header is name; expected a pair")),
+    ("out.row({ timestamp: null })", Err("the timestamp is null; expected whole milliseconds")),
+    ("out.row({ timestamp: Date.parse('never') })", Err("the timestamp is NaN")),
+    ("out.json({}, 1)", Err("out.value and out.json take one argument")),
+    ("out.json({ user: Promise.resolve(1) })", Err("a Promise has no JSON form: await it first")),
+    ("out.json([record])", Err("a record has no JSON form")),
+    ("out.json(record.value)", Err("out.json got a Uint8Array, which has no JSON form")),
+    ("out.json(structuredClone(JSON.parse('{\"__proto__\":1}')))", Ok("{\"__proto__\":1}")),
+    ("out.json(new Map([[1, 2]]))", Err("out.json got a Map")),
+    ("throw { code: 5 }", Err("{code: 5}")),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn javascript_works_as_its_author_expects_or_says_why_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("expected");
+    scaffold(&project, Language::JavaScript, "expected").unwrap();
+    std::fs::remove_file(project.join("src/index.js")).unwrap();
+    std::fs::write(project.join("src/index.ts"), BODIES).unwrap();
+    let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
+    let component = Bytes::from(std::fs::read(&built.path).unwrap());
+    let values = TRIED.iter().map(|(body, _)| Bytes::from_static(body.as_bytes())).collect();
+    let trial = Trial { component, settings: "{}".into(), values, cache: None };
+    let report = test(&Runtime::real(), trial).await.unwrap();
+    for ((body, expected), row) in TRIED.iter().zip(&report.rows) {
+        match (expected, row) {
+            (Ok(expected), TrialRow::Written { value: Some(value), .. }) => assert_eq!(value, expected, "{body}"),
+            (Err(expected), TrialRow::Failed { message, .. }) => {
+                assert!(message.starts_with(expected), "{body}: {message}")
+            }
+            _ => panic!("{body}: {row:?}"),
+        }
+    }
+    let lines: Vec<&str> = report.log.iter().map(|line| line.message.as_str()).collect();
+    assert_eq!(lines, ["ada has {amount: [1, 2n]}"]);
+}
+
+#[test]
+fn a_package_that_is_missing_is_named_with_its_remedy() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("lacking");
+    scaffold(&project, Language::JavaScript, "lacking").unwrap();
+    std::fs::write(
+        project.join("src/index.js"),
+        "import dates from \"no-such-dates\";\nexport const process = dates;\n",
+    )
+    .unwrap();
+    let error = build(&project, &cache()).unwrap_err().to_string();
+    assert!(error.contains("\"no-such-dates\"") && error.contains("npm install NAME"), "{error}");
+}

@@ -1,0 +1,63 @@
+//! The Nexmark queries of the benchmark equal the batch answer.
+
+use super::harness::{Database, Record, by_partition, options, read_lines};
+use millstream_runtime::{Random, SeededRandom};
+use serde_json::json;
+
+const EVENTS: u64 = 1500;
+
+#[tokio::test]
+async fn views_equal_the_batch_answer() {
+    let lines = read_lines("../../../bench/nexmark.txt");
+    let database =
+        Database::new(&lines.iter().filter_map(|line| line.strip_prefix("topic ")).collect::<Vec<_>>()).await;
+    let random = SeededRandom::new(1);
+    let records: Vec<Record> = (0..EVENTS).map(|number| event(number, &random)).collect();
+    database.append(&records).await;
+    let queries: Vec<(&str, &str)> = lines.iter().filter_map(|line| line.split_once(';')).collect();
+    assert_eq!(queries.len(), 13);
+    for (words, sql) in queries {
+        let expected = database.query(sql).await.expect(words);
+        assert!(!expected.is_empty(), "{words}");
+        let variants = [Some(words.to_owned()), words.contains("final").then(|| words.replace("final", ""))];
+        for words in variants.into_iter().flatten() {
+            let mut view = database.view(sql, options(&words)).await.expect(&words);
+            for round in records.chunks(250) {
+                by_partition(round).values().for_each(|batch| assert!(view.push(batch).unwrap().late.is_empty()));
+                view.commit();
+            }
+            view.restart();
+            view.close();
+            assert_eq!(view.rows(), expected, "{words}");
+        }
+    }
+}
+
+/// Of 20 events one is a person, one a row of the side input, three are auctions and the others bids.
+fn event(number: u64, random: &SeededRandom) -> Record {
+    let (round, time_ms) = (number / 20, 86_350_000 + number * 60 - random.below(3000));
+    let (person, auction) = (round.saturating_sub(random.below(15)), (round * 3).saturating_sub(random.below(20)));
+    let pick = |words: [&'static str; 3]| words[random.below(3) as usize];
+    let price = random.below(1000) * 10_u64.pow(random.below(5) as u32);
+    let (topic, key, mut value) = match number % 20 {
+        0 => (
+            "person",
+            round,
+            json!({"id": round, "name": format!("p{round}"), "city": "bend", "state": pick(["or", "ca", "wa"])}),
+        ),
+        1 => ("side", auction, json!({"id": auction, "label": format!("s{number}")})),
+        place @ 2..5 => (
+            "auction",
+            number,
+            json!({"id": round * 3 + place - 2, "seller": person, "category": 10 + random.below(3)}),
+        ),
+        _ => (
+            "bid",
+            number,
+            json!({"auction": auction, "bidder": person, "price": price, "channel": pick(["mail", "radio", "print"])}),
+        ),
+    };
+    value["dateTime"] = json!(time_ms);
+    value["extra"] = json!(format!("x{number}"));
+    Record { topic, partition: (key % 2) as i32, time_ms: time_ms as i64, key: Some(key.to_string()), value }
+}

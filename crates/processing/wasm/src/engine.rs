@@ -1,0 +1,176 @@
+//! WebAssembly engine. All functions of a node share one.
+
+use crate::Error;
+use crate::cache::Cache;
+use crate::compiled::{Compiled, ComponentHash};
+use crate::limits::{CALL_STACK_BYTES, EngineLimits, GUEST_STACK_BYTES, TABLE_ELEMENTS};
+use crate::pool::Pool;
+use crate::ticker::Ticker;
+use bytes::Bytes;
+use millstream_runtime::Runtime;
+use std::path::PathBuf;
+use std::sync::Arc;
+use wasmtime::component::Component;
+use wasmtime::{Config, InstanceAllocationStrategy, PoolingAllocationConfig};
+
+/// Compiles and runs components. Cheap to clone.
+#[derive(Clone)]
+pub struct Engine(Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) wasmtime: wasmtime::Engine,
+    pub(crate) runtime: Runtime,
+    pub(crate) limits: EngineLimits,
+    pub(crate) ticker: Arc<Ticker>,
+    pub(crate) pool: Arc<Pool>,
+    cache: Option<Cache>,
+    /// Allows one compilation at a time. Each uses all cores, and a second one for the same component finds the result
+    /// in the cache.
+    compiling: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Engine {
+    /// Creates an engine that caches compiled code in `cache_folder`, if set. Must be called within a tokio runtime,
+    /// because it starts the ticker that enforces CPU limits.
+    ///
+    /// # Errors
+    /// [`Error::Engine`] if the machine cannot run compiled WebAssembly.
+    pub fn new(runtime: &Runtime, limits: EngineLimits, cache_folder: Option<PathBuf>) -> Result<Self, Error> {
+        let wasmtime = wasmtime::Engine::new(&config(Some(&limits))).or_else(|error| {
+            tracing::warn!(%error, "no address space for a pool of guest memories; each guest gets its own, which is slower to start");
+            wasmtime::Engine::new(&config(None)).map_err(|error| Error::Engine { reason: error.to_string() })
+        })?;
+        let cache = cache_folder.map(|folder| Cache::new(runtime, folder, &wasmtime, limits.cached_components_max));
+        let ticker = Ticker::start(runtime, wasmtime.clone());
+        Ok(Self(Arc::new(Shared {
+            wasmtime,
+            runtime: runtime.clone(),
+            limits,
+            ticker,
+            pool: Pool::new(limits.memory_bytes_total),
+            cache,
+            compiling: Arc::default(),
+        })))
+    }
+
+    #[must_use]
+    pub fn limits(&self) -> EngineLimits {
+        self.0.limits
+    }
+
+    /// Validates and compiles a component, or loads its code from the cache. This takes seconds
+    /// for large components, so never call it while handling a request.
+    ///
+    /// # Errors
+    /// Fails if the component is invalid or too large, or has unsupported imports or exports.
+    pub async fn compile(&self, component: Bytes) -> Result<Compiled, Error> {
+        let (bytes, max) = (component.len(), self.0.limits.component_bytes_max);
+        if bytes > max {
+            return Err(Error::TooLarge { bytes, max });
+        }
+        let hash = ComponentHash::of(&component);
+        // A function that starts must not wait for the compilation of another one.
+        if let Some(compiled) = self.cached(hash).await {
+            return Ok(compiled);
+        }
+        let alone = Arc::new(self.0.compiling.clone().lock_owned().await);
+        if let Some(compiled) = self.cached(hash).await {
+            return Ok(compiled);
+        }
+        // A compilation neither yields nor ends when its caller leaves. So it gets its own thread, and holds the lock too.
+        let (shared, held) = (self.0.clone(), alone.clone());
+        let job = async move {
+            let _alone = held;
+            compile(shared, hash, &component)
+        };
+        let thread = self.0.runtime.compute.dedicated("compile", 1, || {});
+        let (compiled, code) = thread.run(job).await.map_err(lost)??;
+        if let Some(cache) = &self.0.cache {
+            cache.store(&hash, &code).await;
+        }
+        Ok(compiled)
+    }
+
+    /// Returns the code from the disk cache if this engine can use it.
+    async fn cached(&self, hash: ComponentHash) -> Option<Compiled> {
+        let code = self.0.cache.as_ref()?.load(&hash).await?;
+        let shared = self.0.clone();
+        let load = async move {
+            #[expect(
+                unsafe_code,
+                reason = "the code is this engine's own output: its checksum was just verified, and whoever can write our data folder can run code as us anyway"
+            )]
+            // SAFETY: see the reason above; `Cache` names files by wasmtime's own compatibility hash.
+            let component = unsafe { Component::deserialize(&shared.wasmtime, &code) };
+            component.ok().and_then(|component| Compiled::new(shared, hash, &component, true).ok())
+        };
+        self.0.runtime.compute.run(load).await.ok()?
+    }
+}
+
+fn compile(shared: Arc<Shared>, hash: ComponentHash, bytes: &[u8]) -> Result<(Compiled, Vec<u8>), Error> {
+    let not_component = |error: wasmtime::Error| Error::NotComponent { reason: first_line(&format!("{error:#}")) };
+    let component = Component::from_binary(&shared.wasmtime, bytes).map_err(not_component)?;
+    let code = component.serialize().map_err(|error| Error::Engine { reason: format!("{error:#}") })?;
+    Ok((Compiled::new(shared, hash, &component, false)?, code))
+}
+
+fn first_line(text: &str) -> String {
+    text.lines().next().unwrap_or_default().to_owned()
+}
+
+fn lost(error: impl std::fmt::Display) -> Error {
+    let reason = error.to_string();
+    Error::Lost { function: "(compiling)".into(), internal: reason.contains("panicked"), reason }
+}
+
+/// Maximum number of memories per component.
+const MEMORIES_EACH: u32 = 4;
+
+/// Returns wasmtime's settings, with or without a memory pool.
+fn config(pool: Option<&EngineLimits>) -> Config {
+    let mut config = Config::new();
+    config.wasm_component_model(true);
+    config.epoch_interruption(true);
+    config.max_wasm_stack(GUEST_STACK_BYTES);
+    config.async_stack_size(CALL_STACK_BYTES);
+    config.wasm_backtrace_max_frames(None);
+    config.cranelift_nan_canonicalization(false);
+    if let Some(limits) = pool {
+        let count = limits.instances_max;
+        let mut pool = PoolingAllocationConfig::default();
+        pool.total_component_instances(count)
+            // A component can consist of several modules. QuickJS has three memories, and the wasip2 adapter adds one.
+            .total_core_instances(count.saturating_mul(8))
+            .total_memories(count.saturating_mul(MEMORIES_EACH))
+            .total_tables(count.saturating_mul(8))
+            .total_stacks(count)
+            .max_core_instances_per_component(24)
+            .max_memories_per_component(MEMORIES_EACH)
+            .max_tables_per_component(16)
+            .max_memory_size(limits.memory_bytes_max)
+            .table_elements(TABLE_ELEMENTS)
+            .max_core_instance_size(8 << 20)
+            .max_component_instance_size(8 << 20)
+            .linear_memory_keep_resident(1 << 20);
+        config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+    }
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn cached_code_does_not_wait_for_a_compilation() {
+        let folder = tempfile::tempdir().unwrap();
+        let limits = EngineLimits { instances_max: 1, ..EngineLimits::default() };
+        let engine = Engine::new(&Runtime::real(), limits, Some(folder.path().into())).unwrap();
+        let component = Bytes::from_static(include_bytes!("../../../../functions/hostile/hostile.wasm"));
+        engine.compile(component.clone()).await.unwrap();
+        let _other = engine.0.compiling.lock().await;
+        let again = tokio::time::timeout(std::time::Duration::from_secs(60), engine.compile(component)).await;
+        assert!(again.unwrap().unwrap().from_cache());
+    }
+}
