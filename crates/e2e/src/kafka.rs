@@ -35,11 +35,11 @@ pub const SETTINGS: [&str; 14] = [
     "group.share.min.heartbeat.interval.ms=500",
     "group.share.min.record.lock.duration.ms=1000",
 ];
-/// Settings for a listener `DOOR` with SASL authentication. Failed logins are answered without a delay because the
+/// Settings for a listener `AUTH` with SASL authentication. Failed logins are answered without a delay because the
 /// tests make many of them.
-pub const DOOR_SETTINGS: [&str; 3] = [
-    "listener.name.door.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-    "listener.name.door.connections.max.reauth.ms=3600000",
+pub const SASL_SETTINGS: [&str; 3] = [
+    "listener.name.auth.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+    "listener.name.auth.connections.max.reauth.ms=3600000",
     "connection.failed.authentication.delay.ms=0",
 ];
 
@@ -133,7 +133,7 @@ pub struct Kafka {
     /// Address of the plaintext listener.
     pub bootstrap: String,
     /// Address of the SASL listener, if there is one.
-    pub door: Option<String>,
+    pub sasl_bootstrap: Option<String>,
 }
 
 impl Kafka {
@@ -146,21 +146,21 @@ impl Kafka {
     /// Starts a node with an additional SASL listener over plaintext (PLAIN and both SCRAM mechanisms). `users` are the
     /// names and passwords for PLAIN, and `settings` further properties.
     #[must_use]
-    pub fn start_with_door(users: &[(&str, &str)], settings: &[&str]) -> Self {
+    pub fn start_with_sasl(users: &[(&str, &str)], settings: &[&str]) -> Self {
         Self::start_as(Some(users), settings)
     }
 
     fn start_as(users: Option<&[(&str, &str)]>, settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
-        let [broker, controller, door] = free_ports();
+        let [broker, controller, sasl] = free_ports();
         let mut properties = properties(folder.path(), broker, controller);
         if let Some(users) = users {
-            properties.push_str(&door_properties((broker, controller, door), users));
+            properties.push_str(&sasl_properties((broker, controller, sasl), users));
         }
         properties.push_str(&settings.join("\n"));
         std::fs::write(folder.path().join("server.properties"), properties).expect("the folder is writable");
-        let (bootstrap, door) = (format!("127.0.0.1:{broker}"), users.map(|_| format!("127.0.0.1:{door}")));
-        let mut node = Self { process: None, folder, bootstrap, door };
+        let (bootstrap, sasl_bootstrap) = (format!("127.0.0.1:{broker}"), users.map(|_| format!("127.0.0.1:{sasl}")));
+        let mut node = Self { process: None, folder, bootstrap, sasl_bootstrap };
         let settings = node.settings();
         let format = ["format", "-t", CLUSTER_ID, "-c", settings.to_str().expect("it is UTF-8")];
         let _ = kafka_tool("kafka.tools.StorageTool", &format);
@@ -259,19 +259,19 @@ fn has_brokers(address: &str) -> std::io::Result<bool> {
 
 /// Returns the properties for the SASL listener. They override earlier ones, because the last value of a repeated
 /// property counts.
-fn door_properties((broker, controller, door): (u16, u16, u16), users: &[(&str, &str)]) -> String {
+fn sasl_properties((broker, controller, sasl): (u16, u16, u16), users: &[(&str, &str)]) -> String {
     let login = "org.apache.kafka.common.security";
     let users: String = users.iter().map(|(name, password)| format!(" user_{name}=\"{password}\"")).collect();
     format!(
-        "listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller},DOOR://127.0.0.1:{door}
-advertised.listeners=PLAINTEXT://127.0.0.1:{broker},DOOR://127.0.0.1:{door}
-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,DOOR:SASL_PLAINTEXT
+        "listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller},AUTH://127.0.0.1:{sasl}
+advertised.listeners=PLAINTEXT://127.0.0.1:{broker},AUTH://127.0.0.1:{sasl}
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,AUTH:SASL_PLAINTEXT
 {}
-listener.name.door.plain.sasl.jaas.config={login}.plain.PlainLoginModule required{users};
-listener.name.door.scram-sha-256.sasl.jaas.config={login}.scram.ScramLoginModule required;
-listener.name.door.scram-sha-512.sasl.jaas.config={login}.scram.ScramLoginModule required;
+listener.name.auth.plain.sasl.jaas.config={login}.plain.PlainLoginModule required{users};
+listener.name.auth.scram-sha-256.sasl.jaas.config={login}.scram.ScramLoginModule required;
+listener.name.auth.scram-sha-512.sasl.jaas.config={login}.scram.ScramLoginModule required;
 ",
-        DOOR_SETTINGS.join("\n")
+        SASL_SETTINGS.join("\n")
     )
 }
 

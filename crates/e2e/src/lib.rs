@@ -23,7 +23,7 @@ pub use bystander::{Bystander, Outcome};
 pub use client::{Family, Interactive, Record, clients_folder, run_script};
 pub use cluster::Cluster;
 pub use kafka::{
-    DOOR_SETTINGS, JavaProgram, Kafka, SETTINGS, batches, event_ruler, kafka_tool, kafka_tool_with_input, kafka_tools,
+    JavaProgram, Kafka, SASL_SETTINGS, SETTINGS, batches, event_ruler, kafka_tool, kafka_tool_with_input, kafka_tools,
 };
 pub use meter::Meter;
 pub use moto::Moto;

@@ -6,7 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
-use millstream_e2e::{DOOR_SETTINGS, Kafka, Node, SETTINGS, clients_folder, run_script};
+use millstream_e2e::{Kafka, Node, SASL_SETTINGS, SETTINGS, clients_folder, run_script};
 use serde_json::Value;
 use std::path::Path;
 
@@ -28,14 +28,14 @@ fn setting(name: &str, default: &str) -> String {
 fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
     let entries: Vec<String> = users.iter().map(|(name, password)| format!("{name}:{password}")).collect();
     let own = [
-        "listeners=PLAINTEXT://127.0.0.1:0,DOOR://127.0.0.1:0",
-        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,DOOR:SASL_PLAINTEXT",
+        "listeners=PLAINTEXT://127.0.0.1:0,AUTH://127.0.0.1:0",
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,AUTH:SASL_PLAINTEXT",
         &format!("sasl.users={}", entries.join(",")),
         // Kafka has no audit topic.
         "audit.log.enable=false",
     ];
-    let kafka = Kafka::start_with_door(users, settings);
-    (Node::start(&[&SETTINGS[..], &DOOR_SETTINGS, &own, settings].concat()), kafka)
+    let kafka = Kafka::start_with_sasl(users, settings);
+    (Node::start(&[&SETTINGS[..], &SASL_SETTINGS, &own, settings].concat()), kafka)
 }
 
 /// Runs a script with its own first argument and those that all scripts take.
@@ -46,7 +46,7 @@ fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> 
         Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join("docs/kafka-compatibility.md");
     let libs = clients_folder().join("java/libs");
     let ours = node.listeners.join(",");
-    let theirs = format!("{},{}", kafka.bootstrap, kafka.door.as_deref().unwrap());
+    let theirs = format!("{},{}", kafka.bootstrap, kafka.sasl_bootstrap.as_deref().unwrap());
     eprintln!("{script}: seed {seed}");
     run_script(
         script,

@@ -79,7 +79,7 @@ fn start(keys: &Keys) -> Node {
 
 /// Returns every listener with matching credentials. The user alice is in the node's configuration, and bob was created
 /// with kafka-configs.
-fn doors(node: &Node, keys: &Keys) -> Vec<Value> {
+fn listener_configs(node: &Node, keys: &Keys) -> Vec<Value> {
     let [_, ssl, mtls, password, scram, short] = &node.listeners[..] else { panic!("{:?}", node.listeners) };
     let ca = keys.path("ca.pem");
     vec![
@@ -91,31 +91,31 @@ fn doors(node: &Node, keys: &Keys) -> Vec<Value> {
     ]
 }
 
-fn through(family: &str, doors: &[Value]) -> Vec<Value> {
-    let input: String = doors.iter().map(|door| format!("{door}\n")).collect();
+fn round_trip(family: &str, listeners: &[Value]) -> Vec<Value> {
+    let input: String = listeners.iter().map(|listener| format!("{listener}\n")).collect();
     let lines = |output: String| output.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     match family {
-        "librdkafka" => run_script("doors.py", &[], doors),
-        "franz-go" => lines(run_program(Command::new(clients_folder().join("go/client")).arg("doors"), &input)),
-        _ => lines(kafka_tool_with_input("Doors", &[], &input)),
+        "librdkafka" => run_script("listeners.py", &[], listeners),
+        "franz-go" => lines(run_program(Command::new(clients_folder().join("go/client")).arg("listeners"), &input)),
+        _ => lines(kafka_tool_with_input("Listeners", &[], &input)),
     }
 }
 
-fn each_family_goes_through_each_door(node: &Node, keys: &Keys) {
+fn each_family_uses_each_listener(node: &Node, keys: &Keys) {
     std::thread::scope(|scope| {
         for family in ["librdkafka", "franz-go", "java"] {
             scope.spawn(move || {
-                let mut doors = doors(node, keys);
-                for door in &mut doors {
-                    door["topic"] = json!(format!("{family}-{}", door["name"].as_str().unwrap()));
-                    node.ok(&["topic", "create", door["topic"].as_str().unwrap()]);
+                let mut listeners = listener_configs(node, keys);
+                for listener in &mut listeners {
+                    listener["topic"] = json!(format!("{family}-{}", listener["name"].as_str().unwrap()));
+                    node.ok(&["topic", "create", listener["topic"].as_str().unwrap()]);
                 }
                 if family == "java" {
-                    doors[4]["reauthentications"] = json!(2);
+                    listeners[4]["reauthentications"] = json!(2);
                 }
                 let expected: Vec<String> = (0..10).map(|number| format!("{family} {number}")).collect();
-                for (door, told) in doors.iter().zip(through(family, &doors)) {
-                    assert_eq!(told, json!({"door": door["name"], "values": expected}), "{family}");
+                for (listener, told) in listeners.iter().zip(round_trip(family, &listeners)) {
+                    assert_eq!(told, json!({"listener": listener["name"], "values": expected}), "{family}");
                 }
             });
         }
@@ -133,14 +133,14 @@ fn who_has_no_key_is_told(node: &Node, keys: &Keys) {
         json!({"bootstrap": plaintext, "mechanism": "PLAIN", "user": "alice", "password": "one"}),
         json!({"bootstrap": mtls, "ca": ca}),
     ];
-    let refused = refused.map(|mut door| {
+    let refused = refused.map(|mut listener| {
         for (name, value) in [("name", json!("refused")), ("topic", json!("refused")), ("refused", json!(true))] {
-            door[name] = value;
+            listener[name] = value;
         }
-        door
+        listener
     });
     let words = |family: &str| -> Vec<String> {
-        let told = through(family, &refused);
+        let told = round_trip(family, &refused);
         told.iter().map(|told| told["values"][0].as_str().unwrap().to_owned()).collect()
     };
     let java = words("java");
@@ -155,7 +155,7 @@ fn who_has_no_key_is_told(node: &Node, keys: &Keys) {
     assert!(go[..3].iter().all(|told| told.contains("SASL_AUTHENTICATION_FAILED")), "{go:?}");
     assert!(go[3].contains("UNSUPPORTED_SASL_MECHANISM") && go[4].contains("ILLEGAL_SASL_STATE"), "{go:?}");
     let librdkafka: Vec<String> = {
-        let told = through("librdkafka", &refused[..2]);
+        let told = round_trip("librdkafka", &refused[..2]);
         told.iter().map(|told| told["values"][0].to_string()).collect()
     };
     assert!(
@@ -208,9 +208,9 @@ fn a_listener_gets_another_certificate(node: &Node, keys: &Keys) {
     assert!(told[1].0 == 0 && told[1].1.contains("Completed updating config for broker 1."), "{told:?}");
     let taken = "certificates were reloaded";
     eventually(taken, PATIENCE, || node.log().contains(taken).then_some(()));
-    let door =
+    let listener =
         json!({"name": "SSL", "bootstrap": node.listeners[1], "ca": keys.path("other-ca.pem"), "topic": "java-SSL"});
-    assert_eq!(through("java", &[door])[0]["values"][0], "java 0");
+    assert_eq!(round_trip("java", &[listener])[0]["values"][0], "java 0");
 }
 
 fn a_broken_certificate_is_named(keys: &Keys) {
@@ -242,7 +242,7 @@ fn every_listener_accepts_only_valid_credentials() {
     let password = "SCRAM-SHA-512=[iterations=8192,password=two]";
     let done = kafka_tool(configs, &[&at[..], &["--alter", "--add-config", password]].concat());
     assert!(done.contains("Completed updating config for user bob."), "{done}");
-    each_family_goes_through_each_door(&node, &keys);
+    each_family_uses_each_listener(&node, &keys);
     let told = kafka_tool(configs, &[&at[..], &["--describe"]].concat());
     assert!(told.contains("SCRAM-SHA-512=iterations=8192"), "{told}");
     assert_eq!(node.metric("millstream_authentications_total{listener=\"SHORT\",outcome=\"failed\"}"), 0);

@@ -36,7 +36,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     let go = sources.join("go");
     let module = read(&go.join("go.mod"))?;
     let programs =
-        ["main.go", "franz.go", "sarama.go", "doors.go", "history.go"].map(|program| read(&go.join(program)));
+        ["main.go", "franz.go", "sarama.go", "listeners.go", "history.go"].map(|program| read(&go.join(program)));
     let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
     step(&cache, "go", &wanted, || {
         passes(Command::new("go").args(["build", "-o"]).arg(cache.join("go/client")).arg(".").current_dir(&go))
@@ -78,7 +78,7 @@ fn install_programs(clients: &Path, sources: &Path) -> Result<(), String> {
         "Batches",
         "Client",
         "Compacted",
-        "Doors",
+        "Listeners",
         "History",
         "ShareMember",
         "Tools",

@@ -132,7 +132,7 @@ func main() {
 		history(words[1], words[2], words[3])
 	case "admin":
 		client.admin(words[1], words[2])
-	case "doors":
-		doors()
+	case "listeners":
+		listeners()
 	}
 }

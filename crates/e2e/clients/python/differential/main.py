@@ -57,7 +57,7 @@ def served(pair):
 def main():
     part, ours, theirs, jars, seed, count, document = sys.argv[1:]
     schemas = load(jars)
-    (ours, our_door), (theirs, their_door) = ours.split(","), theirs.split(",")
+    (ours, our_sasl), (theirs, their_sasl) = ours.split(","), theirs.split(",")
     comparison = Comparison(Pair(ours, theirs, schemas), Explained(document))
     file = pathlib.Path(tempfile.gettempdir(), f"differential {theirs}")
     if part == "talk":
@@ -68,7 +68,7 @@ def main():
         prepare(comparison.pair)
         converse(comparison, seed, int(count))
         survivors.leave(comparison, seed, int(count), file)
-        log_in(comparison, ([our_door, their_door], schemas))
+        log_in(comparison, ([our_sasl, their_sasl], schemas))
     else:
         comparison.pair.recovered()
         survivors.come_back(comparison, seed, int(count), file)
@@ -139,12 +139,12 @@ def share(comparison, seed, count):
     comparison.ask(*shares.describe())
 
 
-def log_in(comparison, doors):
+def log_in(comparison, listeners):
     """Runs the conversations on the SASL listener."""
     for body in sasl.credentials():
         comparison.ask(ALTER_SCRAM, 0, body)
     for what, conversation in sasl.conversations():
-        for step, answers in sasl.talk(*doors, conversation):
+        for step, answers in sasl.talk(*listeners, conversation):
             key, version = (sasl.AUTHENTICATE, 0) if isinstance(step, sasl.Bare) else step[:2]
             comparison.told(key, version, f"{what}: {step}", answers, f"({what}) ")
 

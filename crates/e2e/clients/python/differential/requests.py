@@ -38,7 +38,7 @@ OF_BROKERS = {
 }  # fmt: skip
 # Options of a single broker. One of them cannot be set for all brokers. Kafka accepts every value for all brokers if
 # one broker has its own.
-OF_ONE_BROKER = OF_BROKERS | {"": "listener.name.door.max.connections"}
+OF_ONE_BROKER = OF_BROKERS | {"": "listener.name.auth.max.connections"}
 VALUES = ["100000", "2000", "-1", "", "delete", "compact", "1.5", "gzip", "x", "99999999999999999999"]
 RESOURCES = [2, 2, 2, 4, 4, 8, 16, 32, 32, 0, 1, 99]
 BATCHES = [

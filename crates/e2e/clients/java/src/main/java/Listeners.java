@@ -18,49 +18,49 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /** Connects Kafka's own clients to listeners with TLS and SASL, see ../../../../README.md. */
-public final class Doors {
+public final class Listeners {
     static final ObjectMapper JSON = new ObjectMapper();
     static final int COUNT = 10;
     static final long PATIENCE_NS = 120_000_000_000L;
 
-    static Properties config(JsonNode door) {
-        boolean ssl = door.has("ca"), sasl = door.has("mechanism");
+    static Properties config(JsonNode listener) {
+        boolean ssl = listener.has("ca"), sasl = listener.has("mechanism");
         Properties made = new Properties();
-        made.put("bootstrap.servers", door.get("bootstrap").asText());
+        made.put("bootstrap.servers", listener.get("bootstrap").asText());
         made.put("security.protocol", (sasl ? "SASL_" : "") + (ssl ? "SSL" : "PLAINTEXT"));
         if (ssl) {
             made.put("ssl.truststore.type", "PEM");
-            made.put("ssl.truststore.location", door.get("ca").asText());
+            made.put("ssl.truststore.location", listener.get("ca").asText());
         }
-        if (door.has("certificate")) {
+        if (listener.has("certificate")) {
             made.put("ssl.keystore.type", "PEM");
-            made.put("ssl.keystore.location", door.get("certificate").asText());
+            made.put("ssl.keystore.location", listener.get("certificate").asText());
         }
         if (sasl) {
-            String mechanism = door.get("mechanism").asText();
+            String mechanism = listener.get("mechanism").asText();
             String module = mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
             made.put("sasl.mechanism", mechanism);
             made.put("sasl.jaas.config", "org.apache.kafka.common.security." + module + " required username=\""
-                + door.get("user").asText() + "\" password=\"" + door.get("password").asText() + "\";");
+                + listener.get("user").asText() + "\" password=\"" + listener.get("password").asText() + "\";");
         }
         return made;
     }
 
-    static ArrayNode through(JsonNode door) throws Exception {
+    static ArrayNode roundTrip(JsonNode listener) throws Exception {
         ArrayNode values = JSON.createArrayNode();
-        String topic = door.get("topic").asText();
-        Properties config = config(door);
+        String topic = listener.get("topic").asText();
+        Properties config = config(listener);
         config.put("max.block.ms", "120000");
         try (KafkaProducer<String, String> producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
             for (int number = 0; number < COUNT; number++) producer.send(new ProducerRecord<>(topic, 0, null, "java " + number)).get();
         } catch (Exception refused) {
-            if (!door.has("refused")) throw refused;
+            if (!listener.has("refused")) throw refused;
             Throwable cause = refused.getCause() == null ? refused : refused.getCause();
             return values.add(cause.getClass().getSimpleName() + ": " + cause.getMessage());
         }
-        if (door.has("reauthentications")) linger(door, topic);
+        if (listener.has("reauthentications")) linger(listener, topic);
         TopicPartition partition = new TopicPartition(topic, 0);
-        try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(config(door), new StringDeserializer(), new StringDeserializer())) {
+        try (KafkaConsumer<String, String> consumer = new KafkaConsumer<>(config(listener), new StringDeserializer(), new StringDeserializer())) {
             consumer.assign(List.of(partition));
             consumer.seekToBeginning(List.of(partition));
             long end = System.nanoTime() + PATIENCE_NS;
@@ -74,15 +74,15 @@ public final class Doors {
     }
 
     /** Produces without retries until one producer has re-authenticated often enough and has had no error. */
-    static void linger(JsonNode door, String topic) throws Exception {
-        Properties config = config(door);
+    static void linger(JsonNode listener, String topic) throws Exception {
+        Properties config = config(listener);
         config.put("retries", "0");
         long end = System.nanoTime() + PATIENCE_NS;
         while (System.nanoTime() < end) {
             try (KafkaProducer<String, String> producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
                 while (System.nanoTime() < end) {
                     producer.send(new ProducerRecord<>(topic, 0, null, "lingers")).get();
-                    if (reauthentications(producer) >= door.get("reauthentications").asInt()) return;
+                    if (reauthentications(producer) >= listener.get("reauthentications").asInt()) return;
                     Thread.sleep(20);
                 }
             } catch (ExecutionException failed) {
@@ -102,10 +102,10 @@ public final class Doors {
     public static void main(String[] args) throws Exception {
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = lines.readLine()) != null; ) {
-            JsonNode door = JSON.readTree(line);
-            ObjectNode told = JSON.createObjectNode().put("door", door.get("name").asText());
-            told.set("values", through(door));
-            System.out.println(told);
+            JsonNode listener = JSON.readTree(line);
+            ObjectNode result = JSON.createObjectNode().put("listener", listener.get("name").asText());
+            result.set("values", roundTrip(listener));
+            System.out.println(result);
             System.out.flush();
         }
     }

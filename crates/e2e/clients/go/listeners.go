@@ -17,12 +17,12 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-type door struct {
+type listener struct {
 	Name, Bootstrap, Topic, Ca, Certificate, Mechanism, User, Password string
 	Refused                                                            bool
 }
 
-func (one door) options() []kgo.Opt {
+func (one listener) options() []kgo.Opt {
 	options := []kgo.Opt{kgo.SeedBrokers(one.Bootstrap)}
 	if one.Ca != "" {
 		pem, err := os.ReadFile(one.Ca)
@@ -48,7 +48,7 @@ func (one door) options() []kgo.Opt {
 	return options
 }
 
-func (one door) through() []string {
+func (one listener) roundTrip() []string {
 	ctx, cancel := context.WithTimeout(context.Background(), 120*time.Second)
 	defer cancel()
 	const count = 10
@@ -78,11 +78,11 @@ func (one door) through() []string {
 	return values
 }
 
-func doors() {
+func listeners() {
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
-		var one door
+		var one listener
 		check(json.Unmarshal(lines.Bytes(), &one))
-		write(map[string]any{"door": one.Name, "values": one.through()})
+		write(map[string]any{"listener": one.Name, "values": one.roundTrip()})
 	}
 }
