@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 # Build: docker build -t millstream .
-# Run:   see docs/operating.md
+# Run:   see docs/operating/install.md
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .

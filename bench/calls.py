@@ -3,7 +3,7 @@
 
     calls.py [--records 200000]
 
-docs/internals.md ("Requests") describes the expected path. The number of requests comes from the node's metrics.
+docs/internals/mechanisms.md ("Requests") describes the expected path. The number of requests comes from the node's metrics.
 strace slows the node down, so it handles more requests per wake-up than usual, except in the rate-limited row.
 Needs strace. Environment: MILLSTREAM_BINARY, as for broker.py.
 """

@@ -1,5 +1,5 @@
 //! Sends the same random requests to Apache Kafka and to Millstream over raw sockets (`clients/python/differential`).
-//! Every difference in the responses must be documented in `docs/kafka-compatibility.md`. Both nodes are killed and
+//! Every difference in the responses must be documented in `docs/reference/kafka-compatibility.md`. Both nodes are killed and
 //! restarted halfway.
 //!
 //! `MILLSTREAM_DIFFERENTIAL` sets the number of requests per API version, `MILLSTREAM_DIFFERENTIAL_SEED` the seed.
@@ -43,7 +43,7 @@ fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> 
     let (seed, requests) =
         (setting("MILLSTREAM_DIFFERENTIAL_SEED", SEED), setting("MILLSTREAM_DIFFERENTIAL", REQUESTS));
     let document =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join("docs/kafka-compatibility.md");
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join("docs/reference/kafka-compatibility.md");
     let libs = clients_folder().join("java/libs");
     let ours = node.listeners.join(",");
     let theirs = format!("{},{}", kafka.bootstrap, kafka.sasl_bootstrap.as_deref().unwrap());

@@ -51,7 +51,7 @@ fn random_patterns_mean_what_event_ruler_says() {
     assert!(matches > PATTERNS * EVENTS / 20, "{matches} events match");
 }
 
-/// The differences that `docs/event-patterns.md` lists: pattern, event, Event Ruler's answer and our answer.
+/// The differences that `docs/reference/event-patterns.md` lists: pattern, event, Event Ruler's answer and our answer.
 #[test]
 fn listed_differences_are_as_listed() {
     let cases = [

@@ -8,18 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Files of the package: source path in the repository, installed path, mode.
-const FILES: [(&str, &str, u32); 11] = [
+const FILES: [(&str, &str, u32); 5] = [
     ("packaging/millstream.service", "lib/systemd/system/millstream.service", 0o644),
     ("packaging/millstream.toml", "etc/millstream/millstream.toml", 0o644),
     ("README.md", "usr/share/doc/millstream/README.md", 0o644),
     ("CHANGELOG.md", "usr/share/doc/millstream/CHANGELOG.md", 0o644),
     ("LICENSE", "usr/share/doc/millstream/copyright", 0o644),
-    ("docs/security.md", "usr/share/doc/millstream/security.md", 0o644),
-    ("docs/http-security.md", "usr/share/doc/millstream/http-security.md", 0o644),
-    ("docs/sql.md", "usr/share/doc/millstream/sql.md", 0o644),
-    ("docs/operating.md", "usr/share/doc/millstream/operating.md", 0o644),
-    ("docs/monitoring/alerts.yml", "usr/share/doc/millstream/monitoring/alerts.yml", 0o644),
-    ("docs/monitoring/grafana-dashboard.json", "usr/share/doc/millstream/monitoring/grafana-dashboard.json", 0o644),
 ];
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
@@ -49,6 +43,7 @@ pub fn run(root: &Path, binary: Option<PathBuf>) -> Result<(), String> {
     for (source, destination, mode) in FILES {
         install(&root.join(source), &tree.join(destination), mode)?;
     }
+    install_folder(&root.join("docs"), &tree.join("usr/share/doc/millstream/docs"))?;
     let name = format!("millstream-{version}-{architecture}");
     let archive = folder.join(format!("{name}.tar.gz"));
     let renamed = format!("--transform=s,^\\.,{name},");
@@ -75,6 +70,20 @@ fn install(source: &Path, destination: &Path, mode: u32) -> Result<(), String> {
     }
     fs::copy(source, destination).map_err(|error| failed(source, error))?;
     fs::set_permissions(destination, fs::Permissions::from_mode(mode)).map_err(|error| failed(destination, error))
+}
+
+fn install_folder(source: &Path, destination: &Path) -> Result<(), String> {
+    let failed = |error: std::io::Error| format!("{}: {error}", source.display());
+    for entry in fs::read_dir(source).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let target = destination.join(entry.file_name());
+        if entry.path().is_dir() {
+            install_folder(&entry.path(), &target)?;
+        } else {
+            install(&entry.path(), &target, 0o644)?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes the `DEBIAN` folder with the package metadata.

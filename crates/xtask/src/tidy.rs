@@ -33,7 +33,7 @@ fn breach(breaches: &mut String, text: std::fmt::Arguments<'_>) {
     writeln!(breaches, "{text}").expect("writing to a String can't fail");
 }
 
-/// Comment lines that start with a question word. They are hard to read, because the sentence has no subject (`docs/style.md`).
+/// Comment lines that start with a question word. They are hard to read, because the sentence has no subject (`docs/internals/style.md`).
 #[derive(Default)]
 struct QuestionOpenings {
     comment_lines: usize,
@@ -89,7 +89,7 @@ fn check_file(name: &str, text: &str, breaches: &mut String) {
 }
 
 /// A function ends at the closing brace with its own indentation. rustfmt guarantees this, and CI runs it first. A
-/// function marked with `#[expect(clippy::too_many_lines)]` may exceed the limit (`docs/style.md`).
+/// function marked with `#[expect(clippy::too_many_lines)]` may exceed the limit (`docs/internals/style.md`).
 fn check_functions(name: &str, text: &str, breaches: &mut String) {
     let mut open: Option<(usize, usize, String)> = None;
     for (number, line) in text.lines().enumerate() {

@@ -1,4 +1,4 @@
-//! Checks that the dashboard and alert rules in `docs/monitoring` use only exported metrics.
+//! Checks that the dashboard and alert rules in `docs/operating/monitoring` use only exported metrics.
 
 use millstream_telemetry::Metrics;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn dashboard_and_alerts_name_exported_metrics() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/monitoring");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/monitoring");
     // Metrics of the process are not in the catalogue, but in every export.
     let process = Metrics::new().export();
     let known: BTreeSet<&str> =

@@ -1,4 +1,4 @@
-//! Generates `docs/kafka-compatibility.md`, the served APIs and the differences from Kafka 4.3, from the API table and
+//! Generates `docs/reference/kafka-compatibility.md`, the served APIs and the differences from Kafka 4.3, from the API table and
 //! the lists next to this file. The test fails if the document is outdated. To update it, run `MILLSTREAM_BLESS=1 cargo
 //! test -p millstream-protocol --test compatibility`.
 
@@ -23,7 +23,7 @@ use std::path::PathBuf;
 
 fn document() -> PathBuf {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    root.ancestors().nth(3).unwrap().join("docs/kafka-compatibility.md")
+    root.ancestors().nth(3).unwrap().join("docs/reference/kafka-compatibility.md")
 }
 
 fn ours(key: i16) -> Option<(i16, i16)> {

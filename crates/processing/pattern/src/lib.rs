@@ -10,7 +10,7 @@
 //! the matching rules, but not on the number of rules.
 //!
 //! Event Ruler, the matcher of EventBridge, defines the semantics: `e2e/tests/event_ruler.rs` compares both on random
-//! patterns and events, and `docs/event-patterns.md` lists the differences. Numbers are equal by value: `1`, `1.0` and
+//! patterns and events, and `docs/reference/event-patterns.md` lists the differences. Numbers are equal by value: `1`, `1.0` and
 //! `1e0` are the same. This crate does no I/O.
 
 mod array_consistency;

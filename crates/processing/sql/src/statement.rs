@@ -215,7 +215,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
             let first: Vec<&str> = text.split_whitespace().take(2).collect();
             Err(refused(
                 &first.join(" "),
-                "use SELECT, EXPLAIN, SHOW, DESCRIBE, INSERT, CREATE or DROP; see docs/sql.md",
+                "use SELECT, EXPLAIN, SHOW, DESCRIBE, INSERT, CREATE or DROP; see docs/reference/sql.md",
             ))
         }
     }

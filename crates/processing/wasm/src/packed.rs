@@ -1,5 +1,5 @@
 //! Packed batches, the format for records sent to and from a guest. `wit/transform-1.0.0/transform.wit` shows the
-//! layout, and `docs/packed-batch.md` explains it. Guests depend on these numbers, so never change them.
+//! layout, and `docs/reference/packed-batch.md` explains it. Guests depend on these numbers, so never change them.
 
 mod assemble;
 mod pack;

@@ -30,7 +30,7 @@ pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(Str
     }
     if !settings.cluster.listener.ip().is_loopback() && advertised.iter().all(|one| is_loopback(&one.host)) {
         tracing::warn!(
-            "Kafka clients are told to connect to localhost, so on other machines of the cluster they can't reach this node's partitions; open the listeners as in docs/operating.md, \"Several nodes\""
+            "Kafka clients are told to connect to localhost, so on other machines of the cluster they can't reach this node's partitions; open the listeners as in docs/operating/secure.md"
         );
     }
     advertised

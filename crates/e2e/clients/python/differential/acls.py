@@ -59,7 +59,7 @@ def binding(user, kind, name, operation=ALL):
 
 
 def comparable(api, body):
-    """Avoids the requests for which docs/security.md lists a difference."""
+    """Avoids the requests for which docs/reference/security.md lists a difference."""
     if api == "DescribeUserScramCredentials":
         body["Users"] = body["Users"] or []
     for resource in body["Resources"] if api.endswith("AlterConfigs") else ():

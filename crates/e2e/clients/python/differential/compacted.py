@@ -80,7 +80,7 @@ def sent(topic, records, transaction=None):
 
 class Sharing(shares.Session):
     """A member of a share group that only acknowledges its own records. Kafka's response for other records depends on
-    what it has already forgotten (docs/kafka-compatibility.md).
+    what it has already forgotten (docs/reference/kafka-compatibility.md).
     """
 
     unheld = (-1,)
@@ -109,7 +109,7 @@ def compact(comparison, seed, topics):
     for topic in topics:
         writers = fill(comparison, seed, topic, OPTIONS)
         # The open transaction closes all earlier segments, and read-committed consumers do not read beyond it
-        # (docs/kafka-compatibility.md).
+        # (docs/reference/kafka-compatibility.md).
         writer, beside = writers[-1]
         beside.follow(writer.open(NOW + 50 * MINUTE))
         written[topic] = total(writers)

@@ -1,4 +1,4 @@
-"""Compares the responses of both brokers. Prints each difference that docs/kafka-compatibility.md does not explain as a
+"""Compares the responses of both brokers. Prints each difference that docs/reference/kafka-compatibility.md does not explain as a
 line of JSON.
 """
 

@@ -61,7 +61,7 @@ class Crowd:
 
     def rest(self):
         """Continues until no member waits and at least one has an assignment. Before that, a classic group is not
-        stored (docs/kafka-compatibility.md).
+        stored (docs/reference/kafka-compatibility.md).
         """
         while any(member.asked for member in self.members) or not any(member.was_given for member in self.members):
             yield from self.go_on(1)

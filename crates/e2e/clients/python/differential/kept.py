@@ -24,7 +24,7 @@ NEVER_COMPACTED = {"min.compaction.lag.ms": str(2**63 - 1)}
 # Record ages in milliseconds. None is close to a limit, so that both brokers treat them the same.
 AGES = [0, 10, 10, HOUR // 2, 3 * HOUR, -HOUR // 2, -3 * HOUR]
 CODECS = [0] * 8 + [1, 2, 3, 4]
-# Labels that docs/kafka-compatibility.md uses for differences in timestamp lookups.
+# Labels that docs/reference/kafka-compatibility.md uses for differences in timestamp lookups.
 AFTER_UNTIMED, AFTER_DELETE = "(a time, after a segment without any) ", "(a time, after DeleteRecords) "
 # An encoded list with one header, without and with a name.
 NAMELESS, NAMED = b"\x02\x01\x02h", b"\x02\x02n\x02h"
@@ -72,7 +72,7 @@ class Session:
     def odd(self):
         """Returns an invalid batch. Compressed batches are not included, because only readers decompress them, so no
         broker checks their content. Kafka stores records with unordered offsets unchanged
-        (docs/kafka-compatibility.md).
+        (docs/reference/kafka-compatibility.md).
         """
         time = self.time()
         records = [record(0, 0, b"a", b"k"), record(1, 10, b"b", b"k")]

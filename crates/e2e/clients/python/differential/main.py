@@ -6,7 +6,7 @@ PART               "talk": conversations of clients. "ask": requests of every ve
 OURS, KAFKAS       addresses of a plaintext listener and, after a comma, of a SASL listener
 JARS               folder of Kafka's jars
 SEED, REQUESTS     random seed, and number of requests per API version
-DOCUMENT           docs/kafka-compatibility.md, whose tables explain the allowed differences
+DOCUMENT           docs/reference/kafka-compatibility.md, whose tables explain the allowed differences
 
 Prints one JSON object per line: {"difference": ...} for each unexplained difference, and finally {"asked": ...,
 "answered": ..., "explained": ...}.

@@ -145,13 +145,13 @@ POOLS = {
     "GroupId@DescribeShareGroupOffsets": ["g", "share", "share", "sharing", "never"],
     "Partitions@DescribeShareGroupOffsets": [0],
     "GroupIds@ShareGroupDescribe": ["g", "share", "sharing", "never", ""],
-    # Without a wait, Kafka responds before it has loaded the state of a share partition (docs/kafka-compatibility.md).
+    # Without a wait, Kafka responds before it has loaded the state of a share partition (docs/reference/kafka-compatibility.md).
     "MaxWaitMs@ShareFetch": [100],
     "GroupId@ShareFetch": ["g", "sharing", "sharing", "never", ""],
     "GroupId@ShareAcknowledge": ["g", "sharing", "sharing", "never", ""],
     **{f"GroupId@{name}ShareGroupState": ["sharing", "share", "g", ""] for name in ("Initialize", "Read", "Write")},
     # The group with a member is excluded: Kafka continues with state that it can no longer store
-    # (docs/kafka-compatibility.md).
+    # (docs/reference/kafka-compatibility.md).
     "GroupId@DeleteShareGroupState": ["share", "g", ""],
     "GroupId@ReadShareGroupStateSummary": ["sharing", "share", "g", ""],
     "MemberId@ShareFetch": ["c2hhcmVtZW1iZXIwMDAwMQ", "c2hhcmVtZW1iZXIwMDAwMQ", "unknown-member", ""],
@@ -196,7 +196,7 @@ POOLS = {
     # Kafka returns an internal error for an empty password.
     "SaltedPassword": [b"p" * 32, b"p"],
     "MatchType": [0, 1, 2, 3, -1],
-    # Kafka closes the connection for 0 and for all undefined values (docs/kafka-compatibility.md).
+    # Kafka closes the connection for 0 and for all undefined values (docs/reference/kafka-compatibility.md).
     "ResourceType@CreateAcls": [*range(2, 8), *range(2, 8), 0],
     "ResourceTypeFilter": [*range(1, 8), *range(1, 8), 0],
     "ResourcePatternType": [3, 4],

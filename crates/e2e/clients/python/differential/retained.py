@@ -58,7 +58,7 @@ class Session:
 
     def come_back(self, comparison):
         """Continues after a restart. The Kafka broker has then forgotten producers without remaining records
-        (docs/kafka-compatibility.md).
+        (docs/reference/kafka-compatibility.md).
         """
         if self.is_empty and self.random.random() < 0.5:
             for place in range(len(self.writers)):

@@ -67,7 +67,7 @@ class Session:
         yield create(*NAMES[TOPIC])
         yield from self.go_on(count)
         # Each user gets a password again, because Kafka may lose passwords at startup if others were deleted
-        # (docs/kafka-compatibility.md).
+        # (docs/reference/kafka-compatibility.md).
         for name in USERS:
             for mechanism in MECHANISMS:
                 yield ALTER_USERS, 0, {"Deletions": [], "Upsertions": [self.password(name, mechanism)]}

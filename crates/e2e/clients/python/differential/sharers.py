@@ -16,7 +16,7 @@ MEMBERS = ["member-x", "member-y", "member-z"]
 # is also not defined when all members subscribe to the same topics. A member with several topics therefore also
 # subscribes to one with its own name.
 TOPICS, MADE = ["beta", "gamma"], [f"mustered-{at}" for at in range(4)]
-# Label that docs/kafka-compatibility.md uses for a member that missed the last response.
+# Label that docs/reference/kafka-compatibility.md uses for a member that missed the last response.
 BEFORE = "(with the epoch before) "
 
 

@@ -52,7 +52,7 @@ def come_back(comparison, seed, count, file):
         session.come_back(comparison)
     for session, epoch in sharing:
         comparison.ask(*shares.heartbeat(epoch, group=session.group))
-        # Kafka delivers the gaps of a compacted topic again and again (docs/kafka-compatibility.md).
+        # Kafka delivers the gaps of a compacted topic again and again (docs/reference/kafka-compatibility.md).
         comparison.follow(session.go_on(0 if session.topic in LEFT else 5 * count))
         comparison.follow(session.end())
         comparison.ask(*shares.heartbeat(-1, group=session.group))

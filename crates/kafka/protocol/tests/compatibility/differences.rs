@@ -1,4 +1,4 @@
-//! Differences from Apache Kafka 4.3 with their reasons, the source of `docs/kafka-compatibility.md`.
+//! Differences from Apache Kafka 4.3 with their reasons, the source of `docs/reference/kafka-compatibility.md`.
 
 use super::served::{STREAMS, THROTTLES};
 
