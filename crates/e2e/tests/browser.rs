@@ -1,7 +1,5 @@
 //! The web console in a real browser.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 use millstream_e2e::{Node, binary, run_program, run_script};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

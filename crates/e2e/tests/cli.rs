@@ -1,7 +1,5 @@
 //! The command line against a running node: output and error messages.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use millstream_e2e::{Node, binary, eventually};
 use serde_json::Value;
 use std::io::Write;

@@ -1,7 +1,5 @@
 //! Seven families of real clients: each produces, reads the records of every other, joins groups and manages topics.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Interactive, Node, Record, eventually};

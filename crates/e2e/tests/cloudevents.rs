@@ -1,8 +1,6 @@
 //! The CloudEvents SDKs for Python and JavaScript: events posted in every supported mode arrive unchanged, rules route
 //! them, and the SDKs read the same events from the topic of the bus.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Node, Record, eventually, run_script};

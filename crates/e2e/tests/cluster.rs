@@ -1,23 +1,13 @@
 //! Three nodes: the home node is killed under load, and another node takes over.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, dead_code, reason = "a test")]
-
-#[path = "crash/driver.rs"]
-mod driver;
-#[path = "cluster/faults.rs"]
 mod faults;
-#[path = "cluster/history.rs"]
 mod history;
-#[path = "cluster/hosts.rs"]
 mod hosts;
-#[path = "tour/network.rs"]
-mod network;
-#[path = "tour/readme.rs"]
-mod readme;
-#[path = "cluster/recovery.rs"]
 mod recovery;
 
-use driver::{Driver, Sent};
+use crate::crash::driver::{Driver, Sent};
+use crate::tour::network;
+use crate::tour::readme;
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_program, run_script};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

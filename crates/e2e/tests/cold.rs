@@ -2,8 +2,6 @@
 //! results after the local segments are deleted, and from an empty data folder that only has the store. Reading a
 //! single record transfers little data.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Meter, Moto, Node, Record, batches, clients_folder, eventually, run_script};

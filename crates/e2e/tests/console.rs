@@ -1,7 +1,5 @@
 //! Apache Kafka's own command-line tools against a Millstream node.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 use millstream_e2e::{Family, Node, eventually, kafka_tool, kafka_tool_with_input};
 use std::time::Duration;
 

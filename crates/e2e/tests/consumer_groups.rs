@@ -2,8 +2,6 @@
 //! member and then the node is killed, and no record is read twice. A live classic group is migrated by a rolling
 //! restart.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Interactive, Node, eventually};

@@ -7,13 +7,8 @@
 //! `MILLSTREAM_CRASH_ROUNDS` sets the number of kills (6 by default, one per phase), `MILLSTREAM_CRASH_SEED` their
 //! timing. `--nocapture` shows each round.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
-
-#[path = "crash/driver.rs"]
-mod driver;
-#[path = "crash/evidence.rs"]
+pub mod driver;
 mod evidence;
-#[path = "crash/phases.rs"]
 mod phases;
 
 use base64::Engine as _;

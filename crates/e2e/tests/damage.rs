@@ -1,8 +1,6 @@
 //! A changed byte on disk: every reader gets an error, the damaged record is not copied, and a command repairs the
 //! partition.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
-
 use millstream_e2e::{Node, binary, eventually, run_program};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,8 +1,6 @@
 //! The demo succeeds, leaves no files behind, and returns the same results as DuckDB, both for its built-in files and
 //! for a randomly modified sample. `MILLSTREAM_DEMO_SEED` sets the seed. By default it is random.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 use millstream_e2e::{binary, clients_folder};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};

@@ -4,8 +4,6 @@
 //!
 //! `MILLSTREAM_DIFFERENTIAL` sets the number of requests per API version, `MILLSTREAM_DIFFERENTIAL_SEED` the seed.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
-
 use millstream_e2e::{Kafka, Node, SASL_SETTINGS, SETTINGS, clients_folder, run_script};
 use serde_json::Value;
 use std::path::Path;

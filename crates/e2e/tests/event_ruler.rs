@@ -1,8 +1,5 @@
 //! Compares our matcher with Event Ruler, the matcher of EventBridge. Both must agree on random patterns and events generated from a seed.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-#[path = "event_ruler/generator.rs"]
 mod generator;
 
 use generator::Generator;

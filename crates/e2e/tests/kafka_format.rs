@@ -1,9 +1,6 @@
 //! The log format is Kafka's: Apache Kafka and Millstream write the same files for the same batches, Kafka's dump tool
 //! accepts the files of Millstream, and each can serve and extend a partition folder written by the other.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
-
-#[path = "kafka_format/compaction.rs"]
 mod compaction;
 
 use millstream_e2e::{Family, Kafka, Node, Record, SETTINGS, batches, kafka_tool};

@@ -1,8 +1,6 @@
 //! kcat produces, consumes, looks up offsets by time, joins a group and prints metadata. It uses an old librdkafka
 //! (2.0), in contrast to the other tests.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use millstream_e2e::{Node, clients_folder, run_program};
 use std::process::Command;
 

@@ -1,14 +1,8 @@
 //! Listeners with TLS and SASL: three families of real clients connect to every listener. A client without valid
 //! credentials gets an error, and no other client is affected.
 
-#![cfg(test)]
-#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests")]
-
-#[path = "listeners/addresses.rs"]
 mod addresses;
-#[path = "listeners/http.rs"]
 mod http;
-#[path = "listeners/permissions.rs"]
 mod permissions;
 
 use millstream_e2e::{

@@ -2,8 +2,6 @@
 //! options, contains each record once although the node is killed during the migration, and the group resumes at a
 //! translated offset.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, JavaProgram, Kafka, Node, eventually, kafka_tool, run_script};

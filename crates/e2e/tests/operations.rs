@@ -1,7 +1,5 @@
 //! Operations: correct metrics, defaults that apply to topics, the API description, and a graceful shutdown.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Node, clients_folder, eventually, kafka_tool, run_script};

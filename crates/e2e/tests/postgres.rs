@@ -1,7 +1,5 @@
 //! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg and SQLAlchemy.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use millstream_e2e::{Cluster, Node, binary, clients_folder, eventually, run_program};
 use std::ffi::OsStr;
 use std::path::Path;

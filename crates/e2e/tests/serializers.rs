@@ -1,8 +1,6 @@
 //! The Avro and JSON Schema serializers of confluent-kafka with Millstream's schema registry, and SQL over their
 //! records.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Node, run_script};

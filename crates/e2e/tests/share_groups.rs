@@ -2,8 +2,6 @@
 //! accepted, released, rejected and archived. One member and then the node is killed, and no acknowledged record is
 //! delivered again.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, Interactive, Node, eventually, kafka_tool};

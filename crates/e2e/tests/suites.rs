@@ -5,8 +5,6 @@
 //! whose name contains it. `MILLSTREAM_WIRE` names a file that records the traffic between their clients and nodes. The
 //! suites have short timeouts, which a busy machine may miss, so a failed run is repeated once.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
-
 use millstream_e2e::{Node, binary, clients_folder};
 use std::path::Path;
 use std::process::Command;

@@ -1,8 +1,6 @@
 //! Apache Kafka's own console tools, each against one node, and Kafka Connect standalone with its file source and sink,
 //! killed and resumed.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use millstream_e2e::{JavaProgram, Node, eventually, kafka_tool, kafka_tools};
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -4,8 +4,6 @@
 //!
 //! `MILLSTREAM_STREAMS_KILLS` sets the number of times that Kafka Streams is killed (1 by default).
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Family, JavaProgram, Node, eventually, kafka_tool, run_script};

@@ -1,6 +1,4 @@
 //! Damages log folders with random inputs from a seed: a short run of the fuzz target `folder`.
-#![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests and what they share")]
-
 use millstream_fuzz::folder::{FolderOutcome, exercise};
 use millstream_runtime::{Random, SeededRandom};
 use std::collections::BTreeMap;

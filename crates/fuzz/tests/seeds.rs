@@ -1,6 +1,4 @@
 //! Runs every fuzz target briefly, with its seeds and random mutations of them.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests")]
-
 use bytes::Bytes;
 use millstream_fuzz::{TARGETS, Target, carried, codecs, requests};
 use millstream_group::subscription::{Subscription, read_assignment};

@@ -1,6 +1,4 @@
 //! Reads batches that Apache Kafka's own code wrote, and produces the same bytes.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{
     Batch, BatchBuilder, Codec, Columns, Error, Limits, TimestampType, ValidationRules, check, split,

@@ -1,6 +1,4 @@
 //! Tests the errors for malformed and malicious batches.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{
     Batch, BatchBuilder, BrokenRecord, Codec, Columns, Compression, Error, Limits, Reason, ValidationRules, check,

@@ -2,8 +2,6 @@
 //!
 //! The test is deterministic: the seed is fixed, and a failure prints the batch.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
 use bytes::Bytes;
 use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};

@@ -1,6 +1,4 @@
 //! Property tests: decoding returns the built records for each codec, and no input causes a panic.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{BatchBuilder, Codec, Columns, Limits, TimestampType, ValidationRules, check, encode, split};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};

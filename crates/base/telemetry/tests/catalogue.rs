@@ -1,7 +1,5 @@
 //! Checks that every metric of the catalogue is set by some crate.
 
-#![cfg(test)]
-
 use std::path::{Path, PathBuf};
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {

@@ -1,6 +1,6 @@
 //! Malicious batches: wrong CRCs, impossible counts, deltas and lengths, unknown codecs, and decompression bombs.
 
-use crate::harness::{Connection, api, fails_with, produce, produced, refused, resident_bytes, rows, says};
+use crate::bad_input::harness::{Connection, api, fails_with, produce, produced, refused, resident_bytes, rows, says};
 use millstream_e2e::{Bystander, Node};
 use millstream_record::{BatchBuilder, Codec, crc32c};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};

@@ -1,6 +1,6 @@
 //! Files with malformed lines, files in the wrong format, and topics that are deleted while a deployment uses them.
 
-use crate::harness::{PATIENCE, deployment, fails_with, file, post, rows, says};
+use crate::bad_input::harness::{PATIENCE, deployment, fails_with, file, post, rows, says};
 use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! Invalid CloudEvents, buses and rules.
 
-use crate::harness::{deployment, file, post, refused, says};
+use crate::bad_input::harness::{deployment, file, post, refused, says};
 use millstream_e2e::{Bystander, Node};
 
 const ONE: &str = "application/cloudevents+json";

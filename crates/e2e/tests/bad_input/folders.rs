@@ -1,6 +1,6 @@
 //! Data folders of another version or node, damaged, or in use. Also occupied ports and a full disk.
 
-use crate::harness::{PATIENCE, post, refused, rows, says};
+use crate::bad_input::harness::{PATIENCE, post, refused, rows, says};
 use millstream_e2e::{Bystander, Node, binary, eventually, run_script};
 use serde_json::json;
 use std::collections::BTreeSet;

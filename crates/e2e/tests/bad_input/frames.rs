@@ -1,7 +1,7 @@
 //! Invalid frames: random bytes, truncated frames, negative and huge sizes, impossible counts, and half-open
 //! connections.
 
-use crate::harness::{Body, Connection, Draw, PATIENCE, api, request, resident_bytes};
+use crate::bad_input::harness::{Body, Connection, Draw, PATIENCE, api, request, resident_bytes};
 use millstream_e2e::{Bystander, Node, eventually};
 
 /// Maximum memory growth of the node during a test, far less than the announced sizes.

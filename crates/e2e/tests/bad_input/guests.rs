@@ -1,7 +1,7 @@
 //! Invalid components, components that import forbidden interfaces, and guests that loop, use too much memory, trap or
 //! return invalid results.
 
-use crate::harness::{deployment, fails_with, file, post, refused, resident_bytes, rows, says};
+use crate::bad_input::harness::{deployment, fails_with, file, post, refused, resident_bytes, rows, says};
 use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 use std::time::Duration;

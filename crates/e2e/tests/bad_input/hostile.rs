@@ -4,8 +4,8 @@
 //!
 //! `MILLSTREAM_HOSTILE_FRAMES` sets the number of frames, `MILLSTREAM_HOSTILE_SEED` the seed.
 
-use crate::harness::{Draw, PATIENCE, api, resident_bytes};
-use crate::shapes::Shapes;
+use crate::bad_input::harness::{Draw, PATIENCE, api, resident_bytes};
+use crate::bad_input::shapes::Shapes;
 use millstream_e2e::{Bystander, Node, eventually};
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};

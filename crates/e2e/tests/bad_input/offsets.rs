@@ -1,6 +1,6 @@
 //! Offsets out of range, for fetching, listing, deleting and resetting. Also unknown partitions and topics.
 
-use crate::harness::{Answer, Body, Connection, PATIENCE, api, fails_with, records, refused};
+use crate::bad_input::harness::{Answer, Body, Connection, PATIENCE, api, fails_with, records, refused};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 
 // Kafka error codes.
@@ -159,7 +159,7 @@ fn input_that_was_deleted_before_it_was_read_stops_its_reader_with_that_cause() 
     node.ok(&["topic", "create", "input"]);
     Family::FranzGo.produce(&node.kafka, "input", "none", &records(1, "x"));
     node.ok(&["stream", "create", "CREATE STREAM reader AS SELECT _value FROM input"]);
-    crate::harness::deployment(&node, "stream", "reader", |row| row["lag"] == 0);
+    crate::bad_input::harness::deployment(&node, "stream", "reader", |row| row["lag"] == 0);
     node.ok(&["stream", "pause", "reader"]);
     Family::FranzGo.produce(&node.kafka, "input", "none", &records(2, "x"));
     assert_eq!(deleted(Connection::open(&node).ask(api::DELETE_RECORDS, 1, &delete("input", 0, 3))), 0);

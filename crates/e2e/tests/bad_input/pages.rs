@@ -1,6 +1,6 @@
 //! Requests from web pages of other sites, which a browser on the same machine would send.
 
-use crate::harness::post;
+use crate::bad_input::harness::post;
 use millstream_e2e::Node;
 use serde_json::Value;
 use std::io::{Read, Write};

@@ -1,6 +1,6 @@
 //! Unknown and invalid settings: of the node from every source, of a topic, a connector and a schema.
 
-use crate::harness::{Body, Connection, api, file, post, refused, says};
+use crate::bad_input::harness::{Body, Connection, api, file, post, refused, says};
 use millstream_e2e::{Bystander, Node, binary};
 use std::process::Command;
 

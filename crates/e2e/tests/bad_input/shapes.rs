@@ -1,7 +1,7 @@
 //! Generates requests of every API from Kafka's message shapes, with valid headers and extreme values. On demand, one
 //! place is malformed: a length, a count, a null, a tag or the end of the frame.
 
-use crate::harness::{Body, Draw};
+use crate::bad_input::harness::{Body, Draw};
 use std::collections::BTreeMap;
 
 const TABLE: &str = include_str!("../../../kafka/protocol/src/shape/kafka.shapes");

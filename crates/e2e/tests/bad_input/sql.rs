@@ -1,6 +1,6 @@
 //! SQL statements with syntax errors, endless nesting or unknown names, and queries that fail during execution.
 
-use crate::harness::{file, post, refused, rows, says};
+use crate::bad_input::harness::{file, post, refused, rows, says};
 use millstream_e2e::{Bystander, Node};
 
 #[test]

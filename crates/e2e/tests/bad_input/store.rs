@@ -1,7 +1,7 @@
 //! An object store that refuses requests: wrong credentials, throttling, or an unreachable server. Producing must still
 //! work, and offloading must resume when the store is available again.
 
-use crate::harness::{PATIENCE, deployment, records, refused, rows, says};
+use crate::bad_input::harness::{PATIENCE, deployment, records, refused, rows, says};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};

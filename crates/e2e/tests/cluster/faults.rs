@@ -3,9 +3,9 @@
 //! The first round hits the home node with each fault until another node has taken over. `MILLSTREAM_FAULT_ROUNDS` adds
 //! rounds with random victims and durations, drawn from `MILLSTREAM_FAULT_SEED`.
 
-use crate::PATIENCE;
-use crate::history::{History, Log, PARTITIONS, position};
-use crate::hosts::{CLIENTS, Hosts, address};
+use crate::cluster::PATIENCE;
+use crate::cluster::history::{History, Log, PARTITIONS, position};
+use crate::cluster::hosts::{CLIENTS, Hosts, address};
 use millstream_e2e::{Family, Interactive, Node, binary, clients_folder, eventually, run_program};
 use serde_json::Value;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -132,7 +132,7 @@ impl Testbed {
     /// Returns the host of the home node and the rows of `cluster status`.
     fn status(&self, asked: usize) -> Option<(usize, Vec<Value>)> {
         let output = self.cli(asked).args(["cluster", "status", "-o", "json"]).output().unwrap();
-        let rows = crate::json_lines(&String::from_utf8(output.stdout).unwrap());
+        let rows = crate::cluster::json_lines(&String::from_utf8(output.stdout).unwrap());
         let home = rows.iter().find(|row| row["home"] == true)?;
         Some((self.nodes.iter().position(|node| home["address"] == node.kafka.as_str())?, rows))
     }
@@ -197,7 +197,7 @@ impl Testbed {
         let mut reader = self.hosts.command(CLIENTS, clients_folder().join("python/bin/python").to_str().unwrap());
         reader.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/history.py"));
         reader.args(["log", &addresses(9092)]).args(FAMILIES.map(|(_, topic)| topic));
-        let lines = crate::json_lines(&run_program(&mut reader, ""));
+        let lines = crate::cluster::json_lines(&run_program(&mut reader, ""));
         for Workload { topic, history, .. } in &self.workloads {
             let own = lines.iter().filter(|line| line["topic"] == *topic);
             let log: Log = own.map(|line| (position(line), line["read"].as_str().unwrap().to_owned())).collect();

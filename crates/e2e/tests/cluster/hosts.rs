@@ -1,6 +1,6 @@
 //! Three hosts as network namespaces on one bridge. Clients run in the namespace of the bridge.
 
-use crate::network::Network;
+use crate::tour::network::Network;
 use millstream_e2e::run_program;
 use std::io::Read;
 use std::process::{Command, Stdio};

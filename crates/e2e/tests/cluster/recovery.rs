@@ -1,6 +1,6 @@
 //! Nodes that return with a restored or incomplete data folder, and what an operator sees while nodes are missing.
 
-use crate::{PATIENCE, json_lines, refusal, reserved_address};
+use crate::cluster::{PATIENCE, json_lines, refusal, reserved_address};
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, kafka_tool, run_program};
 use serde_json::json;
 use std::io::Write;

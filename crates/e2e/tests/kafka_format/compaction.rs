@@ -1,7 +1,7 @@
 //! Compaction is compatible with Kafka's: for the same input, both brokers retain the same records in the same batches.
 //! Kafka's dump tool accepts compacted segments of Millstream and decodes its internal topics.
 
-use crate::{complaints, dump, files};
+use crate::kafka_format::{complaints, dump, files};
 use millstream_e2e::{Kafka, Node, eventually, kafka_tool};
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Limits of connections per address on the HTTP and PostgreSQL listeners.
 
-use crate::PATIENCE;
+use crate::listeners::PATIENCE;
 use millstream_e2e::{Node, eventually, run_program};
 use std::io::{Read, Write};
 use std::net::TcpStream;

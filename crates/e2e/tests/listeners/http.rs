@@ -1,6 +1,6 @@
 //! Authentication and authorization on the HTTP listener, with curl as the client.
 
-use crate::Keys;
+use crate::listeners::Keys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{Cluster, Node, eventually, run_program};

@@ -1,6 +1,6 @@
 //! The commands profile, user, acl, quota and token, against a node with TLS and users.
 
-use crate::command_line::CommandLine;
+use crate::verbs::command_line::CommandLine;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -50,19 +50,24 @@ pub fn users(line: &CommandLine, folder: &Path) {
     let [keys, trust] =
         ["key", "trust"].map(|store| format!("listener.name.http.ssl.{store}store.location={}", pem.display()));
     let profiles = folder.join("profiles.toml");
-    crate::with_node(line, folder, &["sasl.users=root:secret", "ssl.client.auth=requested", &keys, &trust], |shell| {
-        for (step, input, expected) in STEPS {
-            let typed =
-                step.replace("URL", &format!("https://{}", shell.http())).replace('@', folder.to_str().unwrap());
-            let args: Vec<&str> = typed.trim_start_matches('!').split(' ').collect();
-            let output = line.run(&args, input, &[("MILLSTREAM_PROFILES", profiles.to_str().unwrap())]);
-            let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            assert!(
-                output.status.success() != step.starts_with('!') && printed.contains(expected),
-                "{step}: {printed}"
-            );
-        }
-    });
+    crate::verbs::with_node(
+        line,
+        folder,
+        &["sasl.users=root:secret", "ssl.client.auth=requested", &keys, &trust],
+        |shell| {
+            for (step, input, expected) in STEPS {
+                let typed =
+                    step.replace("URL", &format!("https://{}", shell.http())).replace('@', folder.to_str().unwrap());
+                let args: Vec<&str> = typed.trim_start_matches('!').split(' ').collect();
+                let output = line.run(&args, input, &[("MILLSTREAM_PROFILES", profiles.to_str().unwrap())]);
+                let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+                assert!(
+                    output.status.success() != step.starts_with('!') && printed.contains(expected),
+                    "{step}: {printed}"
+                );
+            }
+        },
+    );
     assert_eq!(profiles.metadata().unwrap().permissions().mode() & 0o077, 0);
     assert!(!std::fs::read_to_string(profiles).unwrap().contains("secret"));
 }

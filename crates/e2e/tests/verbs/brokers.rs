@@ -1,8 +1,8 @@
 //! `--brokers`: the commands `topic` and `group` against Apache Kafka, and against a node's Kafka listeners.
 
-use crate::command_line::CommandLine;
-use crate::shell::{PATIENCE, Shell};
-use crate::{produce_consume, records};
+use crate::verbs::command_line::CommandLine;
+use crate::verbs::shell::{PATIENCE, Shell};
+use crate::verbs::{produce_consume, records};
 use millstream_e2e::{Family, Kafka, Node, Tap, eventually, run_script};
 use serde_json::Value;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Commands for functions, connectors, streams and rules: create, watch, stop, move, change, roll back, delete.
 
-use crate::shell::{PATIENCE, Shell};
+use crate::verbs::shell::{PATIENCE, Shell};
 use millstream_e2e::eventually;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! `topic produce` and `topic consume`: which records are read, how they are written, and that nothing changes on the way.
 
-use crate::shell::{PATIENCE, Shell};
+use crate::verbs::shell::{PATIENCE, Shell};
 use millstream_e2e::binary;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};

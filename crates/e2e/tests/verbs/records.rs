@@ -1,8 +1,8 @@
 //! Commands for topics, groups, schemas, SQL and cold storage.
 
-use crate::command_line::CommandLine;
-use crate::shell::{PATIENCE, Shell};
-use crate::with_node;
+use crate::verbs::command_line::CommandLine;
+use crate::verbs::shell::{PATIENCE, Shell};
+use crate::verbs::with_node;
 use millstream_e2e::{Family, binary, clients_folder, eventually};
 use serde_json::{Value, json};
 use std::io::Write;

@@ -1,6 +1,6 @@
 //! Runs commands against one node.
 
-use crate::command_line::CommandLine;
+use crate::verbs::command_line::CommandLine;
 use millstream_e2e::eventually;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};

@@ -1,6 +1,6 @@
 //! Statements that are refused, and inputs that change or break under a view.
 
-use crate::shop::{Shop, order, produce};
+use crate::views::shop::{Shop, order, produce};
 use millstream_e2e::{Node, clients_folder};
 use serde_json::json;
 use std::process::Command;

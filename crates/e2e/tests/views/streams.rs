@@ -1,6 +1,6 @@
 //! Streams with joins and new keys.
 
-use crate::shop::{Shop, customer, order};
+use crate::views::shop::{Shop, customer, order};
 use millstream_e2e::Node;
 use serde_json::json;
 

@@ -4,23 +4,13 @@
 //!
 //! `MILLSTREAM_CLUSTERS` sets the number of clusters and `MILLSTREAM_FIRST_SEED` the first seed. A seed decides all random
 //! draws, but not the order in which tokio wakes the receivers of one notification.
-#![cfg(test)]
-
-#[path = "cluster_simulation/broker.rs"]
 mod broker;
-#[path = "cluster_simulation/clients.rs"]
 mod clients;
-#[path = "cluster_simulation/cluster.rs"]
 mod cluster;
-#[path = "cluster_simulation/controller.rs"]
 mod controller;
-#[path = "cluster_simulation/faults.rs"]
 mod faults;
-#[path = "cluster_simulation/history.rs"]
 mod history;
-#[path = "cluster_simulation/network.rs"]
 mod network;
-#[path = "cluster_simulation/session.rs"]
 mod session;
 
 use cluster::Cluster;

@@ -1,8 +1,6 @@
 //! The coordinator with logs in memory and virtual time: waiting joins, batched writes, crashes, faults and lost
 //! leadership.
 
-#![cfg(test)]
-
 use bytes::Bytes;
 use millstream_coordinator::group::{
     ByTopic, Cluster, CommitRequest, ConsumerHeartbeatRequest, Error as GroupError, FetchRequest, GroupState,

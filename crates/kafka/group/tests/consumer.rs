@@ -1,12 +1,7 @@
 //! Members of the consumer protocol (KIP-848): joining, reconciliation, leaving, fencing and patterns, as sequences of
 //! heartbeats and responses.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
-use harness::{GROUP, Harness};
+use crate::harness::{GROUP, Harness};
 use millstream_group::{
     ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
     GroupTimes, GroupType, HeartbeatResponse, ListFilter, OffsetCommit, Partitions, WriteError,

@@ -2,20 +2,13 @@
 //! delayed; members crash, pause and leave; topics grow; writes are slow or fail; and the coordinator crashes. After
 //! every step the guarantees of KIP-848 are checked.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-#[path = "support/rng.rs"]
-mod rng;
-
-use harness::{GROUP, Harness};
+use crate::harness::{GROUP, Harness};
+use crate::rng::Rng;
 use millstream_group::{
     ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
     HeartbeatResponse, OffsetCommit, Partitions, Waiter, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TopicId};
-use rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOPICS: [&str; 2] = ["t", "u"];

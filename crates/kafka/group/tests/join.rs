@@ -1,12 +1,7 @@
 //! Joining a classic group: first rebalance, member ids, protocol votes, leaders, limits and returning members.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
+use crate::harness::{GROUP, Harness, join_of, subscription};
 use bytes::Bytes;
-use harness::{GROUP, Harness, join_of, subscription};
 use millstream_group::{Config, Error, GroupState, JoinRequest, Protocol};
 
 fn harness() -> Harness {

@@ -1,12 +1,7 @@
 //! Compares the record layout with bytes that Kafka's own classes wrote, and checks round trips.
 
-#![cfg(test)]
-
-#[path = "support/golden.rs"]
-mod golden;
-
+use crate::golden::{Stored, records};
 use bytes::Bytes;
-use golden::{Stored, records};
 use millstream_group::layout::{Change, Committed, StoredGroup, StoredMember};
 use millstream_group::{
     ClassicMember, ConsumerChange, Current, GroupEpoch, MemberMetadata, MemberState, Owned, Partitions, Protocol,

@@ -1,12 +1,8 @@
 //! Online migration between the protocols (KIP-848) in both directions, as sequences of requests and responses.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
+use crate::harness;
+use crate::harness::{GROUP, Harness, join_of, subscription};
 use bytes::Bytes;
-use harness::{GROUP, Harness, join_of, subscription};
 use millstream_group::{
     Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, GroupState, GroupType, JoinRequest, ListFilter, Migration,
     Partitions, Protocol, SyncRequest, WriteError,

@@ -1,11 +1,6 @@
 //! Committed offsets: permissions, visibility, expiration and deletion.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
-use harness::{GROUP, Harness, commit_of, join_of};
+use crate::harness::{GROUP, Harness, commit_of, join_of};
 use millstream_group::{
     ByTopic, CommitRequest, Config, Error, FetchRequest, GroupState, JoinRequest, ListFilter, OffsetDeleteRequest,
     Reply, Waiter, WriteError,

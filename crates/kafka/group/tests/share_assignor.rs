@@ -1,8 +1,6 @@
 //! Assignment of share groups: every member has partitions, every partition has a reader, the load is balanced, and
 //! members keep their partitions.
 
-#![cfg(test)]
-
 use millstream_group::Partitions;
 use millstream_group::share::{Sharing, assign};
 use millstream_types::TopicId;

@@ -1,11 +1,6 @@
 //! Members of share groups (KIP-932): joining, assignment, leaving, fencing, and the initialization of partition state.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
-use harness::{GROUP, Harness, commit_of, join_of};
+use crate::harness::{GROUP, Harness, commit_of, join_of};
 use millstream_group::{
     AlterShares, Config, ConsumerHeartbeatRequest, Error, GroupState, GroupTimes, GroupType, HeartbeatResponse,
     ListFilter, Partitions, Reply, ShareConfig, ShareHeartbeatRequest, ShareStart, ShareWork, ShareWorkResult,

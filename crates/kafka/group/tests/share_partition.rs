@@ -1,7 +1,5 @@
 //! A share partition: delivery and acknowledgement of records, and the state that survives a crash.
 
-#![cfg(test)]
-#![allow(clippy::unwrap_used, reason = "a test")]
 #![allow(clippy::single_range_in_vec_init, reason = "it is one batch of those offsets")]
 
 use millstream_group::Error;

@@ -2,18 +2,12 @@
 //! writes are slow or fail; the leader crashes; the log is compacted and truncated; transactions are aborted. After
 //! every step the partition is compared with a model that has a state for each offset.
 
-#![cfg(test)]
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-#[path = "support/rng.rs"]
-mod rng;
-
+use crate::rng::Rng;
 use millstream_group::share::{
     Acknowledgement, AcquireRequest, Cause, Delivery, Limits, Read, ShareKey, SharePartition, ShareStates, StateWrite,
     WriteState,
 };
 use millstream_types::{TimestampMs, TopicId};
-use rng::Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;

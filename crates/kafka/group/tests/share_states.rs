@@ -1,13 +1,7 @@
 //! State of share partitions: its records compared with bytes that Kafka's own classes wrote, fencing, and the effects
 //! of updates.
 
-#![cfg(test)]
-#![allow(clippy::unwrap_used, reason = "a test")]
-
-#[path = "support/golden.rs"]
-mod golden;
-
-use golden::{Stored, records};
+use crate::golden::{Stored, records};
 use millstream_group::share::{
     Delivery, ShareKey, ShareState, ShareStates, StateBatch, StateChange, StateConfig, StateEffects, StateReply,
     StateShard, StateUpdate, Summary, UNKNOWN, WriteState,

@@ -1,18 +1,12 @@
 //! Seeded simulation with many members of the classic protocol. Members join, sync, commit, crash, pause and leave;
 //! writes are slow or fail; and the coordinator crashes. After every step Kafka's guarantees are checked.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-#[path = "support/rng.rs"]
-mod rng;
-
-use harness::{GROUP, Harness, commit_of, join_of};
+use crate::harness;
+use crate::harness::{GROUP, Harness, commit_of, join_of};
+use crate::rng::Rng;
 use millstream_group::{
     CommitRequest, Config, Error, JoinRequest, Joined, Protocol, Reply, SyncRequest, Synced, Waiter, WriteError,
 };
-use rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]

@@ -1,12 +1,8 @@
 //! Static members return without a rebalance and fence their old instances.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
+use crate::harness;
+use crate::harness::{GROUP, Harness, join_of};
 use bytes::Bytes;
-use harness::{GROUP, Harness, join_of};
 use millstream_group::{Config, Error, GroupState, JoinRequest, Protocol, WriteError};
 
 fn static_join(id: &str, instance: &str) -> JoinRequest {

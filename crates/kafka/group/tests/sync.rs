@@ -1,11 +1,7 @@
 //! SyncGroup, heartbeats, leaving and session expiration: the events that keep or end a generation.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
-use harness::{GROUP, Harness, join_of};
+use crate::harness;
+use crate::harness::{GROUP, Harness, join_of};
 use millstream_group::{Config, Error, GroupState, LeaveRequest, SyncRequest, Waiter, WriteError};
 
 fn harness() -> Harness {

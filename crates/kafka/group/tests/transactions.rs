@@ -1,11 +1,6 @@
 //! Offsets in transactions: pending, reported as unstable, and committed or discarded with the marker.
 
-#![cfg(test)]
-
-#[path = "support/harness.rs"]
-mod harness;
-
-use harness::{GROUP, commit_of, join_of};
+use crate::harness::{GROUP, commit_of, join_of};
 use millstream_group::{
     ByTopic, CommitRequest, Config, Effects, Error, FetchRequest, FetchedOffset, NoTopics, Now, Producer, Reply, Shard,
     Ticket, Waiter, WriteError,

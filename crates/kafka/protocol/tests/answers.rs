@@ -1,7 +1,5 @@
 //! Decodes encoded responses with the client's decoder.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
 use bytes::{Bytes, BytesMut};
 use millstream_protocol::messages::{
     FetchRequest, FetchResponse, HeartbeatRequest, HeartbeatResponse, MetadataRequest,

@@ -1,11 +1,6 @@
 //! Decodes requests of every API and version that Kafka's own classes have encoded (`golden/Golden.java`).
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
-#[path = "golden/frames.rs"]
-mod frames;
-
-use frames::golden;
+use crate::frames::golden;
 use millstream_protocol::{ApiKey, Refused, RequestKind, SERVED, decode, is_plain_produce, may_wait, supported};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! Malicious frames: each is refused with an error that names the malformed field.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_protocol::shape::{ELEMENTS_MAX, Fault, UNKNOWN_TAGS_MAX, check_blob};
 use millstream_protocol::{ApiKey, Malformed, Refused, decode, decode_response, messages};

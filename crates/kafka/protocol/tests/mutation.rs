@@ -2,13 +2,8 @@
 //!
 //! The test is deterministic: the seed is fixed, and a failure prints the frame.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
-#[path = "golden/frames.rs"]
-mod frames;
-
+use crate::frames::golden;
 use bytes::Bytes;
-use frames::golden;
 use millstream_protocol::shape::UNKNOWN_TAGS_MAX;
 use millstream_protocol::{ApiKey, decode};
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -1,16 +1,11 @@
 //! Several data folders: placement of partitions, and the behavior when a folder fails, is removed or returns.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-#![expect(dead_code, reason = "the node is shared with other tests")]
 
-#[path = "folders/interrupted.rs"]
 mod interrupted;
-#[path = "folders/moving.rs"]
 mod moving;
-#[path = "partitions/node.rs"]
-mod node;
-#[path = "folders/simulation.rs"]
 mod simulation;
 
+use crate::node;
+use crate::node::{Node, add_topic, batch, image, values};
 use bytes::Bytes;
 use millstream_metadata::{Image, Record};
 use millstream_partition::{AppendOptions, Appended, Error, FolderStatus, Layout, Origin, PartitionHandle};
@@ -18,7 +13,6 @@ use millstream_runtime::{Disk, Fault, OpenMode, Runtime, SimDisk};
 use millstream_types::{
     BrokerId, ClusterId, DirectoryId, ErrorKind, FolderIdentity, Offset, PartitionIndex, TopicId, TopicPartition,
 };
-use node::{Node, add_topic, batch, image, values};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

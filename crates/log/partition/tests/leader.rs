@@ -1,6 +1,4 @@
 //! The leader's half of replication: acknowledgements, in-sync replicas and wakeups, with followers played by the tests.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use async_trait::async_trait;
 use futures::FutureExt;
 use millstream_metadata::{

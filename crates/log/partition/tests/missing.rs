@@ -1,15 +1,10 @@
 //! Folders and files that were deleted while the node was down: no offset is handed out twice.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-#![expect(dead_code, reason = "the node is shared with other tests")]
 
-#[path = "partitions/node.rs"]
-mod node;
-
+use crate::node::{Node, T0, TOPIC, add_topic, batch, image, pairs, values};
 use millstream_metadata::Record;
 use millstream_partition::{Error, ReadRequest};
 use millstream_runtime::{Disk, SimDisk};
 use millstream_types::{Offset, TopicId};
-use node::{Node, T0, TOPIC, add_topic, batch, image, pairs, values};
 use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;

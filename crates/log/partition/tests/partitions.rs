@@ -1,12 +1,11 @@
 //! Partitions on a disk: appends, reads, idempotence, restarts, full disks, deletion and waiting.
 
-#![cfg(test)]
-
-#[path = "partitions/group_commit.rs"]
 mod group_commit;
-#[path = "partitions/node.rs"]
-mod node;
 
+use crate::node;
+use crate::node::{
+    Node, T0, TOPIC, add_topic, at, batch, file, image, led_in, pairs, read_all, sequenced, set, values,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Record;
@@ -17,7 +16,6 @@ use millstream_record::Batch;
 use millstream_replica::Error as Refused;
 use millstream_runtime::{Fault, Runtime, SimDisk};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
-use node::{Node, T0, TOPIC, add_topic, at, batch, file, image, led_in, pairs, read_all, sequenced, set, values};
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;

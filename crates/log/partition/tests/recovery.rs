@@ -1,16 +1,12 @@
 //! Producer state after a crash: the state restored from a checkpoint must equal the state from reading the whole log.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-#![expect(dead_code, reason = "the node is shared with other tests")]
 
-#[path = "partitions/node.rs"]
-mod node;
-
+use crate::node;
+use crate::node::{Node, image, values};
 use millstream_partition::{AppendOptions, Isolation, Origin, PartitionHandle, ReadRequest};
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Random, SeededRandom, SimDisk};
 use millstream_txn::{Marker, Outcome, SnapshotEntry, Unverified, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use node::{Node, image, values};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,21 +1,13 @@
 //! Replication between brokers in one process: copies, changes of the leader, transactions, compaction, damage and slow
 //! disks.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-#![expect(dead_code, reason = "the node is shared with other tests")]
 
-#[path = "replication/cluster.rs"]
 mod cluster;
-#[path = "replication/compaction.rs"]
 mod compaction;
-#[path = "replication/history.rs"]
 mod history;
-#[path = "partitions/node.rs"]
-mod node;
-#[path = "replication/restarts.rs"]
 mod restarts;
-#[path = "replication/stuck_disk.rs"]
 mod stuck_disk;
 
+use crate::node::{batch, sequenced};
 use cluster::{A, B, C, Cluster, T, U, content, until};
 use millstream_partition::{
     AppendOptions, ChangedPartitions, FetchPosition, FollowerFetch, Isolation, Origin, ReadRequest,
@@ -28,7 +20,6 @@ use millstream_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
     TopicPartition,
 };
-use node::{batch, sequenced};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,16 +1,11 @@
 //! Transactions in a partition: verification, visibility for readers of committed records, and recovery after a crash.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-#![expect(dead_code, reason = "the node is shared with other tests")]
 
-#[path = "partitions/node.rs"]
-mod node;
-
+use crate::node::{Node, batch, image};
 use millstream_partition::{AppendOptions, Error, Isolation, Origin, ReadRequest, TimeQuery};
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, SimDisk};
 use millstream_txn::{Error as TxnError, Guard, Marker, Outcome, Unverified, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use node::{Node, batch, image};
 use std::sync::Arc;
 use std::time::Duration;
 

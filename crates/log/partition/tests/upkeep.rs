@@ -1,10 +1,7 @@
 //! Maintenance of partitions: compaction state across restarts, and logs that return after a disk failure.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-#![expect(dead_code, reason = "the node is shared with other tests")]
 
-#[path = "partitions/node.rs"]
-mod node;
-
+use crate::node;
+use crate::node::{Node, TOPIC, add_topic, batch, content, image, pairs, read_all, sequenced, set, values};
 use millstream_metadata::Record;
 use millstream_partition::{AppendOptions, CleanerConfig, Error, Origin};
 use millstream_record::{Batch, BatchBuilder, Codec, Limits};
@@ -13,7 +10,6 @@ use millstream_telemetry::catalogue::LOG_FLUSH_TIME;
 use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicPartition,
 };
-use node::{Node, TOPIC, add_topic, batch, content, image, pairs, read_all, sequenced, set, values};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! Tests the index of aborted transactions: range lookups, truncation, and recovery after unclean stops.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Runtime, SimDisk};

@@ -1,12 +1,7 @@
 //! Model test of compaction with random operations: keys, tombstones, transactions, several producers, and kills and
 //! power failures at every step.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
-#[path = "compaction/model.rs"]
 mod model;
-#[path = "compaction/simulation.rs"]
 mod simulation;
-#[path = "compaction/stopping_disk.rs"]
 mod stopping_disk;
 
 use simulation::Simulation;

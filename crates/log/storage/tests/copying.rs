@@ -1,6 +1,4 @@
 //! Copies a log to another data directory during appends, truncations and deletions, with random seeds.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Random, Runtime, SeededRandom, SimDisk};

@@ -1,7 +1,5 @@
 //! Tests damaged files: damage caused by a stop is truncated, other damage is reported, and damaged records are never
 //! served.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Fault, OpenMode, Runtime, SimDisk};
 use millstream_storage::{Error, Log, LogId, Recovery};

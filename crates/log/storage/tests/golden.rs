@@ -1,7 +1,5 @@
 //! Compares with folders written by Apache Kafka: the same batches produce identical files, and Kafka's folders can be
 //! read.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use millstream_record::{Batch, Limits, split};
 use millstream_runtime::Runtime;
 use millstream_storage::{Log, LogId, Recovery, decode_producer_snapshot, encode_producer_snapshot};

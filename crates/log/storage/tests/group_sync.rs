@@ -1,6 +1,4 @@
 //! Tests group sync: each log is as durable as with its own sync, and the failure of one log does not affect others.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Fault, Runtime, SimDisk};

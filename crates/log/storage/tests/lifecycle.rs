@@ -1,6 +1,4 @@
 //! Tests rolling by time, retention, replication, snapshots, remote storage and deletion.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec, TimestampType, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};

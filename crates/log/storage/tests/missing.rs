@@ -1,6 +1,4 @@
 //! Files of a log that were deleted while the node was down: no offset is used twice, and what is missing is reported.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use millstream_record::{BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};
 use millstream_storage::{ClosedPartition, Error, Log, LogId, Recovery};

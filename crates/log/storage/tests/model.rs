@@ -1,8 +1,5 @@
 //! Model test of the log with random operations: appends, rolls, reads, truncation, retention, restarts, kills and
 //! power failures.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
-#[path = "model/harness.rs"]
 mod harness;
 
 use harness::Harness;

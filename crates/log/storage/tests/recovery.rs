@@ -1,10 +1,6 @@
 //! Tests what a start after a kill reads. Records below the recovery point are not read if the recovery point and the
 //! index files match the log, and they are checked before they are served.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
-#[path = "recovery/node.rs"]
 mod node;
-#[path = "recovery/preallocation.rs"]
 mod preallocation;
 
 use bytes::Bytes;

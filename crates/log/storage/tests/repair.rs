@@ -1,7 +1,5 @@
 //! Tests the repair of a partition that no node has open: which batches are found and removed, and whether the log is
 //! usable afterwards.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};
 use millstream_storage::{ClosedPartition, Damage, Error, Log, LogId, Recovery, Repaired};

@@ -1,6 +1,4 @@
 //! Tests scrubbing of closed segments: which damage is found, and which records are still served.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
-
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_storage::{ClosedSegment, Error, Log, LogId, Pace, Recovery, Scrubbed};

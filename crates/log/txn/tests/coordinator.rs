@@ -1,7 +1,5 @@
 //! Decisions of the transaction coordinator as tables of requests, responses and writes.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
 use millstream_txn::{
     AddRequest, Change, Config, Effects, EndRequest, Error, Identity, InitRequest, ListFilter, Now, Outcome, Partition,
     Reply, Shard, StoredRecord, Ticket, TransactionState, Version, Waiter, WriteError,

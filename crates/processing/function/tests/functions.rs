@@ -1,7 +1,5 @@
 //! Tests of functions on the task host with an in-memory log, real guests and the real engine.
 
-#![cfg(test)]
-
 use bytes::Bytes;
 use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponents};
 use millstream_record::{Columns, Outcome};

@@ -1,7 +1,5 @@
 //! Tests that create, build and run functions with the toolchains of this machine.
 
-#![cfg(test)]
-
 use bytes::Bytes;
 use millstream_function::project::{Language, Trial, TrialRow, build, scaffold, test};
 use millstream_runtime::Runtime;

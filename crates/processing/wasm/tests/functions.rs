@@ -1,11 +1,6 @@
 //! Runs the functions of this repository with the same engine as a node.
 
-#![cfg(test)]
-
-#[path = "support/guests.rs"]
-mod guests;
-
-use guests::{component, engine, instance, records, texts};
+use crate::guests::{component, engine, instance, records, texts};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_wasm::{Engine, EngineLimits};

@@ -1,13 +1,8 @@
 //! Tests guests that loop, allocate, trap, return invalid output or import forbidden functions. Each must get an error
 //! with its name and the reason, within its limits, and must not affect others.
 
-#![cfg(test)]
-
-#[path = "support/guests.rs"]
-mod guests;
-
+use crate::guests::{RecordedLogs, component, engine, instance, instance_with, records, texts};
 use bytes::Bytes;
-use guests::{RecordedLogs, component, engine, instance, instance_with, records, texts};
 use millstream_types::ErrorKind;
 use millstream_wasm::{Compiled, Engine, Error, Limits, LogLevel};
 use std::sync::Arc;

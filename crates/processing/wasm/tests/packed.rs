@@ -1,8 +1,6 @@
 //! Tests packed batches: the SDK reads batches of the host, the host reads batches of the SDK, and all others are
 //! rejected.
 
-#![cfg(test)]
-
 use millstream::{Batch, Output as Guest};
 use millstream_record::Columns;
 use millstream_wasm::packed::{Assembler, pack};

@@ -1,8 +1,8 @@
 //! One process of a broker, started in the same order as by the server.
 
-use crate::cluster::{Cluster, OFFSETS, TRANSACTIONS, broker_id};
-use crate::controller::HEARTBEAT_INTERVAL;
-use crate::network::{CALL_LIMIT, Host, text};
+use crate::cluster_simulation::cluster::{Cluster, OFFSETS, TRANSACTIONS, broker_id};
+use crate::cluster_simulation::controller::HEARTBEAT_INTERVAL;
+use crate::cluster_simulation::network::{CALL_LIMIT, Host, text};
 use async_trait::async_trait;
 use millstream_coordinator::{self as coordinator, group};
 use millstream_metadata::brokers::{Heartbeat, Register};

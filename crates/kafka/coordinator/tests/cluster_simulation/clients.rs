@@ -1,10 +1,10 @@
 //! Clients: idempotent and transactional producers, readers of committed records, and a group that commits offsets.
 
-use crate::DURATION;
-use crate::broker::Broker;
-use crate::cluster::{CLIENTS, Cluster, DATA, OFFSETS, TOPIC, TRANSACTIONS};
-use crate::history::{History, entries, transaction_value};
-use crate::network::{Host, text};
+use crate::cluster_simulation::DURATION;
+use crate::cluster_simulation::broker::Broker;
+use crate::cluster_simulation::cluster::{CLIENTS, Cluster, DATA, OFFSETS, TOPIC, TRANSACTIONS};
+use crate::cluster_simulation::history::{History, entries, transaction_value};
+use crate::cluster_simulation::network::{Host, text};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use millstream_coordinator::Transactor;

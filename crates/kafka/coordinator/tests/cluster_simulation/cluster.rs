@@ -1,10 +1,10 @@
 //! Machines and topics of one cluster, and its state at the end.
 
-use crate::broker::{self, Broker};
-use crate::clients::GROUP;
-use crate::controller::Controller;
-use crate::history::{Entry, entries};
-use crate::network::{Host, Network, State, text};
+use crate::cluster_simulation::broker::{self, Broker};
+use crate::cluster_simulation::clients::GROUP;
+use crate::cluster_simulation::controller::Controller;
+use crate::cluster_simulation::history::{Entry, entries};
+use crate::cluster_simulation::network::{Host, Network, State, text};
 use millstream_coordinator::memory::MemoryController;
 use millstream_coordinator::{Controller as _, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_metadata::brokers::FormCluster;

@@ -1,7 +1,7 @@
 //! The metadata quorum as one host: it runs the production controller code and never loses a decision. Freezing the
 //! host simulates a quorum without a majority.
 
-use crate::network::{Host, State, text};
+use crate::cluster_simulation::network::{Host, State, text};
 use millstream_metadata::brokers::{Fence, Heartbeat};
 use millstream_metadata::{Command, Image};
 use millstream_runtime::Clock;

@@ -1,8 +1,8 @@
 //! Random faults, which overlap. No fault may lose an acknowledged record.
 
-use crate::DURATION;
-use crate::cluster::{BROKERS, CLIENTS, Cluster};
-use crate::network::{Links, State};
+use crate::cluster_simulation::DURATION;
+use crate::cluster_simulation::cluster::{BROKERS, CLIENTS, Cluster};
+use crate::cluster_simulation::network::{Links, State};
 use millstream_runtime::{Clock, Disk, Fault, Random, SeededRandom};
 use millstream_types::Offset;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Fetch sessions of followers. Like the real broker's sessions, they read only partitions that have changed on the leader or the follower.
 
-use crate::broker::{Broker, Process};
-use crate::cluster::broker_id;
-use crate::network::{Host, Network, text};
+use crate::cluster_simulation::broker::{Broker, Process};
+use crate::cluster_simulation::cluster::broker_id;
+use crate::cluster_simulation::network::{Host, Network, text};
 use async_trait::async_trait;
 use millstream_partition::{
     ChangedPartitions, Controller, Error, FetchPosition, FollowerFetch, FollowerRead, LeaderSession, Leaders,

@@ -1,10 +1,10 @@
 //! State of the share group simulation: members, the node, and the events that affect them.
 
-use crate::coordinator::ShareCoordinator;
 use crate::harness::{GROUP, Harness};
-use crate::partition::{LOCK_MS, Shared};
 use crate::rng::Rng;
-use crate::state::{Job, Opening, Writing};
+use crate::share_group_simulation::coordinator::ShareCoordinator;
+use crate::share_group_simulation::partition::{LOCK_MS, Shared};
+use crate::share_group_simulation::state::{Job, Opening, Writing};
 use millstream_group::share::AcquireRequest;
 use millstream_group::{
     ClusterWatch, Config, Error, GroupState, HeartbeatResponse, Partitions, ShareConfig, ShareHeartbeatRequest, Waiter,

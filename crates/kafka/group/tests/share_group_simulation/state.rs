@@ -2,8 +2,8 @@
 //! state, and crashes in between.
 
 use crate::harness::GROUP;
-use crate::partition::Shared;
-use crate::simulation::{PartitionKey, Simulation};
+use crate::share_group_simulation::partition::Shared;
+use crate::share_group_simulation::simulation::{PartitionKey, Simulation};
 use millstream_group::share::{ShareKey, StateReply, StateWrite};
 use millstream_group::{ClusterWatch, Error, ShareWork, ShareWorkResult, Ticket, Waiter};
 use std::collections::BTreeMap;

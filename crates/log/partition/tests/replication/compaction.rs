@@ -1,7 +1,7 @@
 //! Replicas that return after the leader's tombstones and transaction markers have expired.
 
-use crate::cluster::{A, B, Cluster, T, content, until};
-use crate::{committed, end};
+use crate::replication::cluster::{A, B, Cluster, T, content, until};
+use crate::replication::{committed, end};
 use millstream_record::{BatchBuilder, Codec, Limits, split};
 use millstream_replica::Acks;
 use millstream_runtime::{Clock, SimClock};
@@ -59,7 +59,7 @@ async fn catch_up(cluster: &mut Cluster) {
 async fn tombstones_and_markers_wait_for_a_replica_that_is_out_of_sync() {
     let mut cluster = Cluster::start(&[A, B], &OPTIONS).await;
     put(&cluster, "deleted", Some("old")).await;
-    crate::write(&cluster, A, 1, 0, "aborted").await;
+    crate::replication::write(&cluster, A, 1, 0, "aborted").await;
     cluster.stop(B).await;
     cluster.elect(A, &[A]).await;
     put(&cluster, "deleted", None).await;

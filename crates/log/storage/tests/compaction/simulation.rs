@@ -1,7 +1,7 @@
 //! Log on a disk that can stop, with its model and the random operations.
 
-use crate::model::{LogScan, Marker, Model, ReadRecord, TxnOutcome, Written};
-use crate::stopping_disk::StoppingDisk;
+use crate::compaction::model::{LogScan, Marker, Model, ReadRecord, TxnOutcome, Written};
+use crate::compaction::stopping_disk::StoppingDisk;
 use millstream_record::{Batch, BatchBuilder, Codec, Limits, split};
 use millstream_runtime::{Disk, Random, Runtime, SeededRandom, SimDisk};
 use millstream_storage::{AbortedTxn, Cleaned, CleaningBudget, Log, LogId, Pace, Recovery};

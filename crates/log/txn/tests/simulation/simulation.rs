@@ -1,6 +1,6 @@
 //! State of the simulation: network, coordinator with its log, partitions, and the responses that clients got.
 
-use crate::client::{Client, ClientStep, ObservedOutcome};
+use crate::simulation::client::{Client, ClientStep, ObservedOutcome};
 use millstream_txn::{
     AddRequest, Change, Config, Effects, EndRequest, Error, Guard, Identity, InitRequest, Marker, Now, Outcome,
     Partition, Producers, Sequenced, Shard, StoredRecord, Transaction, TransactionState, Unverified, Verdict, Version,

@@ -1,8 +1,6 @@
 //! Runs every command and every option of the command line. The commands are read from `millstream --help`, and the
 //! test fails with the names of those that no scenario has run successfully.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "a test")]
-
 mod access;
 mod brokers;
 mod command_line;

@@ -1,7 +1,5 @@
 //! A shard with a clock and a log, for tests. The test decides whether writes succeed, wait or fail.
 
-#![allow(dead_code, reason = "each test file uses a part of it")]
-
 use bytes::Bytes;
 use millstream_group::{
     ByTopic, Change, ClusterWatch, CommitRequest, Config, ConsumerHeartbeatRequest, Effects, Error, FetchRequest,
@@ -13,9 +11,7 @@ use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-#[path = "cluster.rs"]
-pub mod cluster;
-pub use cluster::TestCluster;
+pub use crate::cluster::TestCluster;
 
 /// Group id in most tests.
 pub const GROUP: &str = "g";

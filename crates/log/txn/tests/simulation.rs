@@ -5,8 +5,6 @@
 //! to an abort, none are. A transaction has the same outcome in all partitions, and is committed only if its client
 //! requested that. No transaction stays open at the end.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests")]
-
 mod client;
 mod simulation;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// Returns the API, version and content of every golden frame.
 pub fn golden() -> impl Iterator<Item = (&'static str, i16, Bytes)> {
-    include_str!("requests.txt").lines().map(|line| {
+    include_str!("golden/requests.txt").lines().map(|line| {
         let mut words = line.split(' ');
         let mut word = || words.next().expect("three words a line");
         let (name, version, hex) = (word(), word(), word());

@@ -1,6 +1,4 @@
 //! Guests, records and log receivers for the engine's tests.
-#![allow(dead_code, missing_docs, reason = "each test file uses some of it")]
-
 use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;

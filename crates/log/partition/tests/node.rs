@@ -27,7 +27,6 @@ pub const T0: TopicPartition = TopicPartition::new(TOPIC, PartitionIndex(0));
 
 pub struct Node {
     pub runtime: Runtime,
-    #[allow(dead_code, reason = "not every test that has a node reads them")]
     pub metrics: Metrics,
     pub partitions: Partitions,
     pub image: watch::Sender<Arc<Image>>,
@@ -92,7 +91,6 @@ impl Node {
     }
 
     /// Starts a node after a reboot of its machine.
-    #[allow(dead_code, reason = "some tests cut no power")]
     pub async fn after_power_cut(disk: &Arc<SimDisk>, image: Image) -> Self {
         Self::booted("the next boot", Runtime::simulated(7, disk.clone()), (Path::new("data"), image), None).await
     }

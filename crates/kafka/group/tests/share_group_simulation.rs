@@ -3,15 +3,8 @@
 //! crash, and writes fail; topics grow, and logs are compacted and truncated. After every step the guarantees of
 //! KIP-932 are checked for each offset.
 
-#![cfg(test)]
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
-
 mod coordinator;
-#[path = "../support/harness.rs"]
-mod harness;
 mod partition;
-#[path = "../support/rng.rs"]
-mod rng;
 mod simulation;
 mod state;
 

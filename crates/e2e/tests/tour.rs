@@ -8,10 +8,8 @@
 //!
 //! Each command runs once, immediately after the previous one has returned, as if the whole block was pasted.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "a test")]
-
-mod network;
-mod readme;
+pub mod network;
+pub mod readme;
 
 use millstream_e2e::{binary, clients_folder};
 use network::Network;
@@ -283,6 +281,6 @@ fn every_block_of_the_readme_is_a_command_or_what_one_prints() {
             "{command:?} is no longer in the README; remove it from NOT_RUN ({why})"
         );
     }
-    let installed = include_str!("../../clients/python/requirements.txt");
+    let installed = include_str!("../clients/python/requirements.txt");
     assert!(installed.contains("moto[server]"), "requirements.txt must list the package that the README installs");
 }

@@ -1,7 +1,5 @@
 //! A cluster in which a test creates, extends and deletes topics.
 
-#![allow(dead_code, reason = "each test file uses a part of it")]
-
 use millstream_group::{Cluster, ClusterWatch, GroupTimes, Topic};
 use millstream_types::TopicId;
 use std::collections::BTreeMap;

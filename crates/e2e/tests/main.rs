@@ -1,0 +1,33 @@
+//! End-to-end tests, linked as one program.
+
+#![cfg(test)]
+#![allow(clippy::disallowed_methods, reason = "tests use real time and threads")]
+
+mod bad_input;
+mod browser;
+mod cli;
+mod clients;
+mod cloudevents;
+mod cluster;
+mod cold;
+mod console;
+mod consumer_groups;
+mod crash;
+mod damage;
+mod demo;
+mod differential;
+mod event_ruler;
+mod kafka_format;
+mod kcat;
+mod listeners;
+mod migration;
+mod operations;
+mod postgres;
+mod serializers;
+mod share_groups;
+mod suites;
+mod tools;
+mod tour;
+mod transactions;
+mod verbs;
+mod views;

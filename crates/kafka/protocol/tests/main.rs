@@ -1,0 +1,11 @@
+//! Integration tests of `protocol`, linked as one program.
+
+#![cfg(test)]
+#![allow(clippy::disallowed_methods, reason = "tests use real time and threads")]
+
+mod answers;
+mod compatibility;
+mod frames;
+mod golden;
+mod hostile;
+mod mutation;

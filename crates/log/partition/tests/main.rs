@@ -1,0 +1,13 @@
+//! Integration tests of `partition`, linked as one program.
+
+#![cfg(test)]
+
+mod folders;
+mod leader;
+mod missing;
+mod node;
+mod partitions;
+mod recovery;
+mod replication;
+mod transactions;
+mod upkeep;

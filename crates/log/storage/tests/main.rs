@@ -1,0 +1,16 @@
+//! Integration tests of `storage`, linked as one program.
+
+#![cfg(test)]
+
+mod aborted;
+mod compaction;
+mod copying;
+mod faults;
+mod golden;
+mod group_sync;
+mod lifecycle;
+mod missing;
+mod model;
+mod recovery;
+mod repair;
+mod scrub;

@@ -1,0 +1,6 @@
+//! Integration tests of `schema`, linked as one program.
+
+#![cfg(test)]
+
+mod avro_columns;
+mod json_columns;

@@ -1,0 +1,8 @@
+//! Integration tests of `wasm`, linked as one program.
+
+#![cfg(test)]
+
+mod functions;
+mod guests;
+mod hostile;
+mod packed;
