@@ -22,8 +22,8 @@ pub fn output(command: &mut Command) -> Result<String, String> {
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(format!("{command:?} failed ({}): {}", output.status, said.trim()))
+            let errors = String::from_utf8_lossy(&output.stderr);
+            Err(format!("{command:?} failed ({}): {}", output.status, errors.trim()))
         }
     }
 }
@@ -32,13 +32,13 @@ pub fn output(command: &mut Command) -> Result<String, String> {
 /// would rebuild DataFusion whenever calls from here and from the shell alternate.
 pub fn plain(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    let told = |name: &str| {
+    let is_from_cargo = |name: &str| {
         name == "OUT_DIR"
             || ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_", "CARGO_PRIMARY_"]
                 .iter()
                 .any(|start| name.starts_with(start))
     };
-    for (name, _) in std::env::vars().filter(|(name, _)| told(name)) {
+    for (name, _) in std::env::vars().filter(|(name, _)| is_from_cargo(name)) {
         command.env_remove(name);
     }
     command

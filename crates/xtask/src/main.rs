@@ -84,7 +84,7 @@ enum Step {
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
-    /// Checks code rules that the compiler does not: dependencies between crates, sizes, names.
+    /// Checks the rules that the compiler does not: dependencies between crates, sizes, names, links.
     Tidy,
     /// Checks licenses, sources and banned crates of the dependencies with cargo-deny.
     Deny,
@@ -101,9 +101,7 @@ fn main() -> ExitCode {
         Step::Release { cargo_args } => release::run(&root(), &cargo_args),
         Step::Package { binary } => package::run(&root(), binary),
         Step::Deny => deny::run(&root()),
-        Step::Tidy => {
-            tidy::check(&root()).and_then(|breaches| if breaches.is_empty() { Ok(()) } else { Err(breaches) })
-        }
+        Step::Tidy => tidy::run(&root()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

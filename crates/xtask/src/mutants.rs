@@ -59,12 +59,12 @@ pub fn run(root: &Path, only: &str) -> Result<(), String> {
         eprintln!("== without a mutant: cargo test {}", test.join(" "));
         let output = cargo(&copy, test)?;
         if !output.status.success() {
-            return Err(format!("it fails without a mutant, too:\n{}", told(&output)));
+            return Err(format!("it fails without a mutant, too:\n{}", printed(&output)));
         }
     }
     let mut survivors = Vec::new();
     for mutant in &mutants {
-        match try_out(&copy, mutant)? {
+        match run_mutant(&copy, mutant)? {
             Some(found) => eprintln!("{}: found by {found}", mutant.name),
             None => survivors.push(mutant.name.as_str()),
         }
@@ -76,12 +76,12 @@ pub fn run(root: &Path, only: &str) -> Result<(), String> {
 }
 
 /// Returns the test that found the mutant, or `None` if all tests passed.
-fn try_out(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
+fn run_mutant(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
     git(copy, &["apply"], &mutant.path)?;
     let built = cargo(copy, &[&mutant.test[..], &["--no-run".to_owned()]].concat());
     let output = built.and_then(|built| match built.status.success() {
         true => cargo(copy, &mutant.test),
-        false => Err(format!("{} does not compile:\n{}", mutant.name, told(&built))),
+        false => Err(format!("{} does not compile:\n{}", mutant.name, printed(&built))),
     });
     git(copy, &["apply", "-R"], &mutant.path)?;
     let output = output?;
@@ -91,7 +91,7 @@ fn try_out(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
     if output.status.code() == Some(STOPPED) {
         return Ok(Some(format!("a test that did not end within {LIMIT_SECONDS} s")));
     }
-    let text = told(&output);
+    let text = printed(&output);
     let failed = text.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
     let failed: Vec<&str> = failed.collect();
     match failed.is_empty() {
@@ -100,7 +100,7 @@ fn try_out(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
     }
 }
 
-fn told(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -122,7 +122,7 @@ fn git(folder: &Path, args: &[&str], patch: &Path) -> Result<(), String> {
     let output = output.map_err(|error| format!("git: {error}"))?;
     match output.status.success() {
         true => Ok(()),
-        false => Err(format!("git {} {}: {}", args.join(" "), patch.display(), told(&output))),
+        false => Err(format!("git {} {}: {}", args.join(" "), patch.display(), printed(&output))),
     }
 }
 
