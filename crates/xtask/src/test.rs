@@ -17,11 +17,19 @@ const CHECKS: &[Check] = &[
     // Property tests use a fixed seed, so that a failure is caused by the change under test. `all-properties` uses
     // random seeds.
     Check("test", "PROPTEST_RNG_SEED=1 cargo xtask programs"),
-    Check("clippy", "cargo clippy --workspace --all-targets -- -D warnings"),
+    // This is also the check of the build without SQL and functions. `all-clippy` adds the crates that depend on
+    // DataFusion or Wasmtime, which takes four more minutes on 2 cores the first time.
+    Check(
+        "clippy",
+        "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
+         --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-postgres \
+         --exclude millstream-function --exclude millstream-wasm -- -D warnings",
+    ),
 ];
 
 /// Long checks: the same tests with more seeds, rounds and frames.
 const LONG: &[Check] = &[
+    Check("all-clippy", "cargo clippy --workspace --all-targets -- -D warnings"),
     Check("all-properties", "PROPTEST_CASES=10000 cargo test --workspace --lib"),
     Check(
         "all-properties-of-bytes",

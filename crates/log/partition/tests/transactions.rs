@@ -33,7 +33,7 @@ impl Node {
     }
 
     /// Writes a record of a transaction that the coordinator has verified.
-    async fn write(&self, producer: i64, epoch: i16, sequence: i32) -> i64 {
+    async fn write_transactional(&self, producer: i64, epoch: i16, sequence: i32) -> i64 {
         let guard = self.t0().verify(&unverified(producer, epoch, sequence)).unwrap_or_default();
         self.append_with(part(producer, epoch, sequence, &format!("{producer}/{epoch}")), guard).await.unwrap()
     }
@@ -89,13 +89,13 @@ async fn only_a_verified_producer_begins_a_transaction() {
 async fn readers_of_committed_records_stop_before_what_is_open_and_skip_what_was_aborted() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     node.append(batch(&["plain"])).await.unwrap();
-    node.write(1, 0, 0).await;
-    node.write(2, 0, 0).await;
+    node.write_transactional(1, 0, 0).await;
+    node.write_transactional(2, 0, 0).await;
     assert_eq!((node.stable(), node.t0().bounds().high_watermark.0), (1, 3));
     assert_eq!(node.committed().await, ["plain"]);
     node.end(1, 1, Outcome::Abort).await;
     assert_eq!(node.stable(), 2, "the other is still open");
-    node.write(1, 1, 0).await;
+    node.write_transactional(1, 1, 0).await;
     node.end(2, 1, Outcome::Commit).await;
     assert_eq!(node.stable(), 4);
     node.end(1, 2, Outcome::Commit).await;
@@ -113,7 +113,7 @@ async fn readers_of_committed_records_stop_before_what_is_open_and_skip_what_was
 async fn read_committed_waiters_wake_when_the_transaction_ends() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     let handle = node.t0();
-    node.write(1, 0, 0).await;
+    node.write_transactional(1, 0, 0).await;
     let early = tokio::time::timeout(Duration::from_secs(5), handle.readable(Offset(0))).await;
     assert!(early.is_err(), "it is written, and not committed");
     let (woken, _) = tokio::join!(handle.readable(Offset(0)), node.end(1, 1, Outcome::Commit));
@@ -126,12 +126,12 @@ async fn open_and_aborted_transactions_survive_kill_and_restart() {
     let mut node = Node::start(&disk, image(&[("segment.bytes", "1048576")])).await;
     let mut expected = Vec::new();
     for round in 0..6i16 {
-        node.write(1, round, 0).await;
-        node.write(2, round, 0).await;
+        node.write_transactional(1, round, 0).await;
+        node.write_transactional(2, round, 0).await;
         node.end(1, round + 1, Outcome::Abort).await;
         node.end(2, round + 1, Outcome::Commit).await;
         expected.push(format!("2/{round}"));
-        node.write(3, round, 0).await;
+        node.write_transactional(3, round, 0).await;
         match round % 3 {
             0 => node.t0().roll().await.unwrap(),
             1 => {
@@ -166,7 +166,7 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
             (drawn >> 33) % bound.max(1)
         };
         for round in 0..12i16 {
-            node.write(1, round, 0).await;
+            node.write_transactional(1, round, 0).await;
             let outcome = if draw(2) == 0 { Outcome::Abort } else { Outcome::Commit };
             node.end(1, round + 1, outcome).await;
             match draw(4) {
@@ -190,7 +190,7 @@ async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
         let disk = Arc::new(SimDisk::new());
         let node = Node::start(&disk, image(&[])).await;
         for (round, outcome) in (0..).zip([Outcome::Abort, Outcome::Commit, Outcome::Abort]) {
-            node.write(1, round, 0).await;
+            node.write_transactional(1, round, 0).await;
             node.end(1, round + 1, outcome).await;
         }
         node.partitions.checkpoint_now().await;
@@ -224,7 +224,7 @@ async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
 #[tokio::test]
 async fn a_marker_of_an_old_coordinator_is_refused() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
-    node.write(1, 0, 0).await;
+    node.write_transactional(1, 0, 0).await;
     let newer = Marker { coordinator_epoch: 3, ..marker(1, 1, Outcome::Commit) };
     node.t0().end_transaction(&newer, Version::Bumping).await.unwrap();
     let zombie = node.t0().end_transaction(&marker(1, 2, Outcome::Abort), Version::Bumping).await.unwrap_err();

@@ -6,10 +6,10 @@
 //! requested that. No transaction stays open at the end.
 
 mod client;
-mod simulation;
+mod world;
 
-use simulation::Simulation;
 use std::collections::BTreeMap;
+use world::Simulation;
 
 /// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.
 const SEEDS: u64 = 1_500;

@@ -3,8 +3,8 @@
 //! `MILLSTREAM_HISTORIES` sets the number of histories.
 
 use super::cluster::{A, B, C, Cluster, T, U, content};
-use super::node::{batch, sequenced};
 use super::values;
+use crate::node::{batch, sequenced};
 use millstream_partition::{AppendOptions, Error, Origin};
 use millstream_replica::Acks;
 use millstream_runtime::{Random, SeededRandom};

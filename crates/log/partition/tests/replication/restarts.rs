@@ -1,8 +1,8 @@
 //! Restarts of brokers whose files were deleted, cut or changed while they were down.
 
 use super::cluster::{A, B, C, Cluster, T, content, until};
-use super::node::batch;
 use super::values;
+use crate::node::batch;
 use millstream_partition::{AppendOptions, Origin, ReadRequest};
 use millstream_replica::Acks;
 use millstream_runtime::{Disk, OpenMode, SimDisk};

@@ -1,7 +1,7 @@
 //! A transactional producer with `transaction.version=2`: initializes, writes, ends transactions, and handles errors
 //! like Kafka's client.
 
-use crate::simulation::simulation::{Message, PARTITIONS, Rng, Tag};
+use crate::simulation::world::{Message, PARTITIONS, Rng, Tag};
 use millstream_txn::{Error, Identity, Outcome};
 
 /// Maximum number of records in a transaction.
