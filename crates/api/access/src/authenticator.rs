@@ -1,19 +1,11 @@
-//! Authentication for the HTTP and PostgreSQL listeners, by password, token or client certificate. They share their
-//! users with the Kafka listeners.
+//! Authentication by password, token or client certificate.
 
-mod caller;
-mod footprint;
-mod passwords;
-mod throttle;
-
-pub use self::caller::{Caller, Right};
-pub(crate) use self::caller::{Identity, Proof};
-
-use self::passwords::{Passwords, stored_salt};
-use self::throttle::Throttle;
+use crate::caller::{Caller, Identity, Proof};
+use crate::passwords::{Passwords, stored_salt};
+use crate::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use millstream_metadata::access::{ANONYMOUS, Authorizer, CreateToken, Outcome, Token};
+use millstream_metadata::access::{ANONYMOUS, Authorizer, CreateToken, Outcome, Role, Token};
 use millstream_metadata::{Command, Image};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -32,7 +24,7 @@ use tokio::sync::Semaphore;
 /// Prefix of the node's own tokens. Other bearer tokens are JWTs.
 const TOKEN_PREFIX: &str = "mst_";
 /// Prefix of the names of sessions that began at the OpenID provider. Their users have no password on the node.
-pub(crate) const OIDC_SESSION: &str = "oidc-";
+pub const OIDC_SESSION: &str = "oidc-";
 /// Maximum number of passwords that are hashed at the same time.
 const HASHING_MAX: usize = 2;
 
@@ -147,7 +139,7 @@ impl Access {
     }
 
     /// Authenticates a session, an API token or a JWT.
-    pub(crate) fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
+    pub fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
         if let Some(jwts) = self.config.jwts.as_ref().filter(|_| !secret.starts_with(TOKEN_PREFIX)) {
             if !self.is_enforced() {
                 let message = "JWTs are accepted once the cluster has a role, an ACL or super.users; until then each would have all rights";
@@ -161,7 +153,7 @@ impl Access {
     }
 
     /// Finds a valid token. The tokens of a user who was removed from the node's options are not valid.
-    pub(crate) fn token(&self, sha256: &str) -> Option<Token> {
+    pub fn token(&self, sha256: &str) -> Option<Token> {
         let image = self.image();
         let token = image.access().token(sha256, self.now_ms())?;
         let is_external = token.is_session && token.name.starts_with(OIDC_SESSION);
@@ -169,7 +161,7 @@ impl Access {
     }
 
     /// Stores the hash of a new token and returns its secret.
-    pub(crate) async fn issue(&self, token: NewToken<'_>) -> Result<String, Error> {
+    pub async fn issue(&self, token: NewToken<'_>) -> Result<String, Error> {
         let NewToken { name, user, lifetime, is_session } = token;
         let (secret, created_ms) = (format!("{TOKEN_PREFIX}{}", random_text()?), self.now_ms());
         let expires_ms =
@@ -179,36 +171,68 @@ impl Access {
         Ok(secret)
     }
 
-    pub(crate) async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, Error> {
+    /// Sends a command to the controller.
+    pub async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, Error> {
         self.config.quorum.ask(command).await.map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
-    pub(crate) fn image(&self) -> Arc<Image> {
+    pub fn image(&self) -> Arc<Image> {
         self.config.quorum.image()
     }
 
-    pub(crate) fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         self.config.runtime.clock.now().0
     }
 
-    pub(crate) fn is_enforced(&self) -> bool {
+    /// Returns the lifetime of a session of the console.
+    pub fn session_lifetime(&self) -> Duration {
+        self.config.session_lifetime
+    }
+
+    /// Returns whether the user has a password, in the metadata or in the node's options.
+    pub fn has_password(&self, user: &str) -> bool {
+        self.passwords.has_user(&self.image(), user)
+    }
+
+    /// Returns the users in `sasl.users` and `sasl.users.file`.
+    pub fn configured_users(&self) -> impl Iterator<Item = &str> {
+        self.passwords.initial_users()
+    }
+
+    /// Returns whether the user is one of [`Self::configured_users`].
+    pub fn is_configured(&self, user: &str) -> bool {
+        self.passwords.is_initial(user)
+    }
+
+    pub fn role(&self, user: &str) -> Option<Role> {
+        self.config.authorizer.role(&self.image(), user)
+    }
+
+    /// Checks that the cluster can store roles and ACLs.
+    pub fn require_authorizer(&self) -> Result<(), millstream_metadata::Error> {
+        self.config.authorizer.require_available(&self.image())
+    }
+
+    /// Returns whether roles and ACLs apply. Until they do, every user has all rights.
+    pub fn is_enforced(&self) -> bool {
         self.config.authorizer.is_enforced(&self.image())
     }
 
-    pub(crate) fn caller(self: &Arc<Self>, user: &str, host: IpAddr, proof: Proof) -> Caller {
+    /// Returns the caller for a `proof` that was verified already.
+    pub fn caller(self: &Arc<Self>, user: &str, host: IpAddr, proof: Proof) -> Caller {
         Caller::new(self.clone(), Identity { user: user.to_owned(), host: host.to_canonical(), proof })
     }
 }
 
 /// A session or an API token to issue.
-pub(crate) struct NewToken<'a> {
+pub struct NewToken<'a> {
     pub name: String,
     pub user: &'a str,
     pub lifetime: Option<Duration>,
     pub is_session: bool,
 }
 
-fn expired() -> Error {
+pub(crate) fn expired() -> Error {
     Error::new(ErrorKind::Unauthorized, "the session or token has expired, was deleted or is unknown; log in again")
 }
 
@@ -217,13 +241,13 @@ fn digest(secret: &str) -> String {
 }
 
 /// Returns random bytes for secrets, for which the runtime's random numbers are not suitable.
-pub(crate) fn random<const LEN: usize>() -> Result<[u8; LEN], Error> {
+pub fn random<const LEN: usize>() -> Result<[u8; LEN], Error> {
     let mut bytes = [0; LEN];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map(|()| bytes).map_err(|_| Error::new(ErrorKind::Internal, "the operating system has no random numbers"))
 }
 
 /// Returns 256 random bits as text that is safe in URLs and cookies.
-pub(crate) fn random_text() -> Result<String, Error> {
+pub fn random_text() -> Result<String, Error> {
     Ok(URL_SAFE_NO_PAD.encode(random::<32>()?))
 }

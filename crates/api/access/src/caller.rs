@@ -1,7 +1,8 @@
 //! An authenticated client, and the checks of its rights against the current roles and ACLs.
 
-use super::footprint::Footprint;
-use super::{Access, expired, passwords};
+use crate::authenticator::{Access, expired};
+use crate::footprint::Footprint;
+use crate::passwords;
 use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
 use millstream_task::{Deployment, DeploymentKey, Error};
 use millstream_types::ErrorKind;
@@ -55,7 +56,7 @@ impl<'a> Right<'a> {
 
 /// Result of an authentication. A node sends it along with a request that it forwards.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub struct Identity {
     pub user: String,
     pub host: IpAddr,
     pub proof: Proof,
@@ -64,7 +65,7 @@ pub(crate) struct Identity {
 /// Method of an authentication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Proof {
+pub enum Proof {
     None,
     Password { stored_salt: Option<Vec<u8>> },
     Certificate,
@@ -76,12 +77,18 @@ pub(crate) enum Proof {
 #[derive(Clone)]
 pub struct Caller {
     access: Arc<Access>,
-    pub(crate) identity: Identity,
+    identity: Identity,
 }
 
 impl Caller {
-    pub(crate) const fn new(access: Arc<Access>, identity: Identity) -> Self {
+    /// Creates the caller for an identity that this node or another one has verified.
+    pub const fn new(access: Arc<Access>, identity: Identity) -> Self {
         Self { access, identity }
+    }
+
+    #[must_use]
+    pub const fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     #[must_use]
@@ -182,26 +189,26 @@ impl Caller {
         is_current.then_some(()).ok_or_else(expired)
     }
 
-    pub(crate) fn may_change(&self, deployment: &Deployment) -> bool {
+    pub fn may_change(&self, deployment: &Deployment) -> bool {
         self.to_run(&Footprint::of(&deployment.key, &deployment.spec)).into_iter().all(|right| self.may(right))
     }
 
     /// Returns whether the caller has the operation on at least one topic.
-    pub(crate) fn may_on_some_topic(&self, operation: Operation) -> bool {
+    pub fn may_on_some_topic(&self, operation: Operation) -> bool {
         !self.lacks_login() && self.permissions().allows_any(operation, ResourceType::Topic)
     }
 
-    pub(crate) fn lacks_login(&self) -> bool {
+    pub fn lacks_login(&self) -> bool {
         self.identity.proof == Proof::None && self.access.needs_login()
     }
 
-    pub(crate) fn require_login(&self) -> Result<(), Error> {
+    pub fn require_login(&self) -> Result<(), Error> {
         let message =
             "this node needs a login: run `millstream profile login`, or send HTTP Basic credentials or a bearer token";
         if self.lacks_login() { Err(Error::new(ErrorKind::Unauthorized, message)) } else { Ok(()) }
     }
 
-    pub(crate) fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
+    pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
         self.permissions().audit(outcome, action, resource);
     }
 

@@ -1,7 +1,7 @@
 //! Derives the rights needed to run or see a deployment from its spec. A spec of an unknown form needs an
 //! administrator.
 
-use super::Right;
+use crate::Right;
 use millstream_bus::{RuleSpec, Target};
 use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy, secret};
 use serde::Deserialize;

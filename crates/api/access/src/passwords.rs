@@ -1,6 +1,6 @@
 //! Password credentials from the metadata and from the node's options, with a cache of verified passwords.
 
-use super::random;
+use crate::random;
 use millstream_metadata::Image;
 use millstream_sasl::{Credential, Scram};
 use millstream_task::Error;

@@ -1,6 +1,6 @@
 //! Descriptions of routes for the OpenAPI document: purpose, parameters, bodies and examples.
 
-use crate::authorization::{Need, Policy};
+use crate::middleware::authorization::{Need, Policy};
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa::openapi::schema::{ArrayBuilder, ArrayItems, ObjectBuilder, SchemaType, Type};

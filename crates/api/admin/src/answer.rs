@@ -49,7 +49,7 @@ pub const fn status(kind: ErrorKind) -> StatusCode {
 /// Response to a request that is rejected before it reaches its route, in the error format of the path's API.
 pub fn refuse(path: &str, error: Error) -> Response {
     if crate::openapi::is_registry(path) {
-        return crate::registry::refuse(error);
+        return crate::routes::registry::refuse(error);
     }
     Refusal(error).into_response()
 }

@@ -2,7 +2,7 @@
 //! exactly the routes that are served.
 
 use crate::about::{About, Operation};
-use crate::authorization::{Need, Needs};
+use crate::middleware::authorization::{Need, Needs};
 use crate::openapi;
 use crate::ports::Node;
 use axum::Router;

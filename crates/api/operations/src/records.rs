@@ -1,111 +1,46 @@
-//! `/v1/topics/{name}/records`: appends records, and returns records as a stream of JSON lines.
+//! Appends records given as JSON, and reads records as JSON lines.
 
 mod append;
 mod content;
-mod dry_run;
-mod moment;
 mod reader;
 mod resume;
 mod select;
 mod tail;
+mod time;
 mod translate;
 
 pub use self::append::{Appended, Produce};
 pub use self::content::{Headers, RequestContent, exact};
-pub use self::dry_run::routes as dry_run_routes;
-pub use self::moment::parse as parse_time;
 pub use self::reader::Reader;
 pub use self::resume::ReadPosition;
-pub use self::translate::Decode;
+pub use self::time::parse as parse_time;
+pub use self::translate::{Decode, Decoder};
 
 use self::reader::Cursor;
 use self::select::{Selection, Source};
-use self::translate::Decoder;
-use crate::about::About;
-use crate::access::{Caller, Right};
-use crate::answer::{Answer, Refusal, invalid, not_found};
-use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{Condition, Node};
 use crate::position::TopicPosition;
-use crate::query::Query;
-use crate::sql::engine;
-use axum::body::Body as Stream;
-use axum::extract::{Path, State};
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
-use futures::StreamExt;
+use crate::query::Condition;
+use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_task::{Error, TopicView, Topics};
-use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Maximum wait for deployments that write to the topic, before the topic is read to its end.
-const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// Number of log bytes per read from one partition, and per reader for all partitions.
 const READ_BYTES: usize = 1 << 20;
 const READ_BYTES_ALL: usize = 16 << 20;
 const READ_BYTES_MIN: usize = 64 << 10;
 
-pub fn routes() -> Api {
-    let records = json!({"records": [{"key": "ada", "value": {"user": "ada", "amount": 120.5}, "headers": {"source": "web"},
-        "partition": null, "timestamp": null}], "schema": null, "partial": false});
-    let appended = json!({"appended": 1, "offsets": [{"partition": 2, "offset": 41, "records": 1}], "failed": []});
-    let line = "{\"partition\":2,\"offset\":41,\"timestamp\":1700000000000,\"key\":\"ada\",\"value\":\"...\",\"headers\":[[\"source\",\"web\"]]}\n";
-    let produce_about = About::new(
-        "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
-    ).needs(Need::Named(|name| Right::Write(name))).unaudited();
-    Api::default().get("/v1/topics/{name}/records", consume, consume_about().text("application/x-ndjson", line)).post(
-        "/v1/topics/{name}/records",
-        append::produce,
-        produce_about.takes::<append::Produce>(records).shows(appended),
-    )
-}
-
-fn consume_about() -> About {
-    About::new(
-        "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}.",
-    ).needs(Need::Named(|name| Right::Read(name)))
-    .query(
-        "from",
-        "Start position: earliest (default), latest, an offset, -N for N records before the end of each partition, or a time such as 2026-01-31T12:00:00Z.",
-    )
-    .query(
-        "since",
-        "Return only records of this time or later: an age (90s, 10m, 1h30m, 2d), a date or time such as 2026-01-31 or 2026-01-31T12:00:00Z, or seconds or milliseconds since the epoch.",
-    )
-    .query("until", "Stop in each partition at the first record of this time or later. The formats are those of since.")
-    .query("partition", "Read only these partitions, separated by commas.")
-    .query("key", "Return only records with this key.")
-    .query("where", "Return only records that meet this SQL condition over the columns of the topic's table, such as amount > 100.")
-    .query("limit", "Maximum number of records.")
-    .query("last", "Return only the last N records of all partitions by time.")
-    .query("follow", "`true` waits for new records at the end.")
-    .query("offsets", "Start offsets of single partitions, such as 0:41,2:7. They take precedence over from. Use them to continue after an interruption.")
-    .query("show_start", "`true` adds a first line with the start offset of each partition: {\"start\": {\"topic_id\": \"...\", \"offsets\": {\"0\": 41}, \"since\": null}}.")
-    .query(
-        "decode",
-        "`text` decodes keys and values by their schemas and returns them as strings, Avro as JSON text. `json` returns objects and arrays as JSON instead of strings.",
-    )
-}
-
-fn topic(topics: &dyn Topics, name: &str) -> Answer<TopicView> {
-    topics
-        .topic(name)
-        .ok_or_else(|| not_found(format!("topic {name:?} does not exist; `millstream topic create {name}` creates it")))
-}
-
-fn partition(topic: &TopicView, index: i32) -> Answer<TopicPartition> {
+fn partition(topic: &TopicView, index: i32) -> Result<TopicPartition, Error> {
     if (0..topic.partitions).contains(&index) {
         return Ok(TopicPartition::new(topic.id, PartitionIndex(index)));
     }
-    Err(not_found(format!("topic {:?} has no partition {index}: it has 0 to {}", topic.name, topic.partitions - 1)))
+    Err(Error::new(
+        ErrorKind::NotFound,
+        format!("topic {:?} has no partition {index}: it has 0 to {}", topic.name, topic.partitions - 1),
+    ))
 }
 
 /// Reads and appends records in the formats of the API. The routes use the node's log; `--brokers` uses a Kafka cluster.
@@ -137,27 +72,13 @@ pub struct Consume {
     pub decode: Decode,
 }
 
-async fn consume(
-    State(node): State<Arc<Node>>,
-    caller: Caller,
-    Path(name): Path<String>,
-    Query(query): Query<Consume>,
-) -> Answer<Response> {
-    topic(node.topics.as_ref(), &name)?;
-    let condition = match &query.condition {
-        Some(text) => Some(engine(&node)?.condition(&caller, &name, text).await?),
-        None => None,
-    };
-    if !query.follow {
-        // Wait for the deployments, so that a client that has produced an event finds the output of its rules here.
-        node.host.settle(&name, SETTLE_MAX).await;
-    }
-    Ok(lines(caller, Records::of(&node).read(&name, &query, condition).await?))
-}
-
 impl Records {
-    fn of(node: &Node) -> Self {
-        Self { runtime: node.runtime.clone(), topics: node.topics.clone(), lookup: node.lookup.clone() }
+    /// Finds a topic, or returns `NotFound`.
+    pub fn topic(&self, name: &str) -> Result<TopicView, Error> {
+        self.topics.topic(name).ok_or_else(|| {
+            let message = format!("topic {name:?} does not exist; `millstream topic create {name}` creates it");
+            Error::new(ErrorKind::NotFound, message)
+        })
     }
 
     /// Opens a reader. `condition` is the compiled condition of the query.
@@ -170,12 +91,12 @@ impl Records {
         query: &Consume,
         condition: Option<Arc<dyn Condition>>,
     ) -> Result<Reader, Error> {
-        let topic = topic(self.topics.as_ref(), name).map_err(|Refusal(error)| error)?;
-        let partitions = query.partitions(&topic).map_err(|Refusal(error)| error)?;
+        let topic = self.topic(name)?;
+        let partitions = query.partitions(&topic)?;
         let now = self.runtime.clock.now();
         let (since, until) = query.times(now)?;
         if query.from.is_some() && since.is_some() {
-            return Err(invalid("from and since both set the start position: use one of them").0);
+            return Err(Error::new(ErrorKind::Invalid, "from and since both set the start position: use one of them"));
         }
         let key = query.key.as_ref().map(|key| key.clone().into_bytes());
         let selection = Selection { key, since: since.map(|time| time.0), until: until.map(|time| time.0), condition };
@@ -202,33 +123,58 @@ impl Records {
         })
     }
 
+    /// Reads the newest records of a topic, and returns them with the partition of each. No further record is read
+    /// after `bytes_max`.
+    pub async fn newest(&self, name: &str, count: u64, bytes_max: usize) -> Result<(Columns, Vec<i32>), Error> {
+        let (topics, selection) = (self.topics.clone(), Selection::default());
+        let source = Source { topics, name: name.to_owned(), selection, read_bytes: READ_BYTES_MIN };
+        let all: Vec<_> = self.topic(name)?.topic_partitions().collect();
+        let mut ranges = Vec::new();
+        for partition in all {
+            let bounds = self.topics.bounds(partition).await?;
+            ranges.push((partition, bounds.log_start, bounds.high_watermark));
+        }
+        let (starts, _) = tail::starts(&source, &ranges, count).await?;
+        let (mut records, mut partitions) = (Columns::default(), Vec::new());
+        for ((partition, _, end), mut next) in ranges.into_iter().zip(starts) {
+            while next < end && records.payload_bytes() < bytes_max {
+                let piece = source.read(partition, next, end).await?;
+                piece.wanted.iter().for_each(|index| records.push_from(&piece.records, *index as usize));
+                partitions.resize(records.len(), partition.partition.0);
+                next = piece.next;
+            }
+        }
+        Ok((records, partitions))
+    }
+
     /// Appends the records of a request.
     ///
     /// # Errors
     /// The topic does not exist or is internal, or a record fails and the request is not `partial`.
     pub async fn append(&self, name: &str, produce: &Produce) -> Result<Appended, Error> {
-        append::append_all(self, name, produce).await.map_err(|Refusal(error)| error)
+        append::append_all(self, name, produce).await
     }
 }
 
 impl Consume {
     /// Parses `since` and `until`.
     fn times(&self, now: TimestampMs) -> Result<(Option<TimestampMs>, Option<TimestampMs>), Error> {
-        let time = |text: &Option<String>| text.as_deref().map(|text| moment::parse(text, now)).transpose();
+        let time = |text: &Option<String>| text.as_deref().map(|text| time::parse(text, now)).transpose();
         Ok((time(&self.since)?, time(&self.until)?))
     }
 
-    fn partitions(&self, topic: &TopicView) -> Answer<Vec<TopicPartition>> {
+    fn partitions(&self, topic: &TopicView) -> Result<Vec<TopicPartition>, Error> {
         let Some(list) = &self.partition else { return Ok(topic.topic_partitions().collect()) };
         let one = |text: &str| {
             let index = text.trim().parse().map_err(|_| {
-                invalid(format!(
-                    "{text:?} is not a list of partitions: expected numbers separated by commas, such as 0,2"
-                ))
+                Error::new(
+                    ErrorKind::Invalid,
+                    format!("{text:?} is not a list of partitions: expected numbers separated by commas, such as 0,2"),
+                )
             })?;
             partition(topic, index)
         };
-        let mut partitions = list.split(',').map(one).collect::<Answer<Vec<_>>>()?;
+        let mut partitions = list.split(',').map(one).collect::<Result<Vec<_>, _>>()?;
         partitions.sort();
         partitions.dedup();
         Ok(partitions)
@@ -280,26 +226,5 @@ fn begin(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
         _ => {}
     }
     let time = text.strip_prefix('@').unwrap_or(text);
-    TopicPosition::parse(text).or_else(|error| moment::parse(time, now).map(TopicPosition::Time).map_err(|_| error))
-}
-
-/// Returns the records as a response. An error is its last line. A reader that follows a topic gets no more records
-/// after its session or its right has ended.
-fn lines(caller: Caller, reader: Reader) -> Response {
-    let lines = futures::stream::unfold(Some((caller, reader)), |state| async {
-        let (caller, mut reader) = state?;
-        let mut next = reader.next().await;
-        if reader.follow {
-            next = caller.require_current().and_then(|()| caller.require(Right::Read(&reader.source.name))).and(next);
-        }
-        match next {
-            Ok(Some(lines)) => Some((Ok::<_, std::convert::Infallible>(lines), Some((caller, reader)))),
-            Ok(None) => None,
-            Err(error) => {
-                let last = json!({"error": {"kind": error.kind, "message": error.message}});
-                Some((Ok(Bytes::from(format!("{last}\n"))), None))
-            }
-        }
-    });
-    ([(header::CONTENT_TYPE, "application/x-ndjson")], Stream::from_stream(lines.boxed())).into_response()
+    TopicPosition::parse(text).or_else(|error| time::parse(time, now).map(TopicPosition::Time).map_err(|_| error))
 }

@@ -1,7 +1,6 @@
 //! Reset of the committed offsets of a consumer group: parsing of the request, plan for each partition, and commit.
 
-use crate::access::{Caller, Right};
-use crate::ports::{GroupDetail, Node};
+use crate::groups::GroupDetail;
 use crate::position::TopicPosition;
 use millstream_task::{CommittedOffset, Error, TopicView, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
@@ -24,7 +23,7 @@ pub struct Reset {
     all_topics: bool,
     /// New position: `earliest`, `latest`, `current`, an offset, a shift such as `-100` or `+100`, an age such as `1h`,
     /// or a time such as 2026-01-31T12:00:00Z.
-    to: String,
+    pub to: String,
     /// Returns the plan without changing anything.
     #[serde(default)]
     dry_run: bool,
@@ -56,7 +55,7 @@ pub struct Done {
     /// Group id.
     group: String,
     /// True if the offsets were changed; false for a dry run.
-    applied: bool,
+    pub applied: bool,
     /// All selected partitions.
     partitions: Vec<Move>,
 }
@@ -196,29 +195,12 @@ async fn plan(
     Ok(moves)
 }
 
-/// Resets the committed offsets of a group without members, or returns the plan of a dry run.
-///
-/// # Errors
-/// `Conflict` if the group has members or belongs to a deployment, `NotFound` if the group or a topic does not exist,
-/// `Invalid` if the new position is invalid.
-pub async fn reset(node: &Node, caller: &Caller, group: &str, request: &Reset) -> Result<Done, Error> {
-    let now = node.runtime.clock.now();
-    Target::parse(&request.to, now)?;
-    refuse_deployment(node, group)?;
-    let described = node.groups.describe(group).await;
-    let names = request
-        .selected(described, |topic| node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic)))?;
-    for name in &names {
-        caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
-    }
-    let done = request.apply(&*node.topics, group, &names, now).await?;
-    if done.applied {
-        caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
-    }
-    Ok(done)
-}
-
 impl Reset {
+    /// Checks the syntax of the new position.
+    pub fn validate(&self, now: TimestampMs) -> Result<(), Error> {
+        Target::parse(&self.to, now).map(drop)
+    }
+
     /// Returns the selected partitions, each as `orders` or `orders:0,2`. `described` is the outcome of describing the
     /// group, and `exists` tests the name of a topic.
     ///
@@ -283,15 +265,6 @@ impl Reset {
     }
 }
 
-fn refuse_deployment(node: &Node, group: &str) -> Result<(), Error> {
-    let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) else { return Ok(()) };
-    let (kind, name) = (owner.key.kind.word(), owner.key.name);
-    let message = format!(
-        "group {group:?} belongs to {kind} {name:?}, which has its own offsets: use `millstream {kind} reset {name}`"
-    );
-    Err(Error::new(ErrorKind::Conflict, message))
-}
-
 /// Returns an error that names the members, if the group has any.
 pub fn refuse_members(group: &GroupDetail, why: &str) -> Result<(), Error> {
     let members = &group.member_details;
@@ -318,7 +291,7 @@ pub fn refuse_members(group: &GroupDetail, why: &str) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::{GroupMember, GroupRow};
+    use crate::groups::{GroupMember, GroupRow};
     use millstream_record::Columns;
     use millstream_task::memory::MemoryTopics;
     use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use kafka_protocol::protocol::Decodable;
-use millstream_admin::{GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, refuse_members};
+use millstream_operations::{GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, refuse_members};
 use millstream_protocol::shape::check_blob;
 use millstream_runtime::Runtime;
 use millstream_task::Topics;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
 };
-use millstream_admin::{AlterTopic, NewTopic};
+use millstream_operations::{AlterTopic, NewTopic};
 use millstream_task::check_not_internal;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};

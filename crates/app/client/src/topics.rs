@@ -11,7 +11,7 @@ use kafka_protocol::messages::metadata_response::{MetadataResponsePartition, Met
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
 };
-use millstream_admin::{PartitionDetail, TopicDetail, TopicRow};
+use millstream_operations::{PartitionDetail, TopicDetail, TopicRow};
 use millstream_types::TopicId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

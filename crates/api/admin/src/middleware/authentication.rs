@@ -1,18 +1,18 @@
 //! Finds the [`Caller`] of a request: by the `Authorization` header, the session cookie or the client certificate, in
 //! this order. A forwarded request carries the identity that the first node has verified.
 
-use crate::access::{Access, Caller, Identity};
-use crate::answer::{Refusal, refuse};
-use crate::authorization::{Need, Needs};
+use crate::answer::refuse;
+use crate::middleware::authorization::{Need, Needs};
 use crate::ports::Node;
 use axum::Extension;
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use millstream_access::{Access, Caller, Identity};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
@@ -31,16 +31,8 @@ pub struct Peer {
     pub principal: Option<String>,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Caller {
-    type Rejection = Refusal;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Refusal> {
-        let missing = || Refusal(Error::new(ErrorKind::Internal, "the request has not passed authentication"));
-        parts.extensions.get().cloned().ok_or_else(missing)
-    }
-}
-
 /// Authenticates the request of a client. Public routes ignore wrong credentials, such as an expired cookie.
+/// Handlers find the [`Caller`] in the extensions of the request.
 pub async fn of_client(
     State((node, needs)): State<(Arc<Node>, Arc<Needs>)>,
     Extension(peer): Extension<Peer>,
@@ -73,7 +65,7 @@ pub fn forward(caller: &Caller, headers: &mut HeaderMap) {
     for name in [header::AUTHORIZATION, header::COOKIE, IDENTITY] {
         headers.remove(name);
     }
-    let json = serde_json::json!(caller.identity).to_string();
+    let json = serde_json::json!(caller.identity()).to_string();
     headers.extend(HeaderValue::from_str(&STANDARD.encode(json)).map(|value| (IDENTITY, value)));
 }
 
@@ -83,7 +75,7 @@ pub fn challenge(path: &str, error: Error) -> Response {
         return refuse(path, error);
     }
     let is_registry = crate::openapi::is_registry(path);
-    let mut response = if is_registry { crate::registry::challenge(error) } else { refuse(path, error) };
+    let mut response = if is_registry { crate::routes::registry::challenge(error) } else { refuse(path, error) };
     *response.status_mut() = StatusCode::UNAUTHORIZED;
     response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"millstream\""));
     response

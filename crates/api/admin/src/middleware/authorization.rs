@@ -2,15 +2,16 @@
 //! declaration needs an administrator.
 
 use crate::about::Operation;
-use crate::access::{Caller, Right};
 use crate::answer::refuse;
-use crate::authentication::challenge;
 use crate::console;
+use crate::middleware::authentication::challenge;
+use axum::Extension;
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
+use millstream_access::{Caller, Right};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -76,7 +77,12 @@ impl Needs {
 }
 
 /// Runs the request if the caller has the permission of its route.
-pub async fn enforce(State(needs): State<Arc<Needs>>, caller: Caller, request: Request, next: Next) -> Response {
+pub async fn enforce(
+    State(needs): State<Arc<Needs>>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut parts, body) = request.into_parts();
     let Policy { need, is_audited } = needs.of(&parts);
     match check(&caller, need, &mut parts).await {

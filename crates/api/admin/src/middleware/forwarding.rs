@@ -1,16 +1,18 @@
 //! Passes requests on to the home node, which runs tasks and queries and leads the partitions. Each node answers
 //! for its own health, metrics and logins.
 
-use crate::access::Caller;
 use crate::answer::refuse;
+use crate::middleware::authentication;
 use crate::ports::Node;
-use crate::{authentication, session};
+use crate::routes::session;
 use async_trait::async_trait;
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
+use millstream_access::Caller;
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::sync::Arc;
@@ -47,7 +49,12 @@ pub trait Connection: Send {
 }
 
 /// Handles the request here if this is the home node, and passes it on otherwise.
-pub async fn pass_on(State(node): State<Arc<Node>>, caller: Caller, mut request: Request, next: Next) -> Response {
+pub async fn pass_on(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let path = request.uri().path();
     if node.home.is_here() || LOCAL.contains(&path) || path.starts_with(session::PATH) {
         return next.run(request).await;

@@ -1,15 +1,16 @@
 //! `/v1/buses`: event buses, and CloudEvents posted to them.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{NewTopic, Node};
-use axum::Json;
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
+use millstream_operations::NewTopic;
 use millstream_task::DeploymentKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -52,14 +53,14 @@ struct Create {
     partitions: Option<i32>,
 }
 
-async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>> {
+async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<Value>> {
     let is_visible = |row: &Value| row["topic"].as_str().is_some_and(|topic| caller.may(Right::Describe(topic)));
     Json(rows(&node).into_iter().filter(is_visible).collect())
 }
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(create): Body<Create>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     let topic =
@@ -70,12 +71,20 @@ async fn create(
     Ok((StatusCode::CREATED, Json(one(&node, &create.name)?)))
 }
 
-async fn describe(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<Json<Value>> {
+async fn describe(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Answer<Json<Value>> {
     caller.require(Right::Describe(&node.buses.topic(&name)))?;
     Ok(Json(one(&node, &name)?))
 }
 
-async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
+async fn delete(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Answer<StatusCode> {
     caller.require(Right::Delete(&node.buses.topic(&name)))?;
     one(&node, &name)?;
     node.cluster.delete_topic(&node.buses.topic(&name)).await?;
@@ -85,7 +94,7 @@ async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<
 
 async fn put(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -120,7 +129,7 @@ fn rows(node: &Node) -> Vec<Value> {
         .filter(|one| one.key.kind == DeploymentKind::Rule)
         .map(|one| one.spec)
         .collect();
-    let row = |topic: crate::ports::TopicRow| {
+    let row = |topic: millstream_operations::TopicRow| {
         let name = node.buses.bus_of(&topic.name)?;
         let count =
             rules.iter().filter(|spec| spec.pointer("/input/bus").and_then(Value::as_str) == Some(&name)).count();

@@ -3,11 +3,12 @@
 use crate::about::About;
 use crate::answer::Answer;
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{Node, NodeStatus, UncleanElection};
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use millstream_operations::{NodeStatus, UncleanElection};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

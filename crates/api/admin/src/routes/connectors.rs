@@ -1,15 +1,15 @@
 //! `/v1/connector-types` and the creation of connectors.
 
 use crate::about::About;
-use crate::access::Caller;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::deployments::{Deploy, deploy, require_stored};
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
-use axum::Json;
+use crate::routes::deployments::{Deploy, deploy, require_stored};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::Caller;
 use millstream_task::{DeploymentKey, DeploymentKind};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -64,7 +64,7 @@ async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> An
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(connector): Body<Connector>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     let Connector { name, replace, spec } = connector;
@@ -73,7 +73,7 @@ async fn create(
 
 async fn validate(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(connector): Body<Connector>,
 ) -> Answer<Json<Value>> {
     let key = DeploymentKey { kind: DeploymentKind::Connector, name: connector.name.clone() };

@@ -5,7 +5,7 @@
 use crate::about::About;
 use crate::answer::Answer;
 use crate::api::Api;
-use crate::authorization::Need;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
 use axum::Json;
 use axum::extract::State;
@@ -22,23 +22,23 @@ const SAMPLE_ROWS: usize = 6_000;
 
 /// Data by subject: CSV with a heading, compressed with zstd.
 pub static TABLES: [(&str, &[u8]); 4] = [
-    ("airlines", include_bytes!("../../../../examples/flights/data/airlines.csv.zst")),
-    ("airports", include_bytes!("../../../../examples/flights/data/airports.csv.zst")),
-    ("weather", include_bytes!("../../../../examples/flights/data/weather.csv.zst")),
-    ("flights", include_bytes!("../../../../examples/flights/data/flights.csv.zst")),
+    ("airlines", include_bytes!("../../../../../examples/flights/data/airlines.csv.zst")),
+    ("airports", include_bytes!("../../../../../examples/flights/data/airports.csv.zst")),
+    ("weather", include_bytes!("../../../../../examples/flights/data/weather.csv.zst")),
+    ("flights", include_bytes!("../../../../../examples/flights/data/flights.csv.zst")),
 ];
 
 /// Topics and the schemas of their values.
 pub static SCHEMAS: [(&str, &str); 5] = [
-    ("airlines", include_str!("../../../../examples/flights/schemas/airlines.json")),
-    ("airports", include_str!("../../../../examples/flights/schemas/airports.json")),
-    ("weather", include_str!("../../../../examples/flights/schemas/weather.json")),
-    ("flights", include_str!("../../../../examples/flights/schemas/flights.json")),
-    ("cancelled", include_str!("../../../../examples/flights/schemas/cancelled.json")),
+    ("airlines", include_str!("../../../../../examples/flights/schemas/airlines.json")),
+    ("airports", include_str!("../../../../../examples/flights/schemas/airports.json")),
+    ("weather", include_str!("../../../../../examples/flights/schemas/weather.json")),
+    ("flights", include_str!("../../../../../examples/flights/schemas/flights.json")),
+    ("cancelled", include_str!("../../../../../examples/flights/schemas/cancelled.json")),
 ];
 
 /// The function that checks, enriches and routes departures: `functions/flights-enrich`.
-pub static FUNCTION: &[u8] = include_bytes!("../../../../functions/flights-enrich/flights-enrich.wasm");
+pub static FUNCTION: &[u8] = include_bytes!("../../../../../functions/flights-enrich/flights-enrich.wasm");
 
 pub(crate) fn routes() -> Api {
     let tables = json!({"airlines": "carrier,name\nUA,United Air Lines Inc.\n"});

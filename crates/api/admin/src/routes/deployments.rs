@@ -1,16 +1,18 @@
 //! Actions common to functions, streams, connectors and rules, under `/v1/{functions|streams|connectors|rules}`.
 
+mod cycles;
+
+use self::cycles::Step;
 use crate::about::About;
-use crate::access::Caller;
 use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::cycles::{self, Step};
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
-use crate::position::TopicPosition;
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::Caller;
+use millstream_operations::TopicPosition;
 use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError, secret};
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
@@ -31,11 +33,15 @@ pub fn routes() -> Api {
 /// Routes of one kind of deployment. The creation differs by kind and has its own file.
 fn of(path: &str, kind: DeploymentKind) -> Api {
     let key = move |name: String| DeploymentKey { kind, name };
-    let list = move |State(node): State<Arc<Node>>, caller: Caller| async move { Json(rows(&node, &caller, kind)) };
-    let describe = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
-        describe(&node, &caller, &key(name))
+    let list = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>| async move {
+        Json(rows(&node, &caller, kind))
     };
-    let delete = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
+    let describe = move |State(node): State<Arc<Node>>,
+                         Extension(caller): Extension<Caller>,
+                         Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
+    let delete = move |State(node): State<Arc<Node>>,
+                       Extension(caller): Extension<Caller>,
+                       Path(name): Path<String>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
         match &node.sql {
@@ -46,10 +52,10 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
         Answer::Ok(StatusCode::NO_CONTENT)
     };
     let act = move |State(node): State<Arc<Node>>,
-                    caller: Caller,
+                    Extension(caller): Extension<Caller>,
                     Path((name, verb)): Path<(String, String)>,
                     body: axum::body::Bytes| async move { act(&node, &caller, key(name), &verb, &body).await };
-    let logs = move |State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>| async move {
+    let logs = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>, Path(name): Path<String>| async move {
         logs(&node, &caller, &key(name))
     };
     let about = RouteDescriptions { kind: kind.word() };

@@ -1,16 +1,19 @@
 //! `/v1/components` and the deploy of functions.
 
+mod dry_run;
+
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::deployments::{Deploy, deploy, deploy_about};
-use crate::ports::{Components, Node};
-use axum::Json;
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
+use crate::routes::deployments::{Deploy, deploy, deploy_about};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
 use millstream_metadata::access::Operation;
+use millstream_operations::Components;
 use millstream_task::{DeploymentKind, Error};
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -31,18 +34,22 @@ pub fn routes() -> Api {
                 .shows(json!({"hash": hash, "bytes": 86_481})),
         )
         .post("/v1/functions", create, deploy_about("function", "discount", spec.clone()))
-        .merge(crate::records::dry_run_routes(&spec))
+        .merge(dry_run::routes(&spec))
 }
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     body: Body<Deploy>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     deploy(&node, &caller, DeploymentKind::Function, body).await
 }
 
-async fn upload(State(node): State<Arc<Node>>, caller: Caller, request: Request) -> Answer<(StatusCode, Json<Value>)> {
+async fn upload(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> Answer<(StatusCode, Json<Value>)> {
     if !caller.may_on_some_topic(Operation::Write) {
         caller.require(Right::Admin)?;
     }

@@ -1,15 +1,16 @@
 //! `/v1/groups`: consumer groups.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{GroupDetail, GroupRow, Node};
-use crate::reset::{self, Done, Reset};
-use axum::Json;
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
+use millstream_operations::{Done, GroupDetail, GroupRow, Reset, refuse_members};
+use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde_json::json;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ pub fn routes() -> Api {
         )
 }
 
-async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Json<Vec<GroupRow>>> {
+async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Answer<Json<Vec<GroupRow>>> {
     let mut rows = node.groups.list().await?;
     rows.retain(|row| caller.may(Right::DescribeGroup(&row.group)));
     rows.iter_mut().for_each(|row| hide_topics(&caller, row));
@@ -66,7 +67,7 @@ async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Json<Vec<
 
 async fn describe(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Answer<Json<GroupDetail>> {
     let mut group = node.groups.describe(&name).await?;
@@ -78,7 +79,7 @@ async fn describe(
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
     let deleted = node.groups.delete(&name).await;
     if deleted.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
-        reset::refuse_members(&node.groups.describe(&name).await?, "it can't be deleted")?;
+        refuse_members(&node.groups.describe(&name).await?, "it can't be deleted")?;
     }
     deleted?;
     Ok(StatusCode::NO_CONTENT)
@@ -86,11 +87,33 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answ
 
 async fn reset(
     State(node): State<Arc<Node>>,
-    caller: Caller,
-    Path(name): Path<String>,
+    Extension(caller): Extension<Caller>,
+    Path(group): Path<String>,
     Body(request): Body<Reset>,
 ) -> Answer<Json<Done>> {
-    Ok(Json(reset::reset(&node, &caller, &name, &request).await?))
+    let now = node.runtime.clock.now();
+    request.validate(now)?;
+    refuse_deployment(&node, &group)?;
+    let described = node.groups.describe(&group).await;
+    let names = request
+        .selected(described, |topic| node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic)))?;
+    for name in &names {
+        caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
+    }
+    let done = request.apply(&*node.topics, &group, &names, now).await?;
+    if done.applied {
+        caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
+    }
+    Ok(Json(done))
+}
+
+fn refuse_deployment(node: &Node, group: &str) -> Result<(), Error> {
+    let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) else { return Ok(()) };
+    let (kind, name) = (owner.key.kind.word(), owner.key.name);
+    let message = format!(
+        "group {group:?} belongs to {kind} {name:?}, which has its own offsets: use `millstream {kind} reset {name}`"
+    );
+    Err(Error::new(ErrorKind::Conflict, message))
 }
 
 /// Removes the topics that the caller may not see, and their lag.

@@ -1,14 +1,14 @@
 //! `/healthz`, `/readyz` and `/metrics`.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::api::Api;
-use crate::authorization::Need;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use millstream_access::{Caller, Right};
 use std::sync::Arc;
 
 pub fn routes() -> Api {

@@ -5,19 +5,20 @@
 //! nothing for clients that are not authenticated, and any node can finish the login.
 
 use crate::about::About;
-use crate::access::{Caller, OIDC_SESSION, Proof, random_text};
 use crate::answer::{Answer, not_found};
 use crate::api::Api;
-use crate::authentication::{SESSION_COOKIE, cookie};
-use crate::authorization::Need;
+use crate::middleware::authentication::{SESSION_COOKIE, cookie};
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
 use crate::query::Query;
-use crate::session::{self, set_cookie};
+use crate::routes::session::{self, set_cookie};
+use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use millstream_access::{Caller, OIDC_SESSION, Proof, random_text};
 use millstream_metadata::access::{ANONYMOUS, Outcome, WILDCARD};
 use millstream_sasl::jwt::{Claims, KeySet, Validator};
 use millstream_task::Error;
@@ -202,7 +203,7 @@ async fn begin(State(node): State<Arc<Node>>) -> Answer<Response> {
 
 async fn finish(
     State(node): State<Arc<Node>>,
-    before: Caller,
+    Extension(before): Extension<Caller>,
     headers: HeaderMap,
     Query(callback): Query<Callback>,
 ) -> Answer<Response> {
@@ -214,13 +215,13 @@ async fn finish(
         return Err(refused(format!("the provider answered {:?}", callback.error)).into());
     }
     let Claims { user, expires_ms, .. } = oidc.redeem(&callback.code, secret, access.now_ms()).await?;
-    let caller = access.caller(&user, before.identity.host, Proof::Jwt { expires_ms });
+    let caller = access.caller(&user, before.identity().host, Proof::Jwt { expires_ms });
     // Some providers let people choose their names.
-    if [ANONYMOUS, WILDCARD].contains(&user.as_str()) || access.passwords.has_user(&access.image(), &user) {
+    if [ANONYMOUS, WILDCARD].contains(&user.as_str()) || access.has_password(&user) {
         caller.audit(Outcome::LoginFailed, "login", &format!("user:{user}"));
         return Err(refused(format!("the name {user:?} belongs to a user of the node")).into());
     }
-    let lifetime = access.config.session_lifetime;
+    let lifetime = access.session_lifetime();
     let session = session::begin(&node, &caller, OIDC_SESSION, lifetime).await?;
     let cookies = [
         set_cookie(SESSION_COOKIE, &session, lifetime, oidc.is_secure()),

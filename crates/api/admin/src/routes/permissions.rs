@@ -5,9 +5,9 @@ mod quotas;
 mod tokens;
 mod users;
 
-use crate::access::{Access, Caller};
 use crate::answer::{Answer, Refusal};
 use crate::api::Api;
+use millstream_access::{Access, Caller};
 use millstream_metadata::access::{Role, SetRole};
 use millstream_task::Error;
 
@@ -23,8 +23,8 @@ impl From<millstream_metadata::Error> for Refusal {
 
 /// Prepares for a new role or ACL. The cluster's first role or ACL turns authorization on, and that must not lock the caller out.
 async fn keep_administrator(access: &Access, caller: &Caller) -> Answer<()> {
-    access.config.authorizer.require_available(&access.image())?;
-    if !access.is_enforced() && !access.passwords.is_initial(caller.name()) {
+    access.require_authorizer()?;
+    if !access.is_enforced() && !access.is_configured(caller.name()) {
         access.ask(SetRole { user: caller.name().to_owned(), role: Some(Role::Admin) }).await?;
         caller.changed("set role admin", &format!("user:{}", caller.name()));
     }

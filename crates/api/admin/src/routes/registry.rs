@@ -5,11 +5,11 @@ mod levels;
 mod schemas;
 mod subjects;
 
-use crate::access::{Caller, Right};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::SchemasError;
+use crate::middleware::authorization::Need;
 use axum::response::{IntoResponse, Response};
+use millstream_access::{Caller, Right};
+use millstream_operations::SchemasError;
 use millstream_task::Error;
 
 const DESCRIBE: Need = Need::Named(|subject| Right::Describe(topic_of(subject)));

@@ -1,15 +1,15 @@
 //! Creation of rules, and tests of events against them.
 
 use crate::about::About;
-use crate::access::Caller;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::deployments::{Deploy, deploy, deploy_about};
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
-use axum::Json;
+use crate::routes::deployments::{Deploy, deploy, deploy_about};
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::Caller;
 use millstream_task::{DeploymentKind, secret};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -45,13 +45,17 @@ struct Test {
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     body: Body<Deploy>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     deploy(&node, &caller, DeploymentKind::Rule, body).await
 }
 
-async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<Test>) -> Answer<Json<Vec<Value>>> {
+async fn test(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(test): Body<Test>,
+) -> Answer<Json<Vec<Value>>> {
     let wanted = |name: &str| test.rule.as_deref().is_none_or(|rule| rule == name);
     let stored = node
         .host

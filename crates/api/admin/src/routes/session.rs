@@ -2,17 +2,17 @@
 //! are valid on every node and survive restarts.
 
 use crate::about::About;
-use crate::access::{Caller, NewToken, Proof, Right, random};
 use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::authentication::{Peer, SESSION_COOKIE, challenge};
-use crate::authorization::Need;
+use crate::middleware::authentication::{Peer, SESSION_COOKIE, challenge};
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
 use crate::query::Query;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use millstream_access::{Caller, NewToken, Proof, Right, random};
 use millstream_metadata::access::{DeleteToken, Operation};
 use millstream_task::Error;
 use serde::Deserialize;
@@ -58,14 +58,14 @@ struct Named {
     name: String,
 }
 
-async fn show(State(node): State<Arc<Node>>, caller: Caller) -> Json<Value> {
+async fn show(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let access = &node.access;
     let mut session = json!({"needs_login": access.needs_login(), "oidc": node.oidc.is_some(), "user": null});
     if !caller.lacks_login() {
         session["user"] = json!({
             "name": caller.name(),
-            "role": access.config.authorizer.role(&access.image(), caller.name()),
-            "has_password": access.passwords.has_user(&access.image(), caller.name()),
+            "role": access.role(caller.name()),
+            "has_password": access.has_password(caller.name()),
             "is_admin": caller.may(Right::Admin),
             "sees_cluster": caller.may(Right::DescribeCluster),
             "creates_topics": caller.may_on_some_topic(Operation::Create),
@@ -76,7 +76,7 @@ async fn show(State(node): State<Arc<Node>>, caller: Caller) -> Json<Value> {
     Json(session)
 }
 
-async fn rights(caller: Caller, Query(Named { name }): Query<Named>) -> Json<Value> {
+async fn rights(Extension(caller): Extension<Caller>, Query(Named { name }): Query<Named>) -> Json<Value> {
     Json(json!({
         "read": caller.may(Right::Read(&name)), "write": caller.may(Right::Write(&name)),
         "alter": caller.may(Right::Alter(&name)), "alter_configs": caller.may(Right::AlterConfigs(&name)),
@@ -94,7 +94,7 @@ async fn login(
         Ok(caller) => caller,
         Err(error) => return Ok(challenge(PATH, error)),
     };
-    let lifetime = if login.bearer { BEARER_LIFETIME } else { node.access.config.session_lifetime };
+    let lifetime = if login.bearer { BEARER_LIFETIME } else { node.access.session_lifetime() };
     let secret = begin(&node, &caller, "session-", lifetime).await?;
     if login.bearer {
         return Ok(Json(json!({"user": login.user, "token": secret})).into_response());
@@ -105,8 +105,8 @@ async fn login(
     Ok(([set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)], Json(json!({"user": login.user}))).into_response())
 }
 
-async fn logout(State(node): State<Arc<Node>>, caller: Caller) -> Answer<Response> {
-    if let Proof::Token { sha256, is_session: true } = &caller.identity.proof
+async fn logout(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Answer<Response> {
+    if let Proof::Token { sha256, is_session: true } = &caller.identity().proof
         && let Some(token) = node.access.token(sha256)
     {
         node.access.ask(DeleteToken { name: token.name }).await?;

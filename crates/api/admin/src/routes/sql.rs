@@ -7,20 +7,21 @@
 //! of the error that ended the rows early.
 
 use crate::about::About;
-use crate::access::Caller;
 use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{Format, LeftOut, Node, QueryAnswer, Sql};
-use axum::Json;
+use crate::middleware::authorization::Need;
+use crate::ports::{Node, Sql};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use http_body::Frame;
 use http_body_util::StreamBody;
+use millstream_access::Caller;
+use millstream_operations::{Format, LeftOut, QueryAnswer};
 use millstream_runtime::Clock;
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -99,12 +100,20 @@ pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
     node.sql.as_ref().ok_or_else(without)
 }
 
-async fn query(State(node): State<Arc<Node>>, caller: Caller, Body(query): Body<Query>) -> Answer<Response> {
+async fn query(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(query): Body<Query>,
+) -> Answer<Response> {
     let answer = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
     respond(node.runtime.clock.as_ref(), answer, query.format).await
 }
 
-async fn follow(State(node): State<Arc<Node>>, caller: Caller, Body(follow): Body<Follow>) -> Answer<Response> {
+async fn follow(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(follow): Body<Follow>,
+) -> Answer<Response> {
     let lines = engine(&node)?.follow(&caller, &follow.query).await?;
     let body = axum::body::Body::new(StreamBody::new(frames(lines, Format::Json, Box::new(Vec::new))));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
@@ -205,7 +214,7 @@ fn last_words(format: Format, error: Error) -> Result<Bytes, Error> {
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(create): Body<Create>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;

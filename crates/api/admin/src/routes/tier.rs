@@ -1,13 +1,14 @@
 //! `/v1/tier`: tiered storage.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{Node, TierRow};
-use axum::Json;
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
 use axum::extract::State;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
+use millstream_operations::TierRow;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -62,7 +63,7 @@ struct Recover {
     topic: String,
 }
 
-async fn status(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TierRow>> {
+async fn status(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<TierRow>> {
     Json(node.tier.status().await.into_iter().filter(|row| caller.may(Right::Describe(&row.topic))).collect())
 }
 

@@ -1,14 +1,15 @@
 //! `/v1/topics`: topics.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::{Answer, Body, invalid};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{AlterTopic, NewTopic, Node, TopicDetail, TopicRow};
-use axum::Json;
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
+use millstream_operations::{AlterTopic, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
 use millstream_types::TOPIC_CONFIGS;
 use serde_json::{Value, json};
@@ -59,7 +60,7 @@ pub fn routes() -> Api {
         )
 }
 
-async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<TopicRow>> {
+async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<TopicRow>> {
     Json(node.cluster.topics().into_iter().filter(|topic| caller.may(Right::Describe(&topic.name))).collect())
 }
 
@@ -70,7 +71,7 @@ async fn options() -> Json<Vec<Value>> {
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(topic): Body<NewTopic>,
 ) -> Answer<(StatusCode, Json<TopicDetail>)> {
     caller.require(Right::Create(&topic.name))?;
@@ -83,7 +84,7 @@ async fn create(
 
 async fn describe(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Answer<Json<TopicDetail>> {
     Ok(Json(visible(&caller, node.cluster.topic(&name).await?)))
@@ -91,7 +92,7 @@ async fn describe(
 
 async fn alter(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Body(change): Body<AlterTopic>,
 ) -> Answer<Json<TopicDetail>> {

@@ -3,12 +3,12 @@
 //! Prometheus keeps longer histories. This short history exists so that the console has something to draw on any node.
 
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::api::Api;
-use crate::authorization::Need;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
 use millstream_runtime::Runtime;
 use millstream_task::Topics;
 use millstream_telemetry::Metrics;
@@ -145,7 +145,7 @@ pub fn routes() -> Api {
     Api::default().get("/v1/traffic", report, about.gives::<Report>(example))
 }
 
-async fn report(State(node): State<Arc<Node>>, caller: Caller) -> Json<Report> {
+async fn report(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Report> {
     // The history and the disks cover all topics.
     let sees_cluster = caller.may(Right::DescribeCluster);
     let mut disk = Vec::new();

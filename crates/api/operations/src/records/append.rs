@@ -3,18 +3,13 @@
 
 use super::content::{Headers, RequestContent};
 use super::translate::{Encode, Encoder};
-use super::{Records, partition, topic};
-use crate::answer::{Answer, Body, Refusal};
-use crate::ports::Node;
-use axum::Json;
-use axum::extract::{Path, State};
+use super::{Records, partition};
 use millstream_record::Columns;
 use millstream_task::{Error, TopicView};
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// Maximum size of a batch, below Kafka's default for `max.message.bytes`.
@@ -93,17 +88,9 @@ struct Batch {
     places: Vec<usize>,
 }
 
-pub async fn produce(
-    State(node): State<Arc<Node>>,
-    Path(name): Path<String>,
-    Body(produce): Body<Produce>,
-) -> Answer<Json<Appended>> {
-    Ok(Json(Records::of(&node).append(&name, &produce).await?))
-}
-
-pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<Appended> {
+pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Result<Appended, Error> {
     log.topics.check_writable(name)?;
-    let topic = topic(log.topics.as_ref(), name)?;
+    let topic = log.topic(name)?;
     let encoder = match produce.schema {
         Some(encode) => Encoder::new(name, encode, log.lookup.clone())?,
         None => None,
@@ -112,7 +99,7 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<
     let batches = batches(log, &topic, encoder.as_ref(), &produce.records, &mut outcome.failed)?;
     if let Some(first) = outcome.failed.first().filter(|_| !produce.partial) {
         let message = format!("record {}: {}; no record was appended", first.record, first.message);
-        return Err(Refusal(Error::new(first.kind, message)));
+        return Err(Error::new(first.kind, message));
     }
     for (index, batch) in batches {
         append(log, &topic, index, batch, &mut outcome).await?;
@@ -124,7 +111,7 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Answer<
             let (appended, all) = (outcome.appended, produce.records.len());
             let message =
                 format!("record {}: {}; {appended} of {all} records were appended", first.record, first.message);
-            Err(Refusal(Error::new(first.kind, message)))
+            Err(Error::new(first.kind, message))
         }
         None => Ok(outcome),
     }
@@ -196,7 +183,7 @@ impl NewRecord {
             (None, Some(key)) => millstream_task::partition_of(key, topic.partitions),
             (None, None) => sticky,
         };
-        partition(topic, index).map_err(|Refusal(error)| error)?;
+        partition(topic, index)?;
         Ok((index, content))
     }
 
@@ -222,7 +209,13 @@ impl NewRecord {
 
 /// Appends a batch. If the topic rejects it, appends its records one by one to find the invalid one and keep the
 /// others.
-async fn append(log: &Records, topic: &TopicView, index: i32, batch: Batch, outcome: &mut Appended) -> Answer<()> {
+async fn append(
+    log: &Records,
+    topic: &TopicView,
+    index: i32,
+    batch: Batch,
+    outcome: &mut Appended,
+) -> Result<(), Error> {
     let to = partition(topic, index)?;
     let Batch { records, places } = batch;
     let whole = log.topics.append(to, &records).await;

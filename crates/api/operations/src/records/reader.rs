@@ -45,20 +45,20 @@ impl Cursor {
 /// Reads records until the end of the ranges, or until the client disconnects.
 pub struct Reader {
     /// Position for the first line, until that line is returned.
-    pub start: Option<ReadPosition>,
-    pub source: Source,
-    pub cursors: Vec<Cursor>,
-    pub decoder: Decoder,
+    pub(super) start: Option<ReadPosition>,
+    pub(super) source: Source,
+    pub(super) cursors: Vec<Cursor>,
+    pub(super) decoder: Decoder,
     /// Maximum number of records still to return.
-    pub left: u64,
+    pub(super) left: u64,
     /// Set if the reader waits for new records at the end.
-    pub follow: bool,
+    pub(super) follow: bool,
     /// Clock for the discovery of new partitions; `None` if only some partitions are read.
-    pub discovery: Option<Arc<dyn Clock>>,
+    pub(super) discovery: Option<Arc<dyn Clock>>,
     /// Number of records that do not match the schema and were not reported yet.
-    pub unfit: usize,
+    pub(super) unfit: usize,
     /// Set if the reader counts records that do not match the schema. For a tail read, `tail::starts` has already counted them.
-    pub counts_unfit: bool,
+    pub(super) counts_unfit: bool,
 }
 
 #[derive(Serialize)]
@@ -75,7 +75,7 @@ impl Reader {
     /// Returns the next lines, or `None` at the end.
     ///
     /// # Errors
-    /// As [`Source::read`].
+    /// The log or the condition fails, or a batch is damaged.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         if let Some(start) = self.start.take() {
             return Ok(Some(format!("{}\n", json!({"start": start})).into()));

@@ -1,6 +1,6 @@
 //! Selects records of a topic by key, time and condition, and reads them from the log in pieces.
 
-use crate::ports::Condition;
+use crate::query::Condition;
 use millstream_record::{Columns, Limits, split};
 use millstream_task::{Error, Topics};
 use millstream_types::{ErrorKind, Offset, TopicPartition};

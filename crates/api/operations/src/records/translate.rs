@@ -1,11 +1,13 @@
 //! Converts values between their stored form and JSON with the registered schemas.
 
 use super::content::{RequestContent, Shown, compact};
+use millstream_record::Columns;
 use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -43,12 +45,20 @@ impl Decoder {
         Self { decode, lookup, own, known: HashMap::new() }
     }
 
+    /// Returns the key, value and headers of the record at `index` as a JSON object.
+    pub fn record(&mut self, records: &Columns, index: usize) -> Value {
+        let headers: Vec<_> = records.headers.get(index).map(|(name, value)| (name, Shown::Exact(value))).collect();
+        let key = self.key(records.keys.get(index));
+        let value = self.value(records.values.get(index));
+        json!({"key": key, "value": value, "headers": headers})
+    }
+
     /// Decodes a key. Only keys with the registry's prefix have a schema.
-    pub fn key<'a>(&mut self, key: Option<&'a [u8]>) -> Shown<'a> {
+    pub(super) fn key<'a>(&mut self, key: Option<&'a [u8]>) -> Shown<'a> {
         self.shown(key, None)
     }
 
-    pub fn value<'a>(&mut self, value: Option<&'a [u8]>) -> Shown<'a> {
+    pub(super) fn value<'a>(&mut self, value: Option<&'a [u8]>) -> Shown<'a> {
         self.shown(value, self.own.clone())
     }
 

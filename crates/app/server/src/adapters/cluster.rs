@@ -5,14 +5,14 @@ use super::readiness::Startup;
 use super::topics::{LogTopics, is_internal};
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
-use millstream_admin::{
-    AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow, UncleanElection,
-};
 use millstream_metadata::Topic;
 use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::topics::{Delete, TopicRef};
+use millstream_operations::{
+    AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow, UncleanElection,
+};
 use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
 use millstream_task::{Error, Host, Topics};

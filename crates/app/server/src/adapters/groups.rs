@@ -2,10 +2,10 @@
 
 use super::topics::{LogTopics, refused};
 use async_trait::async_trait;
-use millstream_admin::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 use millstream_coordinator::Error as CoordinatorError;
 use millstream_coordinator::group::subscription::read_assignment;
 use millstream_coordinator::group::{DescribedConsumer, Error as GroupError, GroupType, ListFilter};
+use millstream_operations::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};

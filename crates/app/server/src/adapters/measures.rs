@@ -3,8 +3,8 @@
 use super::groups::CoordinatorGroups;
 use super::topics::LogTopics;
 use async_trait::async_trait;
-use millstream_admin::{GroupDetail, Measures};
 use millstream_coordinator::group::ListFilter;
+use millstream_operations::{GroupDetail, Measures};
 use millstream_telemetry::{GaugeDef, Metrics, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;

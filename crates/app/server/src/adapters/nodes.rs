@@ -3,9 +3,9 @@
 use crate::cluster::cluster_address;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
-use millstream_admin::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_metadata::leaders::Elect;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, automatic_factor};
+use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
 use millstream_types::{BrokerId, TopicConfig, TopicPartition};
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! The schema registry, stored in the metadata log. Tables read it, and the HTTP API changes it.
 
 use async_trait::async_trait;
-use millstream_admin::{Schemas, SchemasError};
 use millstream_metadata::schemas::{
     DeleteCompatibility, DeleteSubject, DeleteVersion, Register, Registered as Placed, SetCompatibility,
 };
 use millstream_metadata::{Command, Image, SchemaType as StoredType};
+use millstream_operations::{Schemas, SchemasError};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_schema::{Reference, Registered, SchemaLookup, SchemaType};
 use millstream_task::Error;

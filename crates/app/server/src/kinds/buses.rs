@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_admin::Buses as Port;
 use millstream_bus::{Buses, Config, Rules};
+use millstream_operations::Buses as Port;
 use millstream_runtime::Runtime;
 use millstream_task::secret::Environment;
 use millstream_task::{Error, Host, Topics};

@@ -4,8 +4,8 @@ mod folders;
 
 pub use folders::Confined;
 
-use millstream_admin::ConnectorTypes;
 use millstream_connect::{Connectors, Environment};
+use millstream_operations::ConnectorTypes;
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_task::Topics;

@@ -11,7 +11,7 @@ use crate::node::following::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
-use millstream_admin::{Access, AccessConfig};
+use millstream_access::{Access, AccessConfig};
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
 use millstream_coordinator::{
     Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts, Service as CoordinatorService,

@@ -1,19 +1,16 @@
 //! `/v1/components/test`: runs a function that is not deployed over the newest records of a topic.
 
-use super::content::Shown;
-use super::select::{Selection, Source};
-use super::translate::{Decode, Decoder};
-use super::{READ_BYTES_MIN, tail, topic};
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::answer::{Answer, Body, invalid};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::functions::components;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
-use axum::Json;
+use crate::routes::functions::components;
 use axum::extract::State;
-use millstream_record::{Columns, Outcome};
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
+use millstream_operations::{Decode, Decoder};
+use millstream_record::Outcome;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -57,7 +54,11 @@ struct FunctionTest {
     last: Option<u64>,
 }
 
-async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<FunctionTest>) -> Answer<Json<Value>> {
+async fn test(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(test): Body<FunctionTest>,
+) -> Answer<Json<Value>> {
     let FunctionTest { name, spec, topic, last } = test;
     let key = DeploymentKey { kind: DeploymentKind::Function, name };
     caller.require(Right::Read(&topic))?;
@@ -66,7 +67,7 @@ async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<Fu
     if !(1..=RECORDS_MAX).contains(&count) {
         return Err(invalid(format!("last is {count}; expected 1 to {RECORDS_MAX}")));
     }
-    let (records, partitions) = newest(&node, &topic, count).await?;
+    let (records, partitions) = node.records().newest(&topic, count, INPUT_BYTES_MAX).await?;
     let state = DeploymentState::Running;
     let draft = Deployment { key, generation: 1, restarts: 0, state, spec, history: Vec::new() };
     let functions = components(&node)?;
@@ -80,7 +81,7 @@ async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<Fu
     let mut decoder = Decoder::new(&topic, Decode::Text, node.lookup.clone());
     let mut rows = Vec::new();
     for (at, (outcome, partition)) in run.outcomes.iter().zip(partitions).enumerate() {
-        let mut row = content(&mut decoder, &records, at);
+        let mut row = decoder.record(&records, at);
         row["partition"] = json!(partition);
         row["offset"] = json!(records.offsets[at]);
         row["outputs"] = json!(outputs(&node, &draft.spec["outputs"], outcome));
@@ -91,45 +92,16 @@ async fn test(State(node): State<Arc<Node>>, caller: Caller, Body(test): Body<Fu
     Ok(Json(json!({"records": rows, "untried": untried, "log": run.log})))
 }
 
-/// Reads the newest records of a topic, and returns them with the partition of each.
-async fn newest(node: &Node, name: &str, count: u64) -> Answer<(Columns, Vec<i32>)> {
-    let (topics, selection) = (node.topics.clone(), Selection::default());
-    let source = Source { topics, name: name.to_owned(), selection, read_bytes: READ_BYTES_MIN };
-    let all: Vec<_> = topic(node.topics.as_ref(), name)?.topic_partitions().collect();
-    let mut ranges = Vec::new();
-    for partition in all {
-        let bounds = node.topics.bounds(partition).await?;
-        ranges.push((partition, bounds.log_start, bounds.high_watermark));
-    }
-    let (starts, _) = tail::starts(&source, &ranges, count).await?;
-    let (mut records, mut partitions) = (Columns::default(), Vec::new());
-    for ((partition, _, end), mut next) in ranges.into_iter().zip(starts) {
-        while next < end && records.payload_bytes() < INPUT_BYTES_MAX {
-            let piece = source.read(partition, next, end).await?;
-            piece.wanted.iter().for_each(|index| records.push_from(&piece.records, *index as usize));
-            partitions.resize(records.len(), partition.partition.0);
-            next = piece.next;
-        }
-    }
-    Ok((records, partitions))
-}
-
 fn outputs(node: &Node, topics: &Value, outcome: &Outcome) -> Vec<Value> {
     let mut rows = Vec::new();
     for output in &outcome.outputs {
         let topic = topics[output.topic].as_str().unwrap_or_default();
         let mut decoder = Decoder::new(topic, Decode::Text, node.lookup.clone());
         for at in 0..output.records.len() {
-            let mut row = content(&mut decoder, &output.records, at);
+            let mut row = decoder.record(&output.records, at);
             row["topic"] = json!(topic);
             rows.push(row);
         }
     }
     rows
-}
-
-fn content(decoder: &mut Decoder, records: &Columns, at: usize) -> Value {
-    let headers: Vec<_> = records.headers.get(at).map(|(name, value)| (name, Shown::Exact(value))).collect();
-    let (key, value) = (decoder.key(records.keys.get(at)), decoder.value(records.values.get(at)));
-    json!({"key": key, "value": value, "headers": headers})
 }

@@ -2,13 +2,13 @@
 
 use super::keep_administrator;
 use crate::about::About;
-use crate::access::Caller;
 use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
 use crate::ports::Node;
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::Caller;
 use millstream_metadata::Command;
 use millstream_metadata::access::{Acl, AclFilter, CreateAcls, DeleteAcls};
 use serde_json::json;
@@ -34,7 +34,7 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Acl>> {
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(acls): Body<Vec<Acl>>,
 ) -> Answer<(StatusCode, Json<Vec<Acl>>)> {
     check_count(&acls)?;
@@ -49,7 +49,11 @@ async fn create(
     Ok((StatusCode::CREATED, Json(acls)))
 }
 
-async fn delete(State(node): State<Arc<Node>>, caller: Caller, Body(acls): Body<Vec<Acl>>) -> Answer<Json<Vec<Acl>>> {
+async fn delete(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(acls): Body<Vec<Acl>>,
+) -> Answer<Json<Vec<Acl>>> {
     check_count(&acls)?;
     let deleted = node.access.ask(DeleteAcls(acls.into_iter().map(AclFilter::from).collect())).await?.concat();
     if deleted.is_empty() {

@@ -1,13 +1,13 @@
 //! `/v1/quotas`: quotas of Kafka clients (KIP-546).
 
 use crate::about::About;
-use crate::access::Caller;
 use crate::answer::{Answer, Body};
 use crate::api::Api;
 use crate::ports::Node;
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::Caller;
 use millstream_metadata::quotas::AlterQuotas;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -40,7 +40,11 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
     Json(image.client_quotas().iter().map(|(entity, limits)| json!({"entity": entity, "limits": **limits})).collect())
 }
 
-async fn alter(State(node): State<Arc<Node>>, caller: Caller, Body(quota): Body<Quota>) -> Answer<StatusCode> {
+async fn alter(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Body(quota): Body<Quota>,
+) -> Answer<StatusCode> {
     let (action, resource) = (format!("set quotas {}", json!(quota.limits)), json!(quota.entity).to_string());
     let changes = quota.limits.into_iter().collect();
     node.access.ask(AlterQuotas { parts: quota.entity, changes, validate_only: false }).await?;

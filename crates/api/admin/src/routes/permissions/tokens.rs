@@ -2,14 +2,14 @@
 //! administrators manage all tokens.
 
 use crate::about::About;
-use crate::access::{Caller, NewToken, Proof, Right};
 use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
-use crate::authorization::Need;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, NewToken, Proof, Right};
 use millstream_metadata::access::{DeleteToken, Token};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ fn manages(caller: &Caller, token: &Token) -> bool {
     !token.is_session && (token.user == caller.name() || caller.may(Right::Admin))
 }
 
-async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>> {
+async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<Value>> {
     let time =
         |ms| Some(chrono::DateTime::from_timestamp_millis(ms)?.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
     let row = |token: &Token| json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time)});
@@ -53,17 +53,17 @@ async fn list(State(node): State<Arc<Node>>, caller: Caller) -> Json<Vec<Value>>
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Body(create): Body<Create>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     let (name, user) = (create.name, create.user.as_deref().unwrap_or(caller.name()));
     // A token that creates tokens would outlive its expiry and its revocation.
     if user != caller.name()
-        || matches!(caller.identity.proof, Proof::Token { is_session: false, .. } | Proof::Jwt { .. })
+        || matches!(caller.identity().proof, Proof::Token { is_session: false, .. } | Proof::Jwt { .. })
     {
         caller.require(Right::Admin)?;
     }
-    if !node.access.passwords.has_user(&node.access.image(), user) {
+    if !node.access.has_password(user) {
         return Err(invalid(format!(
             "user {user:?} has no password on this node, so it can't have tokens; create a user for the program"
         )));
@@ -77,7 +77,11 @@ async fn create(
     Ok((StatusCode::CREATED, Json(json!({"name": name, "user": user, "token": secret}))))
 }
 
-async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
+async fn delete(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Answer<StatusCode> {
     let image = node.access.image();
     let found = image.access().tokens().find(|token| token.name == name && manages(&caller, token));
     let token = found

@@ -2,13 +2,13 @@
 
 use super::keep_administrator;
 use crate::about::About;
-use crate::access::{Access, Caller, random};
 use crate::answer::{Answer, Body, Refusal, invalid, not_found};
 use crate::api::Api;
 use crate::ports::Node;
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Access, Caller, random};
 use millstream_metadata::access::{ANONYMOUS, DeleteUser, Role, SetRole, WILDCARD};
 use millstream_metadata::scram::{AlterCredentials, Upsertion};
 use millstream_sasl::{Credential, Scram};
@@ -54,14 +54,12 @@ struct Change {
 }
 
 fn row(access: &Access, name: &str) -> Value {
-    let image = access.image();
-    json!({"name": name, "role": access.config.authorizer.role(&image, name),
-        "has_password": access.passwords.has_user(&image, name), "in_options": access.passwords.is_initial(name)})
+    json!({"name": name, "role": access.role(name),
+        "has_password": access.has_password(name), "in_options": access.is_configured(name)})
 }
 
 fn exists(access: &Access, name: &str) -> bool {
-    let image = access.image();
-    access.passwords.has_user(&image, name) || image.access().role(name).is_some()
+    access.has_password(name) || access.image().access().role(name).is_some()
 }
 
 fn missing(name: &str) -> Refusal {
@@ -70,7 +68,7 @@ fn missing(name: &str) -> Refusal {
 
 async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
     let image = node.access.image();
-    let mut names: BTreeSet<&str> = node.access.passwords.initial_users().collect();
+    let mut names: BTreeSet<&str> = node.access.configured_users().collect();
     names.extend(image.scram_credentials().keys().map(|(name, _)| name.as_str()));
     names.extend(image.access().roles().map(|(name, _)| name));
     Json(names.into_iter().map(|name| row(&node.access, name)).collect())
@@ -78,12 +76,12 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
 
 async fn create(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Body(change): Body<Change>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     let access = &node.access;
-    access.config.authorizer.require_available(&access.image())?;
+    access.require_authorizer()?;
     if exists(access, &name) {
         let message = format!("user {name:?} already exists; `millstream user alter` changes it");
         return Err(Error::new(ErrorKind::Conflict, message).into());
@@ -109,7 +107,7 @@ async fn create(
 
 async fn alter(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Body(change): Body<Change>,
 ) -> Answer<Json<Value>> {
@@ -120,11 +118,15 @@ async fn alter(
     Ok(Json(row(&node.access, &name)))
 }
 
-async fn delete(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>) -> Answer<StatusCode> {
+async fn delete(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Answer<StatusCode> {
     if name == caller.name() {
         return Err(invalid(format!("user {name:?} can't delete itself; ask another administrator")));
     }
-    if node.access.passwords.is_initial(&name) {
+    if node.access.is_configured(&name) {
         return Err(invalid(format!(
             "user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first"
         )));
@@ -144,7 +146,7 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
         if name == caller.name() && role != Some(Role::Admin) {
             return Err(invalid(format!("user {name:?} can't lower its own role; ask another administrator")));
         }
-        if role.is_none() && access.passwords.is_initial(name) {
+        if role.is_none() && access.is_configured(name) {
             return Err(invalid(format!(
                 "user {name:?} is in sasl.users or sasl.users.file, where no role can mean admin: choose a role"
             )));

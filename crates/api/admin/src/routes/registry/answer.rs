@@ -1,11 +1,11 @@
 //! Response and error format of the schema registry: `{"error_code": 40401, "message": ...}`.
 
 use crate::answer::status;
-use crate::ports::SchemasError;
 use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use millstream_metadata::Error as MetadataError;
+use millstream_operations::SchemasError;
 use millstream_schema::Error as SchemaError;
 use serde_json::json;
 

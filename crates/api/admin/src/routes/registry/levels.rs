@@ -4,7 +4,7 @@ use super::answer::{Answer, Refusal, Registry};
 use super::{CONFIGURE, DESCRIBE};
 use crate::about::About;
 use crate::api::Api;
-use crate::authorization::Need;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
 use crate::query::Query;
 use axum::body::Bytes;

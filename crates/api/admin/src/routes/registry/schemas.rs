@@ -3,11 +3,12 @@
 use super::answer::{Answer, Refusal, Registry};
 use super::sees;
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::api::Api;
-use crate::authorization::Need;
+use crate::middleware::authorization::Need;
 use crate::ports::Node;
+use axum::Extension;
 use axum::extract::{Path, State};
+use millstream_access::{Caller, Right};
 use millstream_metadata::{Error as MetadataError, Image, Schema, SchemaType};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -66,7 +67,11 @@ async fn types() -> Registry<[&'static str; 2]> {
     Registry(["JSON", "AVRO"])
 }
 
-async fn by_id(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Answer<Value> {
+async fn by_id(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<i32>,
+) -> Answer<Value> {
     let image = node.schemas.image();
     let content = content(&image, &caller, id)?;
     let mut shown = json!({"schema": content.text});
@@ -74,7 +79,11 @@ async fn by_id(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32
     Ok(Registry(shown))
 }
 
-async fn text(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Result<String, Refusal> {
+async fn text(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<i32>,
+) -> Result<String, Refusal> {
     let image = node.schemas.image();
     Ok(content(&image, &caller, id)?.text.clone())
 }
@@ -92,13 +101,21 @@ fn uses(image: &Image, caller: &Caller, id: i32) -> Vec<(String, i32)> {
     image.subjects().iter().flat_map(of).filter(|(subject, _)| sees(caller, subject)).collect()
 }
 
-async fn subjects(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Answer<Vec<String>> {
+async fn subjects(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<i32>,
+) -> Answer<Vec<String>> {
     let image = node.schemas.image();
     content(&image, &caller, id)?;
     Ok(Registry(uses(&image, &caller, id).into_iter().map(|(subject, _)| subject).collect()))
 }
 
-async fn versions(State(node): State<Arc<Node>>, caller: Caller, Path(id): Path<i32>) -> Answer<Vec<Value>> {
+async fn versions(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<i32>,
+) -> Answer<Vec<Value>> {
     let image = node.schemas.image();
     content(&image, &caller, id)?;
     Ok(Registry(

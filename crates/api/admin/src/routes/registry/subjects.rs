@@ -3,15 +3,17 @@
 use super::answer::{Answer, Refusal, Registry};
 use super::{DELETE, DESCRIBE, WRITE, sees, topic_of};
 use crate::about::About;
-use crate::access::{Caller, Right};
 use crate::api::Api;
-use crate::authorization::Need;
-use crate::ports::{Node, SchemasError};
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
 use crate::query::Query;
+use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use millstream_access::{Caller, Right};
 use millstream_metadata::schemas::{COMPATIBILITY_DEFAULT, Register};
 use millstream_metadata::{Error as MetadataError, Image, Schema as Content, SchemaReference, SchemaVersion, Subject};
+use millstream_operations::SchemasError;
 use millstream_schema::{Compatibility, Level, Reference, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -205,7 +207,11 @@ fn shown(image: &Image, name: &str, version: i32, id: i32) -> Result<Value, Refu
     Ok(shown)
 }
 
-async fn list(State(node): State<Arc<Node>>, caller: Caller, Query(flags): Query<Flags>) -> Registry<Vec<String>> {
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Query(flags): Query<Flags>,
+) -> Registry<Vec<String>> {
     let image = node.schemas.image();
     let seen = image.subjects().iter().filter(|(name, stored)| {
         name.starts_with(flags.prefix.as_str()) && (flags.deleted || stored.latest().is_some())
@@ -278,7 +284,12 @@ fn known(node: &Node, image: &Image, name: &str, schema: &Schema) -> Option<(i32
         .map(|(number, state)| (number, state.id))
 }
 
-async fn find(State(node): State<Arc<Node>>, caller: Caller, Path(name): Path<String>, body: Bytes) -> Answer<Value> {
+async fn find(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Answer<Value> {
     let image = node.schemas.image();
     subject(&image, &name)?;
     let schema = posted(&node, &caller, &body)?;
@@ -303,7 +314,7 @@ fn earlier(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
 
 async fn register(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Answer<Value> {
@@ -369,7 +380,7 @@ async fn delete_version(
 
 async fn check(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path((name, wanted)): Path<(String, String)>,
     Query(flags): Query<Flags>,
     body: Bytes,
@@ -383,7 +394,7 @@ async fn check(
 
 async fn check_all(
     State(node): State<Arc<Node>>,
-    caller: Caller,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Query(flags): Query<Flags>,
     body: Bytes,

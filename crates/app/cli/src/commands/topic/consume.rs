@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use futures::StreamExt;
-use millstream_admin::{Decode, ReadPosition};
+use millstream_operations::{Decode, ReadPosition};
 use millstream_types::ErrorKind;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Deserialize;
@@ -132,7 +132,7 @@ pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<()
 }
 
 /// Prints the response to one request.
-async fn print(backend: &Backend, query: &millstream_admin::Consume, writer: &mut Writer) -> Result<(), Error> {
+async fn print(backend: &Backend, query: &millstream_operations::Consume, writer: &mut Writer) -> Result<(), Error> {
     let mut body = backend.read(&writer.topic, query).await?;
     let mut partial: Vec<u8> = Vec::new();
     while let Some(piece) = body.next().await {
@@ -145,7 +145,7 @@ async fn print(backend: &Backend, query: &millstream_admin::Consume, writer: &mu
 }
 
 impl Consume {
-    fn query(&self, output: Format) -> millstream_admin::Consume {
+    fn query(&self, output: Format) -> millstream_operations::Consume {
         let is_last = self.from.is_none() && self.since.is_none() && !self.follow;
         let decode = match output {
             _ if self.raw => Decode::None,
@@ -153,7 +153,7 @@ impl Consume {
             Format::Json => Decode::None,
             Format::Table | Format::Csv => Decode::Text,
         };
-        millstream_admin::Consume {
+        millstream_operations::Consume {
             from: self.from.clone(),
             since: self.since.clone(),
             until: self.until.clone(),

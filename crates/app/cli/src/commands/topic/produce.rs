@@ -7,7 +7,7 @@ use crate::backend::Backend;
 use crate::error::Error;
 use crate::output::say;
 use clap::Args;
-use millstream_admin::{exact, parse_time};
+use millstream_operations::{exact, parse_time};
 use millstream_runtime::Runtime;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -195,7 +195,7 @@ impl Defaults {
         NewRecord {
             key: key.or(self.key.as_deref().map(str::as_bytes)).map(exact),
             value: value.map_or_else(|| RawValue::NULL.to_owned(), exact),
-            headers: millstream_admin::Headers(self.headers.clone()),
+            headers: millstream_operations::Headers(self.headers.clone()),
             partition: self.partition,
             timestamp: self.timestamp,
         }

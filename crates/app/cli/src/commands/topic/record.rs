@@ -1,6 +1,6 @@
 //! The JSON form of records, which `topic consume -o json` prints and `topic produce --json` reads.
 
-use millstream_admin::{Headers, RequestContent};
+use millstream_operations::{Headers, RequestContent};
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;

@@ -2,7 +2,7 @@
 //! time it starts.
 
 use async_trait::async_trait;
-use millstream_admin::Access;
+use millstream_access::Access;
 use millstream_connect::{Connectors, Environment};
 use millstream_task::{Deployment, DeploymentKind, Error, Kind, Plan, Work, secret};
 use millstream_types::ErrorKind;

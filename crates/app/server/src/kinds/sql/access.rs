@@ -1,7 +1,7 @@
 //! Permissions of a caller inside SQL.
 
 use super::streams::key_of;
-use millstream_admin::{Caller, Right};
+use millstream_access::{Caller, Right};
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
 use serde_json::{Map, Value, json};

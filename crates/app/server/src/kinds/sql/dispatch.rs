@@ -7,7 +7,7 @@ use super::saved_views::QuorumViews;
 use super::streams::{Created, Streams};
 use super::writes::Writes;
 use futures::future::BoxFuture;
-use millstream_admin::Caller;
+use millstream_access::Caller;
 use millstream_sql::{Command, Engine, Error, Outcome, Request, Rows, Session, drop_stream_name, drops_view};
 use std::sync::Arc;
 

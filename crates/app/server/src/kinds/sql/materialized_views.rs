@@ -1,7 +1,8 @@
 //! Creation and deletion of materialized views with their topics and schemas.
 
 use super::streams::{Created, Streams, key_of, named_for, schemas_failed};
-use millstream_admin::{Caller, Schemas};
+use millstream_access::Caller;
+use millstream_operations::Schemas;
 use millstream_schema::{SchemaLookup, key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{StreamSpec, ViewCreation, check_unread, decide_view};

@@ -3,7 +3,7 @@
 use super::Statements;
 use super::access::Client;
 use async_trait::async_trait;
-use millstream_admin::{Access, Caller};
+use millstream_access::{Access, Caller};
 use millstream_postgres::{Logins, Statements as Port};
 use millstream_sasl::{Credential, Scram};
 use millstream_sql::{Error, Outcome, Request, Session};

@@ -1,7 +1,7 @@
 //! The running queries, for `SHOW QUERIES` and `CANCEL QUERY`.
 
 use futures::{StreamExt, stream};
-use millstream_admin::{Caller, Right};
+use millstream_access::{Caller, Right};
 use millstream_sql::system_rows::QueryRow;
 use millstream_sql::{Error, QueryStream, Rows};
 use millstream_types::{ErrorKind, TimestampMs};

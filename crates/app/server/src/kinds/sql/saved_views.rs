@@ -4,7 +4,7 @@ use super::Statements;
 use super::access::Client;
 use super::dispatch::done;
 use crate::adapters::deployments::SAVED_VIEW;
-use millstream_admin::Right;
+use millstream_access::Right;
 use millstream_metadata::DeploymentRecord;
 use millstream_metadata::deployments::{Delete, Put};
 use millstream_quorum::Handle as Quorum;

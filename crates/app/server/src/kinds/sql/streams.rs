@@ -2,9 +2,10 @@
 
 use super::access::Client;
 use crate::adapters::schemas::QuorumSchemas;
-use millstream_admin::{Caller, Right, Schemas, SchemasError};
+use millstream_access::{Caller, Right};
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
+use millstream_operations::{Schemas, SchemasError};
 use millstream_runtime::Clock;
 use millstream_schema::SchemaLookup;
 use millstream_sql::{

@@ -9,8 +9,8 @@ use crate::kinds::sql::saved_views::QuorumViews;
 use crate::kinds::sql::segments;
 use crate::kinds::tier::Cold;
 use async_trait::async_trait;
-use millstream_admin::{BrokerRow, Cluster, Groups};
 use millstream_connect::Connectors;
+use millstream_operations::{BrokerRow, Cluster, Groups};
 use millstream_schema::{SchemaLookup, value_subject};
 use millstream_sql::system_rows::{
     ConnectorRow, FunctionRow, GroupRow, NodeRow, PartitionRow, ReplicaRow, RuleRow, SegmentRow, StreamRow, TopicRow,
@@ -65,7 +65,7 @@ impl System {
     fn topics(&self) -> Vec<Row> {
         let schemas = QuorumSchemas(self.log.quorum.clone());
         let image = self.log.quorum.image();
-        let one = |topic: millstream_admin::TopicRow| {
+        let one = |topic: millstream_operations::TopicRow| {
             let configs = image.topic_named(&topic.name).map(|known| json!(known.overrides).to_string());
             Row::from(TopicRow {
                 name: topic.name.clone(),

@@ -3,9 +3,9 @@
 use super::Cold;
 use crate::adapters::topics::{LogTopics, failed};
 use async_trait::async_trait;
-use millstream_admin::{TierRow, Tiering};
 use millstream_metadata::AUTOMATIC;
 use millstream_metadata::topics::{Create, Layout, Recover};
+use millstream_operations::{TierRow, Tiering};
 use millstream_partition::PartitionHandle;
 use millstream_task::{Error, Topics};
 use millstream_tier::{Error as TierError, RecoveredPartition};

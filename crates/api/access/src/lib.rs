@@ -1,0 +1,13 @@
+//! Logins and permissions of the HTTP and PostgreSQL listeners, which share their users with the Kafka listeners.
+//!
+//! [`Access`] authenticates a client and returns a [`Caller`]. The caller checks each [`Right`] against the roles and
+//! ACLs of the `metadata` crate, and writes to the audit log.
+
+mod authenticator;
+mod caller;
+mod footprint;
+mod passwords;
+mod throttle;
+
+pub use authenticator::{Access, AccessConfig, NewToken, OIDC_SESSION, random, random_text};
+pub use caller::{Caller, Identity, Proof, Right};

@@ -1,0 +1,8 @@
+//! The layers around the routes. [`crate::router`] sets their order.
+
+pub mod authentication;
+pub mod authorization;
+pub mod body_timeout;
+pub mod cross_site;
+pub mod forwarding;
+pub mod metrics;

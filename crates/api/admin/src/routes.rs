@@ -1,0 +1,94 @@
+//! The route handlers, one module per resource.
+
+mod buses;
+mod cluster;
+mod connectors;
+pub mod demo;
+mod deployments;
+mod functions;
+mod groups;
+pub mod health;
+pub mod oidc;
+mod permissions;
+mod records;
+pub mod registry;
+mod rules;
+pub mod session;
+mod sql;
+mod tier;
+mod topics;
+pub mod traffic;
+
+use crate::api::Api;
+
+/// All routes with their descriptions.
+pub fn all() -> Api {
+    Api::default()
+        .merge(health::routes())
+        .merge(session::routes())
+        .merge(oidc::routes())
+        .merge(permissions::routes())
+        .merge(topics::routes())
+        .merge(records::routes())
+        .merge(groups::routes())
+        .merge(deployments::routes())
+        .merge(functions::routes())
+        .merge(connectors::routes())
+        .merge(sql::routes())
+        .merge(buses::routes())
+        .merge(rules::routes())
+        .merge(tier::routes())
+        .merge(cluster::routes())
+        .merge(traffic::routes())
+        .merge(demo::routes())
+        .merge(registry::routes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::openapi;
+
+    #[test]
+    fn the_document_has_every_route_with_a_line_and_an_example_of_what_it_takes_and_gives() {
+        let api = all();
+        let document = openapi::document(api.operations());
+        let described: usize = document["paths"]
+            .as_object()
+            .map_or(0, |paths| paths.values().filter_map(|path| path.as_object()).map(serde_json::Map::len).sum());
+        assert_eq!(described, api.operations().len(), "two routes have one method and path");
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for (method, operation) in methods.as_object().unwrap() {
+                let told = |pointer: &str| operation.pointer(pointer).is_some_and(|value| !value.is_null());
+                assert!(told("/summary") && told("/responses/default"), "{method} {path}: {operation}");
+                let examples = document_examples(operation);
+                assert!(examples.iter().all(|one| !one.is_null()), "{method} {path} has a body without an example");
+                let of_path = path.matches('{').count();
+                let parameters = operation["parameters"].as_array().map_or(0, Vec::len);
+                assert!(parameters >= of_path, "{method} {path} does not describe its parameters");
+            }
+        }
+    }
+
+    fn document_examples(operation: &serde_json::Value) -> Vec<serde_json::Value> {
+        let answers = operation["responses"].as_object().into_iter().flat_map(|answers| answers.values());
+        let bodies = answers.chain(operation.get("requestBody"));
+        let contents = bodies.filter_map(|body| body["content"].as_object()).flat_map(|content| content.values());
+        contents.map(|content| content["example"].clone()).collect()
+    }
+
+    /// The OpenAPI document is complete only if every route is registered through `Api`.
+    #[test]
+    fn no_route_is_added_beside_the_descriptions() {
+        let mut paths = vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                paths.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            } else if !path.ends_with("src/api.rs") {
+                let text = std::fs::read_to_string(&path).unwrap();
+                let adds = text.lines().find(|line| line.contains(".route(") && !line.contains("line.contains"));
+                assert_eq!(adds, None, "{}", path.display());
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! `/v1/topics/{name}/records`: appends records, and returns records as a stream of JSON lines.
+
+use crate::about::About;
+use crate::answer::{Answer, Body};
+use crate::api::Api;
+use crate::middleware::authorization::Need;
+use crate::ports::Node;
+use crate::query::Query;
+use crate::routes::sql::engine;
+use axum::body::Body as Stream;
+use axum::extract::{Path, State};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use bytes::Bytes;
+use futures::StreamExt;
+use millstream_access::{Caller, Right};
+use millstream_operations::{Appended, Consume, Produce, Reader};
+use millstream_task::Error;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum wait for deployments that write to the topic, before the topic is read to its end.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+pub fn routes() -> Api {
+    let records = json!({"records": [{"key": "ada", "value": {"user": "ada", "amount": 120.5}, "headers": {"source": "web"},
+        "partition": null, "timestamp": null}], "schema": null, "partial": false});
+    let appended = json!({"appended": 1, "offsets": [{"partition": 2, "offset": 41, "records": 1}], "failed": []});
+    let line = "{\"partition\":2,\"offset\":41,\"timestamp\":1700000000000,\"key\":\"ada\",\"value\":\"...\",\"headers\":[[\"source\",\"web\"]]}\n";
+    let produce_about = About::new(
+        "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
+    ).needs(Need::Named(|name| Right::Write(name))).unaudited();
+    Api::default().get("/v1/topics/{name}/records", consume, consume_about().text("application/x-ndjson", line)).post(
+        "/v1/topics/{name}/records",
+        produce,
+        produce_about.takes::<Produce>(records).shows(appended),
+    )
+}
+
+fn consume_about() -> About {
+    About::new(
+        "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}.",
+    ).needs(Need::Named(|name| Right::Read(name)))
+    .query(
+        "from",
+        "Start position: earliest (default), latest, an offset, -N for N records before the end of each partition, or a time such as 2026-01-31T12:00:00Z.",
+    )
+    .query(
+        "since",
+        "Return only records of this time or later: an age (90s, 10m, 1h30m, 2d), a date or time such as 2026-01-31 or 2026-01-31T12:00:00Z, or seconds or milliseconds since the epoch.",
+    )
+    .query("until", "Stop in each partition at the first record of this time or later. The formats are those of since.")
+    .query("partition", "Read only these partitions, separated by commas.")
+    .query("key", "Return only records with this key.")
+    .query("where", "Return only records that meet this SQL condition over the columns of the topic's table, such as amount > 100.")
+    .query("limit", "Maximum number of records.")
+    .query("last", "Return only the last N records of all partitions by time.")
+    .query("follow", "`true` waits for new records at the end.")
+    .query("offsets", "Start offsets of single partitions, such as 0:41,2:7. They take precedence over from. Use them to continue after an interruption.")
+    .query("show_start", "`true` adds a first line with the start offset of each partition: {\"start\": {\"topic_id\": \"...\", \"offsets\": {\"0\": 41}, \"since\": null}}.")
+    .query(
+        "decode",
+        "`text` decodes keys and values by their schemas and returns them as strings, Avro as JSON text. `json` returns objects and arrays as JSON instead of strings.",
+    )
+}
+
+async fn produce(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Body(produce): Body<Produce>,
+) -> Answer<Json<Appended>> {
+    Ok(Json(node.records().append(&name, &produce).await?))
+}
+
+async fn consume(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(query): Query<Consume>,
+) -> Answer<Response> {
+    let records = node.records();
+    records.topic(&name)?;
+    let condition = match &query.condition {
+        Some(text) => Some(engine(&node)?.condition(&caller, &name, text).await?),
+        None => None,
+    };
+    if !query.follow {
+        // Wait for the deployments, so that a client that has produced an event finds the output of its rules here.
+        node.host.settle(&name, SETTLE_MAX).await;
+    }
+    let reader = records.read(&name, &query, condition).await?;
+    // A reader that follows a topic gets no more records after its session or its right has ended.
+    let check = move || {
+        if query.follow { caller.require_current().and_then(|()| caller.require(Right::Read(&name))) } else { Ok(()) }
+    };
+    Ok(lines(reader, check))
+}
+
+/// Returns the records as a response. An error is its last line. `check` runs before each chunk is sent.
+fn lines(reader: Reader, check: impl Fn() -> Result<(), Error> + Send + 'static) -> Response {
+    let lines = futures::stream::unfold(Some((reader, check)), |state| async {
+        let (mut reader, check) = state?;
+        let next = reader.next().await;
+        match check().and(next) {
+            Ok(Some(lines)) => Some((Ok::<_, std::convert::Infallible>(lines), Some((reader, check)))),
+            Ok(None) => None,
+            Err(error) => {
+                let last = json!({"error": {"kind": error.kind, "message": error.message}});
+                Some((Ok(Bytes::from(format!("{last}\n"))), None))
+            }
+        }
+    });
+    ([(header::CONTENT_TYPE, "application/x-ndjson")], Stream::from_stream(lines.boxed())).into_response()
+}

@@ -1,0 +1,181 @@
+//! The port to topics and brokers, with its types.
+
+use async_trait::async_trait;
+use millstream_task::Error;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use utoipa::ToSchema;
+
+/// Gauges that are too expensive to update continuously, such as counts and lags.
+#[async_trait]
+pub trait Measures: Send + Sync + 'static {
+    /// Updates the gauges.
+    async fn refresh(&self);
+}
+
+/// A topic in a list.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct TopicRow {
+    /// Name of the topic.
+    pub name: String,
+    /// Topic id in Kafka's text format.
+    pub id: String,
+    /// True for internal topics.
+    pub internal: bool,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// Records between log start and high watermark, over all partitions that this node leads.
+    pub records: i64,
+    /// Size on the local disk in bytes.
+    pub bytes: u64,
+    /// `cleanup.policy`.
+    pub cleanup_policy: String,
+    /// `remote.storage.enable`.
+    pub cold: bool,
+    /// Reason why `records` and `bytes` leave out some partitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+/// A topic with its partitions.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct TopicDetail {
+    #[serde(flatten)]
+    pub row: TopicRow,
+    /// Topic options that are set explicitly.
+    pub configs: BTreeMap<String, String>,
+    /// Partitions in order.
+    pub partition_details: Vec<PartitionDetail>,
+}
+
+/// A partition of a topic.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct PartitionDetail {
+    /// Partition number.
+    pub partition: i32,
+    /// Node id of the leader.
+    pub leader: i32,
+    /// Leader epoch.
+    pub leader_epoch: i32,
+    /// Node ids of the replicas.
+    pub replicas: Vec<i32>,
+    /// Node ids of the replicas that are in sync.
+    pub isr: Vec<i32>,
+    /// Node ids of the eligible leader replicas, which are not in sync but have all committed records (KIP-966).
+    pub elr: Vec<i32>,
+    /// Log start offset.
+    pub log_start: Option<i64>,
+    /// High watermark.
+    pub high_watermark: Option<i64>,
+    /// Size on the local disk in bytes.
+    pub bytes: Option<u64>,
+    /// Problem of the partition on this node, with the next step for the operator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+/// A topic to create.
+#[derive(Debug, Clone, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewTopic {
+    /// Name of the topic.
+    pub name: String,
+    /// Number of partitions; by default the broker's `num.partitions`.
+    #[serde(default)]
+    pub partitions: Option<i32>,
+    /// Topic options.
+    #[serde(default)]
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Changes to a topic.
+#[derive(Debug, Clone, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AlterTopic {
+    /// Options to set; null restores the default.
+    #[serde(default)]
+    pub configs: BTreeMap<String, Option<String>>,
+    /// New total number of partitions.
+    #[serde(default)]
+    pub partitions: Option<i32>,
+}
+
+/// A broker.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct BrokerRow {
+    /// `node.id`.
+    pub node: i32,
+    /// Address of the first advertised listener.
+    pub address: String,
+    /// Broker epoch, assigned at registration.
+    pub epoch: i64,
+    /// True for the active controller.
+    pub controller: bool,
+    /// True if the controller fenced the broker because it received no heartbeats.
+    pub fenced: bool,
+    /// True for the home node, which leads the partitions and runs tasks and queries.
+    pub home: bool,
+    /// True if the node votes in elections of the controller.
+    pub voter: bool,
+    /// Number of topics in the cluster.
+    pub topics: usize,
+    /// Number of partitions that the broker leads.
+    pub partitions: usize,
+    /// Number of partitions of which the broker has a replica.
+    pub replicas: usize,
+    /// Number of its replicas that are not in sync.
+    pub out_of_sync: usize,
+    /// Loss to the cluster if this node died now. Empty if other nodes could take over everything.
+    pub at_risk: String,
+}
+
+/// A broker with the result of a call to it. The metadata alone are outdated while the voters have no majority.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct NodeStatus {
+    #[serde(flatten)]
+    pub row: BrokerRow,
+    /// Address for other nodes, as `serve --join` needs it.
+    pub cluster_address: String,
+    /// True if the node has answered just now.
+    pub answers: bool,
+}
+
+/// Topics and brokers of the cluster.
+#[async_trait]
+pub trait Cluster: Send + Sync + 'static {
+    /// Returns success if the node serves clients, otherwise the reason.
+    fn ready(&self) -> Result<(), String>;
+    /// Folders that hold the node's data.
+    fn data_folders(&self) -> Vec<PathBuf>;
+    /// Describes partitions of this node with damaged or missing records, and what to do about them.
+    fn problems(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// Lists all topics by name.
+    fn topics(&self) -> Vec<TopicRow>;
+    async fn topic(&self, name: &str) -> Result<TopicDetail, Error>;
+    async fn create_topic(&self, topic: NewTopic) -> Result<TopicDetail, Error>;
+    async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error>;
+    async fn delete_topic(&self, name: &str) -> Result<(), Error>;
+    fn brokers(&self) -> Vec<BrokerRow>;
+    /// Calls every broker, and describes it.
+    async fn node_statuses(&self) -> Vec<NodeStatus>;
+    /// Removes a stopped node from the cluster.
+    async fn remove_node(&self, node: i32) -> Result<(), Error>;
+    /// Elects the running replica with the longest log for each partition that has no leader, although it may lack committed records.
+    async fn accept_loss(&self) -> Result<Vec<UncleanElection>, Error>;
+    /// Returns the token with which nodes on other machines join.
+    fn join_token(&self) -> Result<String, Error>;
+}
+
+/// Outcome of an unclean election.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct UncleanElection {
+    /// Name of the topic.
+    pub topic: String,
+    /// Index of the partition.
+    pub partition: i32,
+    /// Node that leads the partition now. Missing if none of its replicas runs.
+    pub leader: Option<i32>,
+}

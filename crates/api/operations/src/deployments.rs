@@ -1,0 +1,46 @@
+//! Ports to the parts that deployments use: connector types, event buses and Wasm components.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use millstream_record::{Columns, Outcome};
+use millstream_task::{Deployment, Error};
+
+/// Connector types of this binary.
+pub trait ConnectorTypes: Send + Sync + 'static {
+    /// Lists the name, direction, version and description of each type.
+    fn list(&self) -> serde_json::Value;
+    /// JSON Schema of the settings of a connector type.
+    fn settings_schema(&self, name: &str) -> Option<serde_json::Value>;
+}
+
+#[async_trait]
+pub trait Buses: Send + Sync + 'static {
+    /// Appends the events of an HTTP request to a bus. `headers` have lower-case names. Returns the number of accepted
+    /// events and of duplicates.
+    async fn put(&self, bus: &str, headers: &[(String, String)], body: Bytes) -> Result<(usize, usize), Error>;
+    /// Name of the topic that stores a bus.
+    fn topic(&self, bus: &str) -> String;
+    /// Name of the bus that a topic stores, if any.
+    fn bus_of(&self, topic: &str) -> Option<String>;
+    /// Returns the rules that match an event.
+    fn test(&self, event: &serde_json::Value, rules: &[(String, serde_json::Value)]) -> Result<Vec<bool>, Error>;
+}
+
+/// Wasm components of functions.
+#[async_trait]
+pub trait Components: Send + Sync + 'static {
+    /// Validates and stores a component. Returns its hash.
+    async fn put(&self, component: Bytes) -> Result<String, Error>;
+    /// Last log lines of a function, each with time, level and message.
+    fn logs(&self, function: &str) -> Vec<serde_json::Value>;
+    /// Runs a function that is not deployed over records of `topic`, and writes nothing.
+    async fn dry_run(&self, draft: &Deployment, topic: &str, records: &Columns) -> Result<DryRun, Error>;
+}
+
+/// Results of a function that is not deployed.
+pub struct DryRun {
+    /// One outcome per record, in order. The last ones are missing if the run reached a limit of time or size.
+    pub outcomes: Vec<Outcome>,
+    /// Log lines, as those of [`Components::logs`].
+    pub log: Vec<serde_json::Value>,
+}

@@ -1,0 +1,31 @@
+//! Operations on topics, records and groups, independent of a transport: the types and ports of the API, the selection
+//! and encoding of records, and plans of offset resets.
+//!
+//! The HTTP routes run them on a node. The option `--brokers` runs the same code on any Kafka cluster, so this crate
+//! must not depend on HTTP or on the metadata quorum. It checks no permissions.
+
+mod cluster;
+mod deployments;
+mod groups;
+mod position;
+mod query;
+mod records;
+mod reset;
+mod schemas;
+mod tier;
+
+pub use cluster::{
+    AlterTopic, BrokerRow, Cluster, Measures, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
+    UncleanElection,
+};
+pub use deployments::{Buses, Components, ConnectorTypes, DryRun};
+pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
+pub use position::TopicPosition;
+pub use query::{Condition, Format, LeftOut, Matches, QueryAnswer};
+pub use records::{
+    Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records, RequestContent, exact,
+    parse_time,
+};
+pub use reset::{Done, Reset, refuse_members};
+pub use schemas::{Schemas, SchemasError};
+pub use tier::{TierRow, Tiering};

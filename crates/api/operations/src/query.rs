@@ -1,0 +1,57 @@
+//! Results of SQL queries, and compiled conditions over records.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use millstream_record::Columns;
+use millstream_task::Error;
+use serde::Deserialize;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+/// Output format of query results.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Format {
+    /// Aligned columns for people.
+    Table,
+    /// One JSON object per line.
+    Json,
+    /// Comma-separated values.
+    Csv,
+    /// Arrow IPC stream.
+    Arrow,
+}
+
+/// Result of a query.
+pub struct QueryAnswer {
+    pub content_type: &'static str,
+    /// Encoded rows.
+    pub body: BoxStream<'static, Result<Bytes, Error>>,
+    /// Records skipped so far; complete once `body` has ended.
+    pub left_out: Box<dyn Fn() -> Vec<LeftOut> + Send>,
+}
+
+/// Number of records that a query skipped because they do not match the schema of their topic. The table
+/// `"topic$quarantine"` contains them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeftOut {
+    pub topic: String,
+    pub records: u64,
+}
+
+/// A compiled condition over the records of one topic.
+#[async_trait]
+pub trait Condition: Send + Sync + 'static {
+    /// Returns the records of a partition that meet the condition.
+    async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, Error>;
+}
+
+/// Records that meet a condition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Matches {
+    /// Indexes of the matching records, in order.
+    pub rows: Vec<u32>,
+    /// Number of records that do not fit the topic's schema; no condition is true for them.
+    pub unfit: usize,
+}
