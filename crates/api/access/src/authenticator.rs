@@ -24,9 +24,9 @@ use tokio::sync::Semaphore;
 /// Prefix of the node's own tokens. Other bearer tokens are JWTs.
 const TOKEN_PREFIX: &str = "mst_";
 /// Prefix of the names of sessions that began at the OpenID provider. Their users have no password on the node.
-pub const OIDC_SESSION: &str = "oidc-";
+pub const OIDC_SESSION_PREFIX: &str = "oidc-";
 /// Maximum number of passwords that are hashed at the same time.
-const HASHING_MAX: usize = 2;
+const CONCURRENT_HASHES_MAX: usize = 2;
 
 /// Services and options of [`Access`].
 pub struct AccessConfig {
@@ -45,7 +45,7 @@ pub struct AccessConfig {
 pub struct Access {
     pub(crate) config: AccessConfig,
     /// Name of the listener's protocol in the audit log.
-    protocol: &'static str,
+    pub(crate) protocol: &'static str,
     pub(crate) passwords: Passwords,
     throttle: Mutex<Throttle>,
     hashing: Semaphore,
@@ -57,7 +57,7 @@ impl Access {
     /// # Errors
     /// The operating system has no random numbers.
     pub fn new(protocol: &'static str, config: AccessConfig, users: &[(String, String)]) -> Result<Arc<Self>, Error> {
-        let (passwords, hashing) = (Passwords::new(users)?, Semaphore::new(HASHING_MAX));
+        let (passwords, hashing) = (Passwords::new(users)?, Semaphore::new(CONCURRENT_HASHES_MAX));
         Ok(Arc::new(Self { config, protocol, passwords, throttle: Mutex::default(), hashing }))
     }
 
@@ -95,11 +95,11 @@ impl Access {
         self.begin_login(user, from)?;
         let password = password.to_owned();
         let hashed = self.config.runtime.compute.run(async move { credential.has_password(scram, &password) }).await;
-        let is_proven = hashed.map_err(|error| Error::new(ErrorKind::Unavailable, error.to_string()))?;
-        if is_proven {
+        let is_verified = hashed.map_err(|error| Error::new(ErrorKind::Unavailable, error.to_string()))?;
+        if is_verified {
             self.passwords.remember(fingerprint);
         }
-        self.end_login(user, from, is_proven)
+        self.end_login(user, from, is_verified)
     }
 
     /// Checks that the client may try a password now.
@@ -107,7 +107,7 @@ impl Access {
     /// # Errors
     /// `Throttled` after too many failures.
     pub fn begin_login(&self, user: &str, from: IpAddr) -> Result<(), Error> {
-        let wait = self.throttle.lock().wait(user, from, self.config.runtime.clock.elapsed());
+        let wait = self.throttle.lock().delay(user, from, self.config.runtime.clock.elapsed());
         if wait.is_zero() {
             return Ok(());
         }
@@ -126,12 +126,12 @@ impl Access {
     ///
     /// # Errors
     /// The same as [`Self::check_password`].
-    pub fn end_login(self: &Arc<Self>, user: &str, from: IpAddr, is_proven: bool) -> Result<Caller, Error> {
+    pub fn end_login(self: &Arc<Self>, user: &str, from: IpAddr, is_verified: bool) -> Result<Caller, Error> {
         self.begin_login(user, from)?;
-        if is_proven {
+        if is_verified {
             return Ok(self.caller(user, from, Proof::Password { stored_salt: stored_salt(&self.image(), user) }));
         }
-        self.throttle.lock().fail(user, from, self.config.runtime.clock.elapsed());
+        self.throttle.lock().record_failure(user, from, self.config.runtime.clock.elapsed());
         // An unknown name may be a password that was typed into the wrong field.
         let name = if self.passwords.has_user(&self.image(), user) { user } else { ANONYMOUS };
         self.caller(name, from, Proof::None).audit(Outcome::LoginFailed, "login", &format!("user:{name}"));
@@ -156,12 +156,12 @@ impl Access {
     pub fn token(&self, sha256: &str) -> Option<Token> {
         let image = self.image();
         let token = image.access().token(sha256, self.now_ms())?;
-        let is_external = token.is_session && token.name.starts_with(OIDC_SESSION);
+        let is_external = token.is_session && token.name.starts_with(OIDC_SESSION_PREFIX);
         (is_external || self.passwords.has_user(&image, &token.user)).then(|| token.clone())
     }
 
     /// Stores the hash of a new token and returns its secret.
-    pub async fn issue(&self, token: NewToken<'_>) -> Result<String, Error> {
+    pub async fn issue_token(&self, token: NewToken<'_>) -> Result<String, Error> {
         let NewToken { name, user, lifetime, is_session } = token;
         let (secret, created_ms) = (format!("{TOKEN_PREFIX}{}", random_text()?), self.now_ms());
         let expires_ms =
@@ -196,12 +196,12 @@ impl Access {
 
     /// Returns the users in `sasl.users` and `sasl.users.file`.
     pub fn configured_users(&self) -> impl Iterator<Item = &str> {
-        self.passwords.initial_users()
+        self.passwords.configured_users()
     }
 
     /// Returns whether the user is one of [`Self::configured_users`].
     pub fn is_configured(&self, user: &str) -> bool {
-        self.passwords.is_initial(user)
+        self.passwords.is_configured(user)
     }
 
     pub fn role(&self, user: &str) -> Option<Role> {
@@ -241,7 +241,7 @@ fn digest(secret: &str) -> String {
 }
 
 /// Returns random bytes for secrets, for which the runtime's random numbers are not suitable.
-pub fn random<const LEN: usize>() -> Result<[u8; LEN], Error> {
+pub fn random_bytes<const LEN: usize>() -> Result<[u8; LEN], Error> {
     let mut bytes = [0; LEN];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map(|()| bytes).map_err(|_| Error::new(ErrorKind::Internal, "the operating system has no random numbers"))
@@ -249,5 +249,5 @@ pub fn random<const LEN: usize>() -> Result<[u8; LEN], Error> {
 
 /// Returns 256 random bits as text that is safe in URLs and cookies.
 pub fn random_text() -> Result<String, Error> {
-    Ok(URL_SAFE_NO_PAD.encode(random::<32>()?))
+    Ok(URL_SAFE_NO_PAD.encode(random_bytes::<32>()?))
 }

@@ -9,5 +9,5 @@ mod footprint;
 mod passwords;
 mod throttle;
 
-pub use authenticator::{Access, AccessConfig, NewToken, OIDC_SESSION, random, random_text};
+pub use authenticator::{Access, AccessConfig, NewToken, OIDC_SESSION_PREFIX, random_bytes, random_text};
 pub use caller::{Caller, Identity, Proof, Right};

@@ -1,6 +1,6 @@
 //! Password credentials from the metadata and from the node's options, with a cache of verified passwords.
 
-use crate::random;
+use crate::random_bytes;
 use millstream_metadata::Image;
 use millstream_sasl::{Credential, Scram};
 use millstream_task::Error;
@@ -13,7 +13,7 @@ const VERIFIED_MAX: usize = 4_096;
 
 pub struct Passwords {
     /// Credentials of the users in `sasl.users` and `sasl.users.file`.
-    initial: BTreeMap<String, BTreeMap<Scram, Credential>>,
+    configured: BTreeMap<String, BTreeMap<Scram, Credential>>,
     /// Random key of this process.
     secret: [u8; 32],
     /// Fingerprints of correct passwords. HTTP Basic sends the password with every request, and PBKDF2 takes milliseconds.
@@ -22,34 +22,34 @@ pub struct Passwords {
 
 impl Passwords {
     pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
-        let mut initial: BTreeMap<String, BTreeMap<Scram, Credential>> = BTreeMap::new();
+        let mut configured: BTreeMap<String, BTreeMap<Scram, Credential>> = BTreeMap::new();
         for (name, password) in users {
             for scram in Scram::ALL {
-                let salt = random::<16>()?.to_vec();
+                let salt = random_bytes::<16>()?.to_vec();
                 let credential = Credential::of_password(scram, password, salt, Credential::ITERATIONS_MIN);
-                initial.entry(name.clone()).or_default().insert(scram, credential);
+                configured.entry(name.clone()).or_default().insert(scram, credential);
             }
         }
-        Ok(Self { initial, secret: random()?, verified: Mutex::default() })
+        Ok(Self { configured, secret: random_bytes()?, verified: Mutex::default() })
     }
 
-    pub fn initial_users(&self) -> impl Iterator<Item = &str> {
-        self.initial.keys().map(String::as_str)
+    pub fn configured_users(&self) -> impl Iterator<Item = &str> {
+        self.configured.keys().map(String::as_str)
     }
 
-    pub fn is_initial(&self, user: &str) -> bool {
-        self.initial.contains_key(user)
+    pub fn is_configured(&self, user: &str) -> bool {
+        self.configured.contains_key(user)
     }
 
     pub fn has_user(&self, image: &Image, user: &str) -> bool {
-        self.is_initial(user) || stored_mechanism(image, user).is_some()
+        self.is_configured(user) || stored_mechanism(image, user).is_some()
     }
 
     /// Returns the credential for one mechanism. Any stored credential replaces the password from the options.
     pub fn credential(&self, image: &Image, scram: Scram, user: &str) -> Credential {
         let known = match stored_mechanism(image, user) {
             Some(_) => image.scram_credential(user, scram).map(|stored| &**stored),
-            None => self.initial.get(user).and_then(|credentials| credentials.get(&scram)),
+            None => self.configured.get(user).and_then(|credentials| credentials.get(&scram)),
         };
         known.cloned().unwrap_or_else(|| Credential::of_nobody(scram, user, &self.secret))
     }

@@ -1,10 +1,10 @@
 //! Registration of routes together with their descriptions. One call adds both, so the OpenAPI document describes
 //! exactly the routes that are served.
 
-use crate::about::{About, Operation};
-use crate::middleware::authorization::{Need, Needs};
+use crate::middleware::authorization::{Permission, Policies};
 use crate::openapi;
 use crate::ports::Node;
+use crate::route_doc::{Operation, RouteDoc};
 use axum::Router;
 use axum::handler::Handler;
 use axum::http::header;
@@ -32,12 +32,12 @@ macro_rules! methods {
     ($($name:ident $method:ident),*) => {
         $(
             /// Adds a route for this method.
-            pub fn $name<H, T>(self, path: impl Into<String>, handler: H, about: About) -> Self
+            pub fn $name<H, T>(self, path: impl Into<String>, handler: H, doc: RouteDoc) -> Self
             where
                 H: Handler<T, Arc<Node>>,
                 T: 'static,
             {
-                self.add(HttpMethod::$method, path.into(), routing::$name(handler), about)
+                self.add(HttpMethod::$method, path.into(), routing::$name(handler), doc)
             }
         )*
     };
@@ -46,9 +46,9 @@ macro_rules! methods {
 impl Api {
     methods!(get Get, post Post, put Put, patch Patch, delete Delete);
 
-    fn add(mut self, method: HttpMethod, path: String, route: MethodRouter<Arc<Node>>, about: About) -> Self {
+    fn add(mut self, method: HttpMethod, path: String, route: MethodRouter<Arc<Node>>, doc: RouteDoc) -> Self {
         self.router = self.router.route(&path, route);
-        self.operations.push(Operation { method, path, about });
+        self.operations.push(Operation { method, path, doc });
         self
     }
 
@@ -61,24 +61,24 @@ impl Api {
 
     /// Content types of the request bodies, for the paths that take one.
     pub fn media_types(&self) -> MediaTypes {
-        let of = |one: &Operation| Some((one.path.clone(), one.about.request.as_ref()?.content_type));
+        let of = |one: &Operation| Some((one.path.clone(), one.doc.request.as_ref()?.content_type));
         self.operations.iter().filter_map(of).collect()
     }
 
     /// Permissions that the routes need.
-    pub fn needs(&self) -> Needs {
-        Needs::new(self.operations.iter().chain([&document_operation()]))
+    pub fn policies(&self) -> Policies {
+        Policies::new(self.operations.iter().chain([&document_operation()]))
     }
 
     /// Builds the router and adds the route of the OpenAPI document.
     pub fn into_router(mut self) -> Router<Arc<Node>> {
         self.operations.push(document_operation());
         let document = Arc::new(openapi::document(&self.operations));
-        let show = move || {
+        let serve_document = move || {
             let document = document.clone();
             async move { ([(header::CONTENT_TYPE, "application/json")], document.to_string()).into_response() }
         };
-        self.router.route(DOCUMENT, routing::get(show))
+        self.router.route(DOCUMENT, routing::get(serve_document))
     }
 
     /// Descriptions of the routes added so far.
@@ -89,6 +89,6 @@ impl Api {
 }
 
 fn document_operation() -> Operation {
-    let about = About::new("Get this document.").needs(Need::Login).shows(json!({"openapi": "3.1.0"}));
-    Operation { method: HttpMethod::Get, path: DOCUMENT.to_owned(), about }
+    let doc = RouteDoc::new("Get this document.").needs(Permission::Login).response_like(json!({"openapi": "3.1.0"}));
+    Operation { method: HttpMethod::Get, path: DOCUMENT.to_owned(), doc }
 }

@@ -3,7 +3,7 @@
 //!
 //! The console uses only the public API. Its files are the same for everyone, so they need no permissions.
 
-use crate::answer::no_such_path;
+use crate::response::no_such_path;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,7 +15,7 @@ use std::io::Write;
 use std::sync::LazyLock;
 
 /// Restricts the page to its own scripts and to requests to this node, and forbids other sites to frame it.
-const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data: blob:; object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+const SECURITY_POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data: blob:; object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 macro_rules! files {
     ($($name:literal $type:literal),* $(,)?) => {
@@ -42,7 +42,7 @@ struct File {
     plain: &'static [u8],
     compressed: Bytes,
     /// Hash of the content in quotes, as in the `ETag` header.
-    tag: String,
+    etag: String,
 }
 
 /// The files, compressed at the first request.
@@ -53,12 +53,12 @@ impl File {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::new(7));
         // Writing to memory does not fail. If it did, clients would get the plain content.
         let compressed = encoder.write_all(plain).and_then(|()| encoder.finish()).unwrap_or_default();
-        let tag = format!("\"{}\"", hex::encode(&Sha256::digest(plain)[..12]));
-        Self { name, content_type, plain, compressed: compressed.into(), tag }
+        let etag = format!("\"{}\"", hex::encode(&Sha256::digest(plain)[..12]));
+        Self { name, content_type, plain, compressed: compressed.into(), etag }
     }
 
     fn response(&self, request: &HeaderMap) -> Response {
-        let accepts = |name, wanted: &str| {
+        let header_contains = |name, wanted: &str| {
             request
                 .get(name)
                 .and_then(|value: &HeaderValue| value.to_str().ok())
@@ -67,15 +67,15 @@ impl File {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+        headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(SECURITY_POLICY));
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
         headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
-        headers.extend(HeaderValue::from_str(&self.tag).map(|tag| (header::ETAG, tag)));
-        if accepts(header::IF_NONE_MATCH, &self.tag) {
+        headers.extend(HeaderValue::from_str(&self.etag).map(|etag| (header::ETAG, etag)));
+        if header_contains(header::IF_NONE_MATCH, &self.etag) {
             return (StatusCode::NOT_MODIFIED, headers).into_response();
         }
-        if accepts(header::ACCEPT_ENCODING, "gzip") && !self.compressed.is_empty() {
+        if header_contains(header::ACCEPT_ENCODING, "gzip") && !self.compressed.is_empty() {
             headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
             return (headers, self.compressed.clone()).into_response();
         }
@@ -110,11 +110,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_page_and_its_files_are_served_once() {
+    async fn files_are_served_with_etag_and_gzip() {
         let page = get("/", header::ACCEPT, "text/html").await;
         assert_eq!(page.status(), StatusCode::OK);
-        let tag = page.headers()[header::ETAG].to_str().unwrap().to_owned();
-        assert_eq!(get("/", header::IF_NONE_MATCH, &tag).await.status(), StatusCode::NOT_MODIFIED);
+        let etag = page.headers()[header::ETAG].to_str().unwrap().to_owned();
+        assert_eq!(get("/", header::IF_NONE_MATCH, &etag).await.status(), StatusCode::NOT_MODIFIED);
         let script = get("/app.js", header::ACCEPT_ENCODING, "gzip, br").await;
         assert_eq!(script.headers()[header::CONTENT_ENCODING], "gzip");
         assert_eq!(get("/app.txt", header::ACCEPT, "*/*").await.status(), StatusCode::NOT_FOUND);
@@ -140,7 +140,7 @@ mod tests {
 
     /// The build writes the hash of its sources next to its output.
     #[test]
-    fn the_built_files_belong_to_their_sources() {
+    fn built_files_match_their_sources() {
         let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../console");
         let mut files =
             vec![console.join("index.html"), console.join("package-lock.json"), console.join("vite.config.ts")];

@@ -7,22 +7,22 @@
 use std::net::IpAddr;
 
 /// Suffixes that the public DNS never resolves, so that nobody outside the network can point such a name at this node.
-const PRIVATE_ENDINGS: [&str; 5] = [".local", ".internal", ".home.arpa", ".svc", ".test"];
+const PRIVATE_SUFFIXES: [&str; 5] = [".local", ".internal", ".home.arpa", ".svc", ".test"];
 
 /// Allowed host names. `localhost` and IP addresses are always allowed, because an address cannot be rebound.
 #[derive(Debug, Clone, Default)]
 pub struct Hosts {
     names: Vec<String>,
-    private_names: bool,
+    allows_private_names: bool,
     has_tls: bool,
 }
 
 impl Hosts {
-    /// Creates the list from `names`. `private_names` also allows names without a dot and names with suffixes such as
+    /// Creates the list from `names`. `allows_private_names` also allows names without a dot and names with suffixes such as
     /// `.internal`, which containers use to find each other. A node that only its own machine can reach does not need
     /// them.
-    pub fn new(names: impl IntoIterator<Item = String>, private_names: bool) -> Self {
-        Self { names: names.into_iter().map(|name| normal(&name)).collect(), private_names, has_tls: false }
+    pub fn new(names: impl IntoIterator<Item = String>, allows_private_names: bool) -> Self {
+        Self { names: names.into_iter().map(|name| normalize(&name)).collect(), allows_private_names, has_tls: false }
     }
 
     /// Allows every name if the listener has TLS, because a rebound name does not match the certificate.
@@ -32,26 +32,26 @@ impl Hosts {
     }
 
     /// Returns whether `name` was given to [`Self::new`].
-    pub(crate) fn is_named(&self, name: &str) -> bool {
-        self.names.contains(&normal(name))
+    pub(crate) fn is_listed(&self, name: &str) -> bool {
+        self.names.contains(&normalize(name))
     }
 
     /// Returns whether clients may use `host`, given without its port.
-    pub(crate) fn has(&self, host: &str) -> bool {
-        let host = normal(host);
+    pub(crate) fn allows(&self, host: &str) -> bool {
+        let host = normalize(host);
         let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(&host);
-        let is_private = || !host.contains('.') || PRIVATE_ENDINGS.iter().any(|ending| host.ends_with(ending));
+        let is_private = || !host.contains('.') || PRIVATE_SUFFIXES.iter().any(|suffix| host.ends_with(suffix));
         self.has_tls
             || address.parse::<IpAddr>().is_ok()
             || host == "localhost"
             || host.ends_with(".localhost")
             || self.names.contains(&host)
-            || (self.private_names && !host.is_empty() && is_private())
+            || (self.allows_private_names && !host.is_empty() && is_private())
     }
 }
 
 /// Normalizes a name for comparison: lower case and no trailing dot.
-fn normal(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_answers_to_its_names_and_to_addresses() {
+    fn listed_names_and_addresses_are_allowed() {
         let own = Hosts::new(["Node1.corp.example".to_owned()], false);
         for (host, expected) in [
             ("localhost", true),
@@ -85,21 +85,21 @@ mod tests {
             ("kafka", false),
             ("", false),
         ] {
-            assert_eq!(own.has(host), expected, "{host}");
+            assert_eq!(own.allows(host), expected, "{host}");
         }
     }
 
     #[test]
-    fn a_node_that_others_reach_answers_to_private_names() {
+    fn reachable_node_allows_private_names() {
         let open = Hosts::new([], true);
         for host in ["millstream", "node.millstream.svc", "node.millstream.svc.cluster.local", "host.docker.internal"] {
-            assert!(open.has(host), "{host}");
+            assert!(open.allows(host), "{host}");
         }
-        assert!(!open.has("evil.example") && !open.has(""));
+        assert!(!open.allows("evil.example") && !open.allows(""));
     }
 
     #[test]
-    fn the_port_is_no_part_of_a_host() {
+    fn host_excludes_the_port() {
         for (authority, host) in
             [("a:1", "a"), ("a", "a"), ("[::1]:9080", "[::1]"), ("[::1]", "[::1]"), ("127.0.0.1:9080", "127.0.0.1")]
         {

@@ -4,8 +4,6 @@
 //! This crate translates between HTTP and the ports in [`Node`], which the composition root implements. `routes` has the
 //! handlers, each with its description and the permission that it needs. `middleware` has the layers around them.
 
-mod about;
-mod answer;
 mod api;
 mod console;
 mod hosts;
@@ -13,6 +11,8 @@ mod middleware;
 mod openapi;
 mod ports;
 mod query;
+mod response;
+mod route_doc;
 mod routes;
 
 pub use hosts::Hosts;
@@ -36,13 +36,14 @@ const JSON_BYTES_MAX: usize = 8 << 20;
 /// need the extension [`Peer`].
 pub fn router(node: Arc<Node>) -> Router {
     let api = routes::all();
-    let (types, needs) = (Arc::new(api.media_types()), Arc::new(api.needs()));
+    let types = Arc::new(api.media_types());
+    let policies = Arc::new(api.policies());
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(from_fn_with_state(needs.clone(), authorization::enforce))
-        .layer(from_fn_with_state(node.clone(), forwarding::pass_on))
-        .layer(from_fn_with_state((node.clone(), needs), authentication::of_client))
+        .layer(from_fn_with_state(policies.clone(), authorization::enforce))
+        .layer(from_fn_with_state(node.clone(), forwarding::forward_to_home))
+        .layer(from_fn_with_state((node.clone(), policies), authentication::authenticate_client))
         .layer(from_fn_with_state(node.clone(), body_timeout::limit))
         .layer(from_fn_with_state((node.clone(), types), cross_site::refuse_cross_site))
         .layer(from_fn_with_state(node.clone(), metrics::measure))
@@ -52,13 +53,13 @@ pub fn router(node: Arc<Node>) -> Router {
 /// Builds the router for requests that another node has checked and passed on.
 pub fn router_for_nodes(node: Arc<Node>) -> Router {
     let api = routes::all();
-    let needs = Arc::new(api.needs());
+    let policies = Arc::new(api.policies());
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
-        .layer(from_fn_with_state(needs, authorization::enforce))
-        .layer(from_fn_with_state(node.clone(), authentication::of_node))
-        .layer(from_fn_with_state(node.clone(), forwarding::only_at_home))
+        .layer(from_fn_with_state(policies, authorization::enforce))
+        .layer(from_fn_with_state(node.clone(), authentication::adopt_identity))
+        .layer(from_fn_with_state(node.clone(), forwarding::require_home))
         .layer(from_fn_with_state(node.clone(), metrics::measure))
         .with_state(node)
 }

@@ -1,6 +1,6 @@
 //! Builds the OpenAPI 3.1 document from the descriptions of the routes.
 
-use crate::about::{About, Media, Operation};
+use crate::route_doc::{Media, Operation, RouteDoc};
 use serde_json::Value;
 use utoipa::openapi::content::Content;
 use utoipa::openapi::path::{OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
@@ -23,39 +23,39 @@ const PARAMETERS: [(&str, &str); 6] = [
 pub fn document(operations: &[Operation]) -> Value {
     let mut paths = Paths::new();
     let mut components = ComponentsBuilder::new();
-    for Operation { method, path, about } in operations {
-        components = components.schemas_from_iter(about.schemas.iter().cloned());
-        paths.add_path_operation(path, vec![method.clone()], operation(path, about));
+    for Operation { method, path, doc } in operations {
+        components = components.schemas_from_iter(doc.schemas.iter().cloned());
+        paths.add_path_operation(path, vec![method.clone()], operation(path, doc));
     }
-    let about = "API of a Millstream node. A node with users takes HTTP Basic credentials or a bearer token. Errors have the form `{\"error\": {\"kind\", \"message\"}}`; those of the schema \
+    let description = "API of a Millstream node. A node with users takes HTTP Basic credentials or a bearer token. Errors have the form `{\"error\": {\"kind\", \"message\"}}`; those of the schema \
                  registry's paths have the form `{\"error_code\", \"message\"}`.";
-    let info = InfoBuilder::new().title("Millstream").version(env!("CARGO_PKG_VERSION")).description(Some(about));
+    let info = InfoBuilder::new().title("Millstream").version(env!("CARGO_PKG_VERSION")).description(Some(description));
     let document = OpenApiBuilder::new().info(info.build()).paths(paths).components(Some(components.build())).build();
     serde_json::to_value(document).unwrap_or_default()
 }
 
-fn operation(path: &str, about: &About) -> OperationBuilder {
-    let of_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    let queries = about.queries.iter().map(|(name, says)| parameter(name, says, ParameterIn::Query));
-    let parameters: Vec<Parameter> = of_path.map(path_parameter).chain(queries).collect();
-    let mut success = ResponseBuilder::new().description(success(about.status));
-    if let Some(answer) = &about.answer {
-        success = success.content(answer.content_type, content(answer));
+fn operation(path: &str, doc: &RouteDoc) -> OperationBuilder {
+    let path_names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let queries = doc.queries.iter().map(|(name, description)| parameter(name, description, ParameterIn::Query));
+    let parameters: Vec<Parameter> = path_names.map(path_parameter).chain(queries).collect();
+    let mut success = ResponseBuilder::new().description(success_description(doc.status));
+    if let Some(body) = &doc.response {
+        success = success.content(body.content_type, content(body));
     }
-    let request = about
+    let request = doc
         .request
         .as_ref()
         .map(|body| RequestBodyBuilder::new().required(Some(Required::True)).content(body.content_type, content(body)));
     OperationBuilder::new()
         .tag(tag(path))
-        .summary(Some(about.summary.as_str()))
+        .summary(Some(doc.summary.as_str()))
         .parameters((!parameters.is_empty()).then_some(parameters))
         .request_body(request.map(RequestBodyBuilder::build))
-        .response(about.status.to_string(), success.build())
-        .response("default", refusal(path))
+        .response(doc.status.to_string(), success.build())
+        .response("default", error_response(path))
 }
 
-const fn success(status: u16) -> &'static str {
+const fn success_description(status: u16) -> &'static str {
     match status {
         201 => "Created.",
         202 => "Accepted.",
@@ -72,14 +72,14 @@ fn content(media: &Media) -> Content {
 }
 
 fn path_parameter(name: &str) -> Parameter {
-    let says = PARAMETERS.iter().find(|(known, _)| *known == name).map_or("", |(_, says)| says);
-    parameter(name, says, ParameterIn::Path)
+    let description = PARAMETERS.iter().find(|(known, _)| *known == name).map_or("", |(_, description)| description);
+    parameter(name, description, ParameterIn::Path)
 }
 
-fn parameter(name: &str, says: &str, place: ParameterIn) -> Parameter {
-    let required = if place == ParameterIn::Path { Required::True } else { Required::False };
-    let parameter = ParameterBuilder::new().name(name).parameter_in(place).required(required);
-    parameter.description(Some(says)).schema(Some(of(Type::String))).build()
+fn parameter(name: &str, description: &str, location: ParameterIn) -> Parameter {
+    let required = if location == ParameterIn::Path { Required::True } else { Required::False };
+    let parameter = ParameterBuilder::new().name(name).parameter_in(location).required(required);
+    parameter.description(Some(description)).schema(Some(scalar_schema(Type::String))).build()
 }
 
 /// Returns the tag of a path: the segment after `/v1`, the schema registry, or the node itself.
@@ -97,13 +97,16 @@ pub fn is_registry(path: &str) -> bool {
     ["/subjects", "/schemas", "/compatibility", "/config", "/mode"].iter().any(|start| path.starts_with(start))
 }
 
-fn refusal(path: &str) -> Response {
+fn error_response(path: &str) -> Response {
     let object = || ObjectBuilder::new().schema_type(SchemaType::Type(Type::Object));
     let (schema, example) = if is_registry(path) {
-        let schema = object().property("error_code", of(Type::Integer)).property("message", of(Type::String));
+        let schema = object()
+            .property("error_code", scalar_schema(Type::Integer))
+            .property("message", scalar_schema(Type::String));
         (schema, serde_json::json!({"error_code": 40401, "message": "subject \"orders-value\" not found"}))
     } else {
-        let error = object().property("kind", of(Type::String)).property("message", of(Type::String));
+        let error =
+            object().property("kind", scalar_schema(Type::String)).property("message", scalar_schema(Type::String));
         (
             object().property("error", error),
             serde_json::json!({"error": {"kind": "not_found", "message": "topic \"orders\" does not exist"}}),
@@ -114,6 +117,6 @@ fn refusal(path: &str) -> Response {
     ResponseBuilder::new().description("Error.").content("application/json", content).build()
 }
 
-fn of(kind: Type) -> RefOr<Schema> {
+fn scalar_schema(kind: Type) -> RefOr<Schema> {
     ObjectBuilder::new().schema_type(SchemaType::Type(kind)).into()
 }

@@ -1,6 +1,6 @@
 //! Extractor for query parameters.
 
-use crate::answer::refuse;
+use crate::response::error_response;
 use axum::extract::FromRequestParts;
 use axum::http::Uri;
 use axum::http::request::Parts;
@@ -19,7 +19,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Response> {
-        parse(&parts.uri).map(Self).map_err(|error| refuse(parts.uri.path(), error))
+        parse(&parts.uri).map(Self).map_err(|error| error_response(parts.uri.path(), error))
     }
 }
 
@@ -47,7 +47,7 @@ impl IntoDeserializer<'_, ValueError> for Parameter {
 }
 
 impl Parameter {
-    fn wrong(&self, expected: &str) -> ValueError {
+    fn invalid_value(&self, expected: &str) -> ValueError {
         ValueError::custom(format_args!("{}={}: expected {expected}", self.name, self.text))
     }
 }
@@ -58,7 +58,7 @@ macro_rules! numbers {
             fn $deserialize<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
                 match self.text.parse() {
                     Ok(number) => visitor.$visit(number),
-                    Err(_) => Err(self.wrong("a number in its range")),
+                    Err(_) => Err(self.invalid_value("a number in its range")),
                 }
             }
         )*
@@ -76,7 +76,7 @@ impl<'de> Deserializer<'de> for Parameter {
         match self.text.to_ascii_lowercase().as_str() {
             "true" | "1" => visitor.visit_bool(true),
             "false" | "0" => visitor.visit_bool(false),
-            _ => Err(self.wrong("true or false")),
+            _ => Err(self.invalid_value("true or false")),
         }
     }
 
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_named_with_what_was_expected() {
+    fn error_names_the_value_and_the_expected_type() {
         let error = read("verbose=maybe").unwrap_err();
         assert_eq!(error, "the URL's query string is invalid: verbose=maybe: expected true or false");
         assert!(read("limit=-1").unwrap_err().contains("limit=-1: expected a number"));

@@ -50,7 +50,7 @@ mod tests {
     use crate::openapi;
 
     #[test]
-    fn the_document_has_every_route_with_a_line_and_an_example_of_what_it_takes_and_gives() {
+    fn every_route_has_a_summary_and_examples() {
         let api = all();
         let document = openapi::document(api.operations());
         let described: usize = document["paths"]
@@ -59,27 +59,27 @@ mod tests {
         assert_eq!(described, api.operations().len(), "two routes have one method and path");
         for (path, methods) in document["paths"].as_object().unwrap() {
             for (method, operation) in methods.as_object().unwrap() {
-                let told = |pointer: &str| operation.pointer(pointer).is_some_and(|value| !value.is_null());
-                assert!(told("/summary") && told("/responses/default"), "{method} {path}: {operation}");
+                let has = |pointer: &str| operation.pointer(pointer).is_some_and(|value| !value.is_null());
+                assert!(has("/summary") && has("/responses/default"), "{method} {path}: {operation}");
                 let examples = document_examples(operation);
                 assert!(examples.iter().all(|one| !one.is_null()), "{method} {path} has a body without an example");
-                let of_path = path.matches('{').count();
+                let path_parameters = path.matches('{').count();
                 let parameters = operation["parameters"].as_array().map_or(0, Vec::len);
-                assert!(parameters >= of_path, "{method} {path} does not describe its parameters");
+                assert!(parameters >= path_parameters, "{method} {path} does not describe its parameters");
             }
         }
     }
 
     fn document_examples(operation: &serde_json::Value) -> Vec<serde_json::Value> {
-        let answers = operation["responses"].as_object().into_iter().flat_map(|answers| answers.values());
-        let bodies = answers.chain(operation.get("requestBody"));
+        let responses = operation["responses"].as_object().into_iter().flat_map(|responses| responses.values());
+        let bodies = responses.chain(operation.get("requestBody"));
         let contents = bodies.filter_map(|body| body["content"].as_object()).flat_map(|content| content.values());
         contents.map(|content| content["example"].clone()).collect()
     }
 
     /// The OpenAPI document is complete only if every route is registered through `Api`.
     #[test]
-    fn no_route_is_added_beside_the_descriptions() {
+    fn no_route_bypasses_the_openapi_document() {
         let mut paths = vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
         while let Some(path) = paths.pop() {
             if path.is_dir() {

@@ -26,6 +26,6 @@ pub use records::{
     Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records, RequestContent, exact,
     parse_time,
 };
-pub use reset::{Done, Reset, refuse_members};
+pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
 pub use tier::{TierRow, Tiering};

@@ -75,7 +75,7 @@ impl TopicPosition {
 
     /// Converts the position to the target of a task's offset reset.
     #[must_use]
-    pub const fn reset(self) -> ResetTo {
+    pub const fn to_reset_target(self) -> ResetTo {
         match self {
             Self::Earliest => ResetTo::Earliest,
             Self::Latest => ResetTo::Latest,
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_read() {
+    fn every_form_is_parsed() {
         assert_eq!(TopicPosition::parse("earliest"), Ok(TopicPosition::Earliest));
         assert_eq!(TopicPosition::parse("17"), Ok(TopicPosition::Offset(Offset(17))));
         assert_eq!(TopicPosition::parse("1970-01-01T00:00:01Z"), Ok(TopicPosition::Time(TimestampMs(1000))));

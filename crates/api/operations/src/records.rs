@@ -1,20 +1,20 @@
 //! Appends records given as JSON, and reads records as JSON lines.
 
 mod append;
+mod codec;
 mod content;
 mod reader;
 mod resume;
 mod select;
 mod tail;
 mod time;
-mod translate;
 
 pub use self::append::{Appended, Produce};
+pub use self::codec::{Decode, Decoder};
 pub use self::content::{Headers, RequestContent, exact};
 pub use self::reader::Reader;
 pub use self::resume::ReadPosition;
 pub use self::time::parse as parse_time;
-pub use self::translate::{Decode, Decoder};
 
 use self::reader::Cursor;
 use self::select::{Selection, Source};
@@ -105,9 +105,9 @@ impl Records {
         let mut ranges = query.ranges(&source, &partitions, now).await?;
         let mut unfit = None;
         if let Some(count) = query.last {
-            let (starts, left_out) = tail::starts(&source, &ranges, count).await?;
+            let (starts, counted) = tail::starts(&source, &ranges, count).await?;
             ranges.iter_mut().zip(starts).for_each(|(range, start)| range.1 = start);
-            unfit = left_out;
+            unfit = counted;
         }
         let starts = ranges.iter().map(|(partition, start, _)| (*partition, *start));
         Ok(Reader {
@@ -115,7 +115,7 @@ impl Records {
             source,
             cursors: ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect(),
             decoder: Decoder::new(name, query.decode, self.lookup.clone()),
-            left: query.limit.unwrap_or(u64::MAX),
+            remaining: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
             discovery: query.partition.is_none().then(|| self.runtime.clock.clone()),
             unfit: unfit.unwrap_or_default(),
@@ -138,10 +138,10 @@ impl Records {
         let (mut records, mut partitions) = (Columns::default(), Vec::new());
         for ((partition, _, end), mut next) in ranges.into_iter().zip(starts) {
             while next < end && records.payload_bytes() < bytes_max {
-                let piece = source.read(partition, next, end).await?;
-                piece.wanted.iter().for_each(|index| records.push_from(&piece.records, *index as usize));
+                let chunk = source.read(partition, next, end).await?;
+                chunk.selected.iter().for_each(|index| records.push_from(&chunk.records, *index as usize));
                 partitions.resize(records.len(), partition.partition.0);
-                next = piece.next;
+                next = chunk.next;
             }
         }
         Ok((records, partitions))
@@ -191,22 +191,22 @@ impl Consume {
         let (since, until) = self.times(now)?;
         let text = self.from.as_deref().unwrap_or("earliest");
         // A negative offset counts from the end.
-        let back = text.strip_prefix('-').and_then(|digits| digits.parse::<i64>().ok());
-        let from = match (since, back) {
+        let from_end = text.strip_prefix('-').and_then(|digits| digits.parse::<i64>().ok());
+        let from = match (since, from_end) {
             (Some(time), _) => TopicPosition::Time(time),
             (None, Some(_)) => TopicPosition::Latest,
-            (None, None) => begin(text, now)?,
+            (None, None) => parse_start(text, now)?,
         };
-        let given = self.offsets.as_deref().map(resume::parse_offsets).transpose()?.unwrap_or_default();
-        let begin = from.offsets(topics, &source.name, partitions).await?;
+        let explicit = self.offsets.as_deref().map(resume::parse_offsets).transpose()?.unwrap_or_default();
+        let starts = from.offsets(topics, &source.name, partitions).await?;
         let mut ranges = Vec::with_capacity(partitions.len());
-        for (partition, mut start) in partitions.iter().copied().zip(begin) {
+        for (partition, mut start) in partitions.iter().copied().zip(starts) {
             let bounds = topics.bounds(partition).await?;
             let mut end = bounds.high_watermark;
-            if let Some(back) = back {
-                start = bounds.log_start.max(Offset(end.0.saturating_sub(back)));
+            if let Some(from_end) = from_end {
+                start = bounds.log_start.max(Offset(end.0.saturating_sub(from_end)));
             }
-            if let Some(offset) = given.get(&partition.partition.0) {
+            if let Some(offset) = explicit.get(&partition.partition.0) {
                 start = bounds.log_start.max(Offset(*offset));
             }
             if let Some(until) = until {
@@ -219,7 +219,7 @@ impl Consume {
 }
 
 /// Parses a start position: the forms of [`TopicPosition`], the words of kcat and rpk, and all forms of times.
-fn begin(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
+fn parse_start(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
     match text {
         "beginning" | "start" => return Ok(TopicPosition::Earliest),
         "end" => return Ok(TopicPosition::Latest),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use utoipa::ToSchema;
 
 /// Maximum number of members that an error message names.
-const NAMED_MAX: usize = 5;
+const LISTED_MEMBERS_MAX: usize = 5;
 
 /// Request to reset the committed offsets of a group.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -51,7 +51,7 @@ pub struct Move {
 
 /// Result of an offset reset.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Done {
+pub struct ResetOutcome {
     /// Group id.
     group: String,
     /// True if the offsets were changed; false for a dry run.
@@ -93,7 +93,7 @@ impl Target {
         {
             return Ok(Self::Shift(shift));
         }
-        if let Some(age) = age(text) {
+        if let Some(age) = parse_age(text) {
             let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
             return Ok(Self::Position(TopicPosition::Time(TimestampMs(now.0.saturating_sub(age)))));
         }
@@ -107,7 +107,7 @@ impl Target {
 }
 
 /// Parses `90s`, `30m`, `1h30m`, `7d` or `2w`.
-fn age(text: &str) -> Option<Duration> {
+fn parse_age(text: &str) -> Option<Duration> {
     let (mut total, mut rest) = (Duration::ZERO, text);
     while !rest.is_empty() {
         let digits = rest.find(|character: char| !character.is_ascii_digit())?;
@@ -127,7 +127,7 @@ fn age(text: &str) -> Option<Duration> {
 }
 
 /// Resolves `orders` or `orders:0,2` to partitions.
-fn named(topics: &dyn Topics, name: &str) -> Result<(TopicView, Vec<TopicPartition>), Error> {
+fn resolve_partitions(topics: &dyn Topics, name: &str) -> Result<(TopicView, Vec<TopicPartition>), Error> {
     let (topic, numbers) = name.split_once(':').map_or((name, None), |(topic, numbers)| (topic, Some(numbers)));
     let Some(view) = topics.topic(topic) else {
         let message = format!("topic {topic:?} does not exist; `millstream topic list` shows all topics");
@@ -160,8 +160,8 @@ async fn plan(
     target: Target,
 ) -> Result<Vec<Move>, Error> {
     let committed = topics.committed(group, partitions).await?;
-    let placed = match target {
-        Target::Position(place) => place.offsets(topics, topic, partitions).await?,
+    let resolved = match target {
+        Target::Position(position) => position.offsets(topics, topic, partitions).await?,
         Target::Current | Target::Shift(_) => Vec::new(),
     };
     let mut moves = Vec::with_capacity(partitions.len());
@@ -169,7 +169,7 @@ async fn plan(
         let bounds = topics.bounds(*partition).await?;
         let index = partition.partition.0;
         let new = match (target, old) {
-            (Target::Position(_), _) => placed.get(at).copied().unwrap_or(bounds.high_watermark),
+            (Target::Position(_), _) => resolved.get(at).copied().unwrap_or(bounds.high_watermark),
             (Target::Current, _) => old.unwrap_or(bounds.high_watermark),
             (Target::Shift(by), Some(old)) => {
                 Offset(old.0.saturating_add(by)).clamp(bounds.log_start, bounds.high_watermark)
@@ -206,7 +206,7 @@ impl Reset {
     ///
     /// # Errors
     /// The request selects nothing, or the group has members or does not exist.
-    pub fn selected(
+    pub fn select_partitions(
         &self,
         described: Result<GroupDetail, Error>,
         exists: impl Fn(&str) -> bool,
@@ -225,7 +225,7 @@ impl Reset {
             }
             Err(error) => return Err(error),
         };
-        refuse_members(&known, "its offsets can only be reset while the group is inactive")?;
+        check_group_empty(&known, "its offsets can only be reset while the group is inactive")?;
         if !self.all_topics {
             return Ok(self.topics.clone());
         }
@@ -234,7 +234,7 @@ impl Reset {
         Ok(offsets.map(|one| format!("{}:{}", one.topic, one.partition)).collect())
     }
 
-    /// Plans the change of the [`Self::selected`] partitions, and commits it unless the request is a dry run.
+    /// Plans the change of the [`Self::select_partitions`] partitions, and commits it unless the request is a dry run.
     ///
     /// # Errors
     /// The new position is invalid, a topic or partition does not exist, or the log fails.
@@ -244,11 +244,11 @@ impl Reset {
         group: &str,
         names: &[String],
         now: TimestampMs,
-    ) -> Result<Done, Error> {
+    ) -> Result<ResetOutcome, Error> {
         let target = Target::parse(&self.to, now)?;
         let (mut moves, mut offsets) = (Vec::new(), Vec::new());
         for name in names {
-            let (topic, partitions) = named(topics, name)?;
+            let (topic, partitions) = resolve_partitions(topics, name)?;
             let planned = plan(topics, group, (&topic.name, &partitions), target).await?;
             offsets.extend(partitions.into_iter().zip(&planned).map(|(partition, planned)| CommittedOffset {
                 partition,
@@ -261,23 +261,23 @@ impl Reset {
         if !self.dry_run {
             topics.commit(group, &offsets).await?;
         }
-        Ok(Done { group: group.to_owned(), applied: !self.dry_run, partitions: moves })
+        Ok(ResetOutcome { group: group.to_owned(), applied: !self.dry_run, partitions: moves })
     }
 }
 
 /// Returns an error that names the members, if the group has any.
-pub fn refuse_members(group: &GroupDetail, why: &str) -> Result<(), Error> {
+pub fn check_group_empty(group: &GroupDetail, why: &str) -> Result<(), Error> {
     let members = &group.member_details;
     if members.is_empty() {
         return Ok(());
     }
     let mut named: Vec<String> = members
         .iter()
-        .take(NAMED_MAX)
+        .take(LISTED_MEMBERS_MAX)
         .map(|member| format!("{:?} at {}", member.client_id, member.client_host.trim_start_matches('/')))
         .collect();
-    if members.len() > NAMED_MAX {
-        named.push(format!("{} more", members.len() - NAMED_MAX));
+    if members.len() > LISTED_MEMBERS_MAX {
+        named.push(format!("{} more", members.len() - LISTED_MEMBERS_MAX));
     }
     let message = format!(
         "group {:?} is not empty: {why}, but the current state is {}. Stop {} first; a client that was killed leaves after its session.timeout.ms",
@@ -299,7 +299,7 @@ mod tests {
     const NOW: TimestampMs = TimestampMs(10_000_000);
 
     #[test]
-    fn every_target_is_read() {
+    fn every_target_is_parsed() {
         for (text, target) in [
             ("earliest", Target::Position(TopicPosition::Earliest)),
             ("current", Target::Current),
@@ -333,13 +333,13 @@ mod tests {
     }
 
     async fn moves(topics: &MemoryTopics, name: &str, to: &str) -> Result<Vec<Move>, String> {
-        let (_, partitions) = named(topics, name).map_err(|error| error.message)?;
+        let (_, partitions) = resolve_partitions(topics, name).map_err(|error| error.message)?;
         let target = Target::parse(to, NOW).unwrap();
         plan(topics, "g", ("orders", &partitions), target).await.map_err(|error| error.message)
     }
 
     #[tokio::test]
-    async fn a_plan_tells_what_is_read_again_and_what_is_skipped() {
+    async fn plan_counts_reread_and_skipped_offsets() {
         let topics = topics().await;
         for (to, new, again, skipped) in [
             ("earliest", 0, 4, 0),
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_there_is_named() {
+    async fn errors_name_the_missing_item() {
         let topics = topics().await;
         for (name, to, expected) in [
             ("order", "earliest", "topic \"order\" does not exist"),
@@ -397,18 +397,18 @@ mod tests {
             lag: 0,
         };
         let mut group = GroupDetail { row, member_details: (1..=7).map(member).collect(), offsets: Vec::new() };
-        let error = refuse_members(&group, "it can't be deleted").unwrap_err();
+        let error = check_group_empty(&group, "it can't be deleted").unwrap_err();
         assert_eq!(error.kind, ErrorKind::Conflict);
         for part in ["\"billing\" is not empty", "the current state is Stable", "\"billing-1\" at 127.0.0.1", "2 more"]
         {
             assert!(error.message.contains(part), "{error}");
         }
         group.member_details.clear();
-        assert_eq!(refuse_members(&group, ""), Ok(()));
+        assert_eq!(check_group_empty(&group, ""), Ok(()));
     }
 
     #[test]
-    fn one_topic_may_stand_without_a_list() {
+    fn single_topic_needs_no_list() {
         let read = |text: &str| serde_json::from_str::<Reset>(text).unwrap().topics;
         assert_eq!(read(r#"{"topic": "orders", "to": "earliest"}"#), ["orders"]);
         assert_eq!(read(r#"{"topics": ["a", "b:0"], "to": "earliest"}"#), ["a", "b:0"]);

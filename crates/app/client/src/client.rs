@@ -2,7 +2,7 @@
 
 use crate::connection::Connection;
 use crate::dialer::{Dialer, Security};
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Time after which a retriable error is final. It covers the election of new leaders after a broker has died.
-const RETRY_LIMIT: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -88,14 +88,14 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut backoff = Backoff::new(RETRY_LIMIT);
+        let mut backoff = Backoff::new(RETRY_TIMEOUT);
         loop {
             let error = match attempt().await {
                 Err(error) if error.kind.is_retriable() => error,
                 outcome => return outcome,
             };
             if !backoff.wait().await {
-                let message = format!("{}; gave up after {} seconds", error.message, RETRY_LIMIT.as_secs());
+                let message = format!("{}; gave up after {} seconds", error.message, RETRY_TIMEOUT.as_secs());
                 return Err(Error::new(error.kind, message));
             }
             self.forget_routes();
@@ -167,7 +167,10 @@ impl Client {
     /// Reads the metadata of these topics, or of all topics, and keeps the routes in it.
     pub(crate) async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, Error> {
         let topics = topics.map(|names| {
-            names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(wire(name)))).collect::<Vec<_>>()
+            names
+                .iter()
+                .map(|name| MetadataRequestTopic::default().with_name(Some(wire_string(name))))
+                .collect::<Vec<_>>()
         });
         let request = MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false);
         let response = self.call_any(&request).await?;
@@ -221,7 +224,7 @@ impl Client {
         if let Some(broker) = known {
             return Ok(broker);
         }
-        let found = self.call_any(&FindCoordinatorRequest::default().with_key(wire(group))).await?;
+        let found = self.call_any(&FindCoordinatorRequest::default().with_key(wire_string(group))).await?;
         codes::check(found.error_code, found.error_message.as_ref(), &format!("use group {group:?}"))?;
         let mut state = self.state.lock();
         state.add_broker(found.node_id.0, &found.host, found.port);

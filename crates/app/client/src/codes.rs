@@ -25,7 +25,7 @@ pub fn no_group(name: &str) -> Error {
 }
 
 /// Error for a response without the requested item.
-pub fn unanswered(action: &str) -> Error {
+pub fn missing_result(action: &str) -> Error {
     Error::new(ErrorKind::Unavailable, format!("can't {action}: the broker's response has no result"))
 }
 

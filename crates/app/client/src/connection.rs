@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 pub const BROKER_TIMEOUT_MS: i32 = 15_000;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Size limit of the first response, which may come from any kind of server.
-const GREETING_BYTES_MAX: usize = 16 << 10;
+const FIRST_RESPONSE_BYTES_MAX: usize = 16 << 10;
 const CLIENT_ID: &str = "millstream";
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -37,14 +37,14 @@ impl Connection {
     pub async fn open(address: &str, stream: Box<dyn Stream>, is_tls: bool) -> Result<Self, Error> {
         let mut connection = Self { address: address.to_owned(), stream, versions: BTreeMap::new(), correlation_id: 0 };
         let request = connection.encode(&ApiVersionsRequest::default(), 0)?;
-        let frame = connection.exchange(&request, GREETING_BYTES_MAX).await;
-        let frame = frame.map_err(|error| greeting_failed(address, &error, is_tls))?;
+        let frame = connection.exchange(&request, FIRST_RESPONSE_BYTES_MAX).await;
+        let frame = frame.map_err(|error| api_versions_failed(address, &error, is_tls))?;
         // The decoder trusts counts. Version 0 has 10 bytes up to the count, and 6 bytes for each API.
         let count = frame.get(6..10).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
         let response = count
             .filter(|count| 10 + 6 * u64::from(*count) == frame.len() as u64)
             .and_then(|_| decode_response::<ApiVersionsRequest>(frame, 0).ok());
-        let (_, response) = response.ok_or_else(|| greeting_failed(address, &foreign(&[]), is_tls))?;
+        let (_, response) = response.ok_or_else(|| api_versions_failed(address, &wrong_protocol(&[]), is_tls))?;
         crate::codes::check(response.error_code, None, &format!("read the versions of {address}"))?;
         let versions = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = versions.collect();
@@ -88,12 +88,12 @@ impl Connection {
             self.stream.read_exact(&mut length).await?;
             let bytes = u32::from_be_bytes(length) as usize;
             if bytes > bytes_max {
-                return Err(foreign(&length));
+                return Err(wrong_protocol(&length));
             }
             let mut frame = vec![0; bytes];
             self.stream.read_exact(&mut frame).await?;
             if !frame.starts_with(&self.correlation_id.to_be_bytes()) {
-                return Err(foreign(&[]));
+                return Err(wrong_protocol(&[]));
             }
             Ok(Bytes::from(frame))
         };
@@ -126,7 +126,7 @@ fn unsupported<R: Request>(address: &str) -> Error {
 }
 
 /// Error for a response in another protocol, which starts with these bytes.
-fn foreign(start: &[u8]) -> io::Error {
+fn wrong_protocol(start: &[u8]) -> io::Error {
     let reason = match start {
         b"HTTP" => "it speaks HTTP; name the port of a Kafka listener, or use --http for a Millstream node",
         [0x15 | 0x16, 3, ..] => "it speaks TLS; add --tls, or --ca-file FILE for a private authority",
@@ -144,7 +144,7 @@ pub fn reason(error: &io::Error) -> String {
     }
 }
 
-fn greeting_failed(address: &str, error: &io::Error, is_tls: bool) -> Error {
+fn api_versions_failed(address: &str, error: &io::Error, is_tls: bool) -> Error {
     let advice = match error.kind() {
         io::ErrorKind::Unsupported => "",
         // TLS 1.3 reports a refused client certificate at the first read.
@@ -159,23 +159,23 @@ mod tests {
     use super::*;
     use kafka_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest};
 
-    async fn open(answer: &[u8]) -> Result<Connection, Error> {
-        let (near, mut far) = tokio::io::duplex(1024);
-        far.write_all(answer).await.unwrap();
-        far.shutdown().await.unwrap();
-        Connection::open("host:1", Box::new(near), false).await
+    async fn open(response: &[u8]) -> Result<Connection, Error> {
+        let (client, mut server) = tokio::io::duplex(1024);
+        server.write_all(response).await.unwrap();
+        server.shutdown().await.unwrap();
+        Connection::open("host:1", Box::new(client), false).await
     }
 
     #[tokio::test]
     async fn other_protocols_are_named() {
-        for (answer, words) in [
+        for (response, words) in [
             (&b"HTTP/1.1 400 Bad Request\r\n"[..], "it speaks HTTP"),
             (&[0x15, 3, 3, 0, 2, 2, 50], "it speaks TLS"),
             (b"SSH-2.0\r\n", "not in Kafka's protocol"),
             (&[0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0x7f, 0xff, 0xff, 0xff], "not in Kafka's protocol"),
             (&[], "it closed the connection"),
         ] {
-            let error = open(answer).await.err().unwrap();
+            let error = open(response).await.err().unwrap();
             assert!(error.message.contains(words), "{error}");
         }
     }

@@ -3,7 +3,7 @@
 use crate::connection::{Connection, Stream};
 use crate::scram::Exchange;
 use crate::tls::{Tls, TlsFiles};
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -58,7 +58,7 @@ impl Dialer {
             }
             // A broker closes the connection after it has refused a mechanism or a password.
             let mut connection = self.open(address).await?;
-            let request = SaslHandshakeRequest::default().with_mechanism(wire(mechanism.name()));
+            let request = SaslHandshakeRequest::default().with_mechanism(wire_string(mechanism.name()));
             let response = connection.call(&request).await?;
             offered = response.mechanisms.iter().map(|name| name.as_str().to_owned()).collect();
             match Code::try_from_code(response.error_code) {
@@ -78,7 +78,7 @@ impl Dialer {
                 Err(error) => return Err(error),
             }
         }
-        Err(self.refused(address, login, &offered, refusal))
+        Err(self.login_failed(address, login, &offered, refusal))
     }
 
     fn mechanisms(&self, login: &Login) -> Vec<Mechanism> {
@@ -89,7 +89,7 @@ impl Dialer {
         Scram::ALL.into_iter().map(Mechanism::Scram).chain(plain).collect()
     }
 
-    fn refused(&self, address: &str, login: &Login, offered: &[String], refusal: Option<String>) -> Error {
+    fn login_failed(&self, address: &str, login: &Login, offered: &[String], refusal: Option<String>) -> Error {
         let reason = refusal.unwrap_or_else(|| format!("the listener offers only {}", offered.join(", ")));
         let withholds_plain =
             self.tls.is_none() && login.mechanism.is_none() && offered.iter().any(|name| name == "PLAIN");
@@ -124,7 +124,9 @@ fn unreachable(address: &str, reason: &str) -> Error {
 async fn authenticate(connection: &mut Connection, mechanism: Mechanism, login: &Login) -> Result<(), Error> {
     let scram = match mechanism {
         Mechanism::Scram(scram) => scram,
-        Mechanism::Plain => return step(connection, format!("\0{}\0{}", login.user, login.password)).await.map(drop),
+        Mechanism::Plain => {
+            return sasl_step(connection, format!("\0{}\0{}", login.user, login.password)).await.map(drop);
+        }
         Mechanism::OAuthBearer => return Err(Error::new(ErrorKind::Invalid, "OAUTHBEARER takes no password")),
     };
     let mut nonce = [0; 24];
@@ -132,19 +134,19 @@ async fn authenticate(connection: &mut Connection, mechanism: Mechanism, login: 
         .fill(&mut nonce)
         .map_err(|_| Error::new(ErrorKind::Internal, "the system has no random numbers"))?;
     let exchange = Exchange::new(scram, &login.user, STANDARD.encode(nonce));
-    let challenge = step(connection, exchange.first()).await?;
-    let distrust = |reason: &str| Error::new(ErrorKind::Corrupt, format!("can't trust the broker: {reason}"));
+    let challenge = sasl_step(connection, exchange.first()).await?;
+    let untrusted = |reason: &str| Error::new(ErrorKind::Corrupt, format!("can't trust the broker: {reason}"));
     let proof =
-        exchange.prove(&login.password, &challenge).ok_or_else(|| distrust("its SCRAM challenge is invalid"))?;
-    let answer = step(connection, proof.message).await?;
-    if answer.split(',').next() != Some(proof.expected.as_str()) {
-        return Err(distrust("its SCRAM signature is wrong"));
+        exchange.prove(&login.password, &challenge).ok_or_else(|| untrusted("its SCRAM challenge is invalid"))?;
+    let response = sasl_step(connection, proof.message).await?;
+    if response.split(',').next() != Some(proof.expected.as_str()) {
+        return Err(untrusted("its SCRAM signature is wrong"));
     }
     Ok(())
 }
 
 /// Sends one SASL message and returns the broker's.
-async fn step(connection: &mut Connection, message: String) -> Result<String, Error> {
+async fn sasl_step(connection: &mut Connection, message: String) -> Result<String, Error> {
     let response = connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message))).await?;
     if response.error_code == Code::SaslAuthenticationFailed.code() {
         let message = "the user or the password is wrong; check --user and MILLSTREAM_PASSWORD";

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::offsets::Partition;
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -24,7 +24,7 @@ impl Client {
         bytes_max: usize,
     ) -> Result<Vec<Bytes>, Error> {
         let (topic, index) = (partition.0.as_str(), partition.1);
-        let wanted = FetchPartition::default()
+        let fetch_partition = FetchPartition::default()
             .with_partition(index)
             .with_fetch_offset(from.0)
             .with_partition_max_bytes(i32::try_from(bytes_max).unwrap_or(i32::MAX));
@@ -32,7 +32,9 @@ impl Client {
             .with_max_wait_ms(WAIT_MS)
             .with_min_bytes(1)
             .with_isolation_level(READ_COMMITTED)
-            .with_topics(vec![FetchTopic::default().with_topic(wire(topic)).with_partitions(vec![wanted])]);
+            .with_topics(vec![
+                FetchTopic::default().with_topic(wire_string(topic)).with_partitions(vec![fetch_partition]),
+            ]);
         let action = format!("read offset {from} of partition {index} of topic {topic:?}");
         loop {
             let response = self.call(self.leader(topic, index).await?, &request).await?;
@@ -42,14 +44,14 @@ impl Client {
             codes::check(found.error_code, None, &action)?;
             let aborted = found.aborted_transactions.unwrap_or_default();
             let aborted = aborted.into_iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
-            let batches = committed(found.records.unwrap_or_default(), aborted, &action)?;
+            let batches = committed_batches(found.records.unwrap_or_default(), aborted, &action)?;
             if !batches.is_empty() {
                 return Ok(batches);
             }
             // An empty response must not end the partition: a quota, a new leader or slow storage can cause it.
             match u64::try_from(response.throttle_time_ms) {
                 Ok(throttle_ms @ 1..) => tokio::time::sleep(Duration::from_millis(throttle_ms)).await,
-                _ => return Err(codes::unanswered(&action)),
+                _ => return Err(codes::missing_result(&action)),
             }
         }
     }
@@ -57,7 +59,7 @@ impl Client {
 
 /// Returns the batches up to the first damaged one, those of aborted transactions without their records. `aborted` has
 /// the first offset and the producer id of each such transaction.
-fn committed(records: Bytes, mut aborted: BTreeSet<(i64, i64)>, action: &str) -> Result<Vec<Bytes>, Error> {
+fn committed_batches(records: Bytes, mut aborted: BTreeSet<(i64, i64)>, action: &str) -> Result<Vec<Bytes>, Error> {
     let batches = split(records).map_err(|error| Error::new(ErrorKind::Corrupt, format!("can't {action}: {error}")))?;
     let (mut kept, mut aborting) = (Vec::new(), BTreeSet::new());
     for batch in batches {
@@ -99,7 +101,7 @@ mod tests {
 
     #[test]
     fn only_aborted_transactions_lose_their_records() {
-        let kept = committed(log(&[1, -1, 1, 2, 1, -1, 1]).into(), BTreeSet::from([(2, 1)]), "read").unwrap();
+        let kept = committed_batches(log(&[1, -1, 1, 2, 1, -1, 1]).into(), BTreeSet::from([(2, 1)]), "read").unwrap();
         let counts: Vec<i32> = kept.into_iter().map(|bytes| split(bytes).unwrap()[0].record_count()).collect();
         assert_eq!(counts, [1, 1, 0, 1, 0, 1, 1]);
     }
@@ -109,8 +111,8 @@ mod tests {
         let mut bytes = log(&[1, 1]);
         *bytes.last_mut().unwrap() ^= 1;
         let bytes = Bytes::from(bytes);
-        assert_eq!(committed(bytes.clone(), BTreeSet::new(), "read").unwrap().len(), 1);
-        let error = committed(bytes.slice(bytes.len() / 2..), BTreeSet::new(), "read").unwrap_err();
+        assert_eq!(committed_batches(bytes.clone(), BTreeSet::new(), "read").unwrap().len(), 1);
+        let error = committed_batches(bytes.slice(bytes.len() / 2..), BTreeSet::new(), "read").unwrap_err();
         assert_eq!(error.damaged, Some(Offset(1)..Offset(2)));
     }
 }

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::log::Log;
 use crate::offsets::{Partition, Position, offset_of};
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use kafka_protocol::protocol::Decodable;
-use millstream_operations::{GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, refuse_members};
+use millstream_operations::{GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, check_group_empty};
 use millstream_protocol::shape::check_blob;
 use millstream_runtime::Runtime;
 use millstream_task::Topics;
@@ -28,7 +28,7 @@ const DESCRIBED_TYPES: [&str; 3] = ["classic", "consumer", "share"];
 
 /// A group as its coordinator describes it.
 #[derive(Default)]
-struct Described {
+struct GroupDescription {
     state: String,
     protocol_type: String,
     group_type: String,
@@ -56,7 +56,7 @@ impl Client {
             }
         }
         self.add_lag(&mut groups).await;
-        Ok(groups.iter().map(|group| without_unknown(group, json!(group.row))).collect())
+        Ok(groups.iter().map(|group| null_unknown_fields(group, json!(group.row))).collect())
     }
 
     /// Describes a group, as `GET /v1/groups/{name}` does.
@@ -66,7 +66,7 @@ impl Client {
     pub async fn group(&self, name: &str) -> Result<Value, Error> {
         let mut groups = [self.group_without_lag(name, None).await?];
         self.add_lag(&mut groups).await;
-        Ok(without_unknown(&groups[0], json!(groups[0])))
+        Ok(null_unknown_fields(&groups[0], json!(groups[0])))
     }
 
     /// Plans or applies a reset of offsets, as `POST /v1/groups/{name}/reset` does.
@@ -77,11 +77,11 @@ impl Client {
         let described = self.group_without_lag(name, None).await;
         let read = described.iter().flat_map(|group| &group.offsets).map(|one| one.topic.clone()).collect();
         let read = Log::open(self, read).await?;
-        let selected = reset.selected(described, |topic| read.topic(topic).is_some())?;
+        let selected = reset.select_partitions(described, |topic| read.topic(topic).is_some())?;
         let topics = selected.iter().filter_map(|one| one.split(':').next()).map(str::to_owned).collect();
         let log = Log::open(self, topics).await?;
-        let done = reset.apply(&log, name, &selected, Runtime::real().clock.now()).await?;
-        Ok(json!(done))
+        let outcome = reset.apply(&log, name, &selected, Runtime::real().clock.now()).await?;
+        Ok(json!(outcome))
     }
 
     /// Deletes a group with its offsets.
@@ -89,23 +89,27 @@ impl Client {
     /// # Errors
     /// The group does not exist or has members, or the cluster refuses or does not answer.
     pub async fn delete_group(&self, name: &str) -> Result<(), Error> {
-        let request = DeleteGroupsRequest::default().with_groups_names(vec![wire(name)]);
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![wire_string(name)]);
         let action = format!("delete group {name:?}");
         let delete = || async {
             let mut response = self.call(self.coordinator(name).await?, &request).await?;
-            codes::check(response.results.pop().ok_or_else(|| codes::unanswered(&action))?.error_code, None, &action)
+            codes::check(
+                response.results.pop().ok_or_else(|| codes::missing_result(&action))?.error_code,
+                None,
+                &action,
+            )
         };
         match self.retry(delete).await {
             Err(error) if error.kind == ErrorKind::NotFound => Err(codes::no_group(name)),
             Err(error) if error.kind == ErrorKind::Conflict => {
-                refuse_members(&self.group_without_lag(name, None).await?, "it can't be deleted").and(Err(error))
+                check_group_empty(&self.group_without_lag(name, None).await?, "it can't be deleted").and(Err(error))
             }
             outcome => outcome,
         }
     }
 
     pub(crate) async fn committed(&self, group: &str) -> Result<BTreeMap<Partition, i64>, Error> {
-        let request = OffsetFetchRequest::default().with_group_id(wire(group)).with_topics(None);
+        let request = OffsetFetchRequest::default().with_group_id(wire_string(group)).with_topics(None);
         let response = self.call(self.coordinator(group).await?, &request).await?;
         let (mut found, action) = (BTreeMap::new(), format!("read the offsets of group {group:?}"));
         if !exists(response.error_code, &action)? {
@@ -130,9 +134,11 @@ impl Client {
                 OffsetCommitRequestPartition::default().with_partition_index(*index).with_committed_offset(*offset);
             by_topic.entry(topic.as_str()).or_default().push(one);
         }
-        let mut request = OffsetCommitRequest::default().with_group_id(wire(group));
+        let mut request = OffsetCommitRequest::default().with_group_id(wire_string(group));
         for (name, partitions) in by_topic {
-            request.topics.push(OffsetCommitRequestTopic::default().with_name(wire(name)).with_partitions(partitions));
+            request
+                .topics
+                .push(OffsetCommitRequestTopic::default().with_name(wire_string(name)).with_partitions(partitions));
         }
         for topic in self.call(self.coordinator(group).await?, &request).await?.topics {
             let action = format!("move the offsets of group {group:?} in topic {:?}", topic.name.as_str());
@@ -144,25 +150,25 @@ impl Client {
     async fn listed_groups(&self) -> Result<BTreeMap<String, ListedGroup>, Error> {
         let mut groups = BTreeMap::new();
         for broker in self.metadata(Some(&[])).await?.brokers {
-            let listed = self.groups_of(broker.node_id.0).await?;
+            let listed = self.groups_of_broker(broker.node_id.0).await?;
             groups.extend(listed.into_iter().map(|one| (one.group_id.as_str().to_owned(), one)));
         }
         Ok(groups)
     }
 
-    async fn groups_of(&self, broker: i32) -> Result<Vec<ListedGroup>, Error> {
+    async fn groups_of_broker(&self, broker: i32) -> Result<Vec<ListedGroup>, Error> {
         let response = self.call(broker, &ListGroupsRequest::default()).await?;
         codes::check(response.error_code, None, &format!("list the groups of broker {broker}"))?;
         Ok(response.groups)
     }
 
     async fn group_without_lag(&self, name: &str, listed: Option<&ListedGroup>) -> Result<GroupDetail, Error> {
-        let Described { state, protocol_type, group_type, members, mut owners } =
+        let GroupDescription { state, protocol_type, group_type, members, mut owners } =
             self.retry(|| self.describe(name, listed)).await?;
         let committed = self.retry(|| self.committed(name)).await?;
-        let offsets = committed.into_iter().map(|(place, offset)| {
-            let member = owners.remove(&place);
-            GroupOffset { topic: place.0, partition: place.1, offset, high_watermark: None, lag: None, member }
+        let offsets = committed.into_iter().map(|(partition, offset)| {
+            let member = owners.remove(&partition);
+            GroupOffset { topic: partition.0, partition: partition.1, offset, high_watermark: None, lag: None, member }
         });
         let (group, topics) = (name.to_owned(), BTreeMap::new());
         let row = GroupRow { group, state, protocol_type, group_type, members: members.len(), lag: 0, topics };
@@ -184,69 +190,73 @@ impl Client {
     }
 
     /// Describes a group of any type. Each type has its own request, and only the list of groups names the type.
-    async fn describe(&self, name: &str, listed: Option<&ListedGroup>) -> Result<Described, Error> {
+    async fn describe(&self, name: &str, listed: Option<&ListedGroup>) -> Result<GroupDescription, Error> {
         let (broker, action) = (self.coordinator(name).await?, format!("describe group {name:?}"));
         if let Some(group) = self.describe_classic(broker, name, &action).await? {
             return Ok(group);
         }
         let listed = match listed {
             Some(listed) => Some(listed.clone()),
-            None => self.groups_of(broker).await?.into_iter().find(|one| one.group_id.as_str() == name),
+            None => self.groups_of_broker(broker).await?.into_iter().find(|one| one.group_id.as_str() == name),
         };
         let listed = listed.ok_or_else(|| codes::no_group(name))?;
-        let mut group = Described {
+        let mut group = GroupDescription {
             state: listed.group_state.as_str().to_owned(),
             protocol_type: listed.protocol_type.as_str().to_owned(),
             group_type: listed.group_type.to_lowercase(),
-            ..Described::default()
+            ..GroupDescription::default()
         };
         if group.group_type == "consumer" {
-            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire(name)]);
+            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire_string(name)]);
             for found in self.call(broker, &request).await?.groups {
                 codes::check(found.error_code, found.error_message.as_ref(), &action)?;
                 for one in found.members {
                     let assigned = one.assignment.topic_partitions.into_iter();
                     let assigned = assigned.map(|topic| (topic.topic_name.as_str().to_owned(), topic.partitions));
-                    group.add(
+                    group.add_member(
                         [one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()],
                         assigned.collect(),
                     );
                 }
             }
         } else if group.group_type == "share" {
-            let request = ShareGroupDescribeRequest::default().with_group_ids(vec![wire(name)]);
+            let request = ShareGroupDescribeRequest::default().with_group_ids(vec![wire_string(name)]);
             for found in self.call(broker, &request).await?.groups {
                 codes::check(found.error_code, found.error_message.as_ref(), &action)?;
                 for one in found.members {
-                    group.add([one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()], Vec::new());
+                    group.add_member(
+                        [one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()],
+                        Vec::new(),
+                    );
                 }
             }
         }
         Ok(group)
     }
 
-    async fn describe_classic(&self, broker: i32, name: &str, action: &str) -> Result<Option<Described>, Error> {
-        let mut response = self.call(broker, &DescribeGroupsRequest::default().with_groups(vec![wire(name)])).await?;
-        let found = response.groups.pop().ok_or_else(|| codes::unanswered(action))?;
+    async fn describe_classic(&self, broker: i32, name: &str, action: &str) -> Result<Option<GroupDescription>, Error> {
+        let mut response =
+            self.call(broker, &DescribeGroupsRequest::default().with_groups(vec![wire_string(name)])).await?;
+        let found = response.groups.pop().ok_or_else(|| codes::missing_result(action))?;
         if !exists(found.error_code, action)? || found.group_state.as_str() == "Dead" {
             return Ok(None);
         }
-        let mut group = Described {
+        let mut group = GroupDescription {
             state: found.group_state.as_str().to_owned(),
             protocol_type: found.protocol_type.as_str().to_owned(),
             group_type: "classic".to_owned(),
-            ..Described::default()
+            ..GroupDescription::default()
         };
         for one in found.members {
-            let assigned = assignment(one.member_assignment).unwrap_or_default();
-            group.add([one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()], assigned);
+            let assigned = decode_assignment(one.member_assignment).unwrap_or_default();
+            group.add_member([one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()], assigned);
         }
         Ok(Some(group))
     }
 }
 
-impl Described {
-    fn add(&mut self, texts: [&str; 3], assigned: Vec<(String, Vec<i32>)>) {
+impl GroupDescription {
+    fn add_member(&mut self, texts: [&str; 3], assigned: Vec<(String, Vec<i32>)>) {
         let [member_id, client_id, client_host] = texts.map(str::to_owned);
         for (topic, indexes) in assigned {
             self.owners.extend(indexes.into_iter().map(|index| ((topic.clone(), index), member_id.clone())));
@@ -264,7 +274,7 @@ fn exists(code: i16, action: &str) -> Result<bool, Error> {
 }
 
 /// Decodes an assignment of the consumer protocol. Any client can write these bytes, so they are checked first.
-fn assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)>> {
+fn decode_assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     // All versions start with the fields of version 0.
     bytes.try_get_i16().ok()?;
     check_blob("ConsumerProtocolAssignment", 0, &bytes).ok()?;
@@ -273,13 +283,13 @@ fn assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)>> {
 }
 
 /// Replaces the fields of a group's JSON that are incomplete by null.
-fn without_unknown(group: &GroupDetail, mut shown: Value) -> Value {
+fn null_unknown_fields(group: &GroupDetail, mut json: Value) -> Value {
     if !DESCRIBED_TYPES.contains(&group.row.group_type.as_str()) {
-        shown["members"] = Value::Null;
+        json["members"] = Value::Null;
     }
     for one in group.offsets.iter().filter(|one| one.lag.is_none()) {
-        shown["lag"] = Value::Null;
-        shown["topics"][&one.topic] = Value::Null;
+        json["lag"] = Value::Null;
+        json["topics"][&one.topic] = Value::Null;
     }
-    shown
+    json
 }

@@ -31,6 +31,6 @@ pub use tls::TlsFiles;
 use kafka_protocol::protocol::StrBytes;
 
 /// Converts a name to one of the protocol's string types.
-fn wire<T: From<StrBytes>>(name: &str) -> T {
+fn wire_string<T: From<StrBytes>>(name: &str) -> T {
     StrBytes::from_string(name.to_owned()).into()
 }

@@ -81,24 +81,24 @@ impl Log {
         self.topics.lock().get(&partition.topic).cloned().ok_or_else(|| codes::no_topic(&partition.topic.to_string()))
     }
 
-    fn named(&self, partition: TopicPartition) -> Result<Partition, Error> {
+    fn name_partition(&self, partition: TopicPartition) -> Result<Partition, Error> {
         Ok((self.view(partition)?.name, partition.partition.0))
     }
 
     /// Returns all partitions of the topic of `partition`.
-    fn siblings(&self, partition: TopicPartition) -> Result<Vec<Partition>, Error> {
+    fn all_partitions(&self, partition: TopicPartition) -> Result<Vec<Partition>, Error> {
         let topic = self.view(partition)?;
         Ok((0..topic.partitions).map(|index| (topic.name.clone(), index)).collect())
     }
 
-    fn known_bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
-        let known = self.bounds.lock().get(&self.named(partition)?).cloned();
-        known.unwrap_or_else(|| Err(codes::unanswered("read offsets")))
+    fn cached_bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
+        let known = self.bounds.lock().get(&self.name_partition(partition)?).cloned();
+        known.unwrap_or_else(|| Err(codes::missing_result("read offsets")))
     }
 
     /// Reads the bounds of all partitions of the topic, and returns those of `partition`.
     async fn refresh(&self, partition: TopicPartition) -> Result<Bounds, Error> {
-        let all = self.siblings(partition)?;
+        let all = self.all_partitions(partition)?;
         let starts = self.client.offsets_once(&all, Position::LogStart).await;
         let ends = self.client.offsets_once(&all, Position::LastStable).await;
         for one in all {
@@ -108,7 +108,7 @@ impl Log {
             });
             self.bounds.lock().insert(one, bounds);
         }
-        self.known_bounds(partition)
+        self.cached_bounds(partition)
     }
 
     /// Adds new partitions to the topic of `partition`.
@@ -119,13 +119,13 @@ impl Log {
         Ok(())
     }
 
-    async fn search(&self, partition: TopicPartition, time: i64) -> Result<i64, Error> {
-        let named = self.named(partition)?;
+    async fn search_time(&self, partition: TopicPartition, time: i64) -> Result<i64, Error> {
+        let named = self.name_partition(partition)?;
         let known = self.times.lock().get(&time).and_then(|offsets| offset_of(offsets, &named).ok());
         if let Some(offset) = known {
             return Ok(offset);
         }
-        let found = self.client.offsets_once(&self.siblings(partition)?, Position::Time(time)).await;
+        let found = self.client.offsets_once(&self.all_partitions(partition)?, Position::Time(time)).await;
         let offset = offset_of(&found, &named);
         self.times.lock().entry(time).or_default().extend(found);
         offset
@@ -133,7 +133,7 @@ impl Log {
 }
 
 /// Error for the operations of the port that only tasks use.
-fn only_for_tasks(operation: &str) -> Error {
+fn unsupported_operation(operation: &str) -> Error {
     Error::new(ErrorKind::Invalid, format!("{operation} needs a Millstream node"))
 }
 
@@ -150,18 +150,18 @@ impl Topics for Log {
     }
 
     async fn create(&self, _: &str, _: i32, _: &BTreeMap<String, String>) -> Result<TopicView, Error> {
-        Err(only_for_tasks("the topic of a task"))
+        Err(unsupported_operation("the topic of a task"))
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
-        match self.known_bounds(partition) {
+        match self.cached_bounds(partition) {
             Ok(bounds) => Ok(bounds),
             Err(_) => self.client.retry(|| self.refresh(partition)).await,
         }
     }
 
     async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, Error> {
-        let (named, bounds) = (self.named(partition)?, self.bounds(partition).await?);
+        let (named, bounds) = (self.name_partition(partition)?, self.bounds(partition).await?);
         if from >= bounds.high_watermark {
             return Ok(Fetched { batches: Vec::new(), bounds });
         }
@@ -177,7 +177,7 @@ impl Topics for Log {
         loop {
             let polls = self.polls.load(Ordering::Relaxed);
             // The lock is fair, so every reader sees the result of a poll before the next one starts.
-            let _turn = self.poller.lock().await;
+            let _guard = self.poller.lock().await;
             if self.bounds(partition).await?.high_watermark > from {
                 return Ok(());
             }
@@ -193,7 +193,7 @@ impl Topics for Log {
     }
 
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
-        let named = self.named(partition)?;
+        let named = self.name_partition(partition)?;
         self.producer.lock().await.append(&self.client, &named, records).await
     }
 
@@ -204,29 +204,29 @@ impl Topics for Log {
     }
 
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {
-        let offset = self.client.retry(|| self.search(partition, time.0)).await?;
+        let offset = self.client.retry(|| self.search_time(partition, time.0)).await?;
         Ok((offset >= 0).then_some(Offset(offset)))
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let mut named = BTreeMap::new();
         for one in offsets {
-            named.insert(self.named(one.partition)?, one.offset.0);
+            named.insert(self.name_partition(one.partition)?, one.offset.0);
         }
         self.client.retry(|| self.client.commit(group, &named)).await
     }
 
     async fn producer(&self, _: &str, _: Duration) -> Result<Arc<dyn millstream_task::Producer>, Error> {
-        Err(only_for_tasks("a transaction"))
+        Err(unsupported_operation("a transaction"))
     }
 
     async fn abort(&self, _: &str) -> Result<(), Error> {
-        Err(only_for_tasks("a transaction"))
+        Err(unsupported_operation("a transaction"))
     }
 
     async fn committed(&self, group: &str, partitions: &[TopicPartition]) -> Result<Vec<Option<Offset>>, Error> {
         let found = self.client.retry(|| self.client.committed(group)).await?;
-        partitions.iter().map(|one| Ok(found.get(&self.named(*one)?).copied().map(Offset))).collect()
+        partitions.iter().map(|one| Ok(found.get(&self.name_partition(*one)?).copied().map(Offset))).collect()
     }
 
     async fn delete_group(&self, group: &str) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Offsets of many partitions, with one ListOffsets request for each leader.
 
 use crate::client::{Backoff, Client};
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use futures::future::join_all;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longest wait for partitions whose offsets are only shown. One offline partition must not hide the others for long.
-const SHOW_LIMIT: Duration = Duration::from_secs(2);
+const DISPLAY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Name of a topic, and number of a partition.
 pub type Partition = (String, i32);
@@ -44,7 +44,7 @@ impl Position {
 impl Client {
     /// Reads offsets for a table. Partitions that still fail after a short time keep their error.
     pub(crate) async fn offsets(&self, partitions: &[Partition], position: Position) -> Offsets {
-        let (mut found, mut backoff) = (self.offsets_once(partitions, position).await, Backoff::new(SHOW_LIMIT));
+        let (mut found, mut backoff) = (self.offsets_once(partitions, position).await, Backoff::new(DISPLAY_TIMEOUT));
         loop {
             let failed =
                 found.iter().filter(|(_, offset)| offset.as_ref().is_err_and(|error| error.kind.is_retriable()));
@@ -69,12 +69,12 @@ impl Client {
             }
         }
         let calls: Vec<_> =
-            by_leader.into_iter().map(|(leader, topics)| self.offsets_at(leader, topics, position)).collect();
+            by_leader.into_iter().map(|(leader, topics)| self.offsets_from_leader(leader, topics, position)).collect();
         found.extend(join_all(calls).await.into_iter().flatten());
         found
     }
 
-    async fn offsets_at(&self, leader: i32, topics: ByTopic, position: Position) -> Offsets {
+    async fn offsets_from_leader(&self, leader: i32, topics: ByTopic, position: Position) -> Offsets {
         let response = self.call(leader, &request(&topics, position)).await;
         let mut found = Offsets::new();
         for topic in response.iter().flat_map(|response| &response.topics) {
@@ -84,7 +84,7 @@ impl Client {
                 found.insert((topic.name.as_str().to_owned(), one.partition_index), offset);
             }
         }
-        let error = response.err().unwrap_or_else(|| codes::unanswered("read offsets"));
+        let error = response.err().unwrap_or_else(|| codes::missing_result("read offsets"));
         for (topic, indexes) in topics {
             for index in indexes {
                 found.entry((topic.clone(), index)).or_insert_with(|| Err(error.clone()));
@@ -96,7 +96,7 @@ impl Client {
 
 /// Returns the offset of one partition of a result.
 pub fn offset_of(offsets: &Offsets, partition: &Partition) -> Result<i64, Error> {
-    offsets.get(partition).cloned().unwrap_or_else(|| Err(codes::unanswered("read offsets")))
+    offsets.get(partition).cloned().unwrap_or_else(|| Err(codes::missing_result("read offsets")))
 }
 
 fn request(topics: &ByTopic, position: Position) -> ListOffsetsRequest {
@@ -104,7 +104,9 @@ fn request(topics: &ByTopic, position: Position) -> ListOffsetsRequest {
     let partition =
         |index: &i32| ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(timestamp);
     let topics = topics.iter().map(|(name, indexes)| {
-        ListOffsetsTopic::default().with_name(wire(name)).with_partitions(indexes.iter().map(partition).collect())
+        ListOffsetsTopic::default()
+            .with_name(wire_string(name))
+            .with_partitions(indexes.iter().map(partition).collect())
     });
     ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::connection::BROKER_TIMEOUT_MS;
 use crate::offsets::Partition;
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
@@ -60,7 +60,7 @@ impl Producer {
         let action = format!("write to topic {:?}", to.0);
         let (id, epoch) = match self.identity {
             Some(identity) => identity,
-            None => *self.identity.insert(client.retry(|| identify(client, &action)).await?),
+            None => *self.identity.insert(client.retry(|| init_producer_id(client, &action)).await?),
         };
         let sequence = self.sequences.entry(to.clone()).or_default();
         let mut builder = BatchBuilder::new(Codec::None).producer(id, epoch, *sequence);
@@ -73,7 +73,9 @@ impl Producer {
             .with_transactional_id(None)
             .with_acks(ACKS_ALL)
             .with_timeout_ms(BROKER_TIMEOUT_MS)
-            .with_topic_data(vec![TopicProduceData::default().with_name(wire(&to.0)).with_partition_data(vec![data])]);
+            .with_topic_data(vec![
+                TopicProduceData::default().with_name(wire_string(&to.0)).with_partition_data(vec![data]),
+            ]);
         let offset = client.retry(|| produce(client, to, &request, in_doubt, &action)).await?;
         // Sequences wrap to zero.
         *sequence = sequence.wrapping_add(count) & i32::MAX;
@@ -81,7 +83,7 @@ impl Producer {
     }
 }
 
-async fn identify(client: &Client, action: &str) -> Result<(ProducerId, ProducerEpoch), Error> {
+async fn init_producer_id(client: &Client, action: &str) -> Result<(ProducerId, ProducerEpoch), Error> {
     let request = InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX);
     let response = client.call_any(&request).await?;
     codes::check(response.error_code, None, action)?;
@@ -102,7 +104,7 @@ async fn produce(
     let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
     let Some(result) = result else {
         in_doubt.store(true, Ordering::Relaxed);
-        return Err(codes::unanswered(action));
+        return Err(codes::missing_result(action));
     };
     match Code::try_from_code(result.error_code) {
         Some(Code::DuplicateSequenceNumber) => return Ok(Offset(result.base_offset)),
@@ -116,7 +118,7 @@ async fn produce(
         ) => in_doubt.store(true, Ordering::Relaxed),
         _ => {}
     }
-    let of_record = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
-    codes::check(result.error_code, of_record.or(result.error_message.as_ref()), action)?;
+    let record_error = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
+    codes::check(result.error_code, record_error.or(result.error_message.as_ref()), action)?;
     Ok(Offset(result.base_offset))
 }

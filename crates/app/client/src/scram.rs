@@ -48,12 +48,12 @@ impl Exchange {
         let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(algorithm, key), text.as_bytes());
         let salted = self.scram.salted_password(password, &salt, iterations);
         let last_bare = format!("c=biws,r={nonce}");
-        let conversation = format!("{},{challenge},{last_bare}", self.first_bare);
+        let auth_message = format!("{},{challenge},{last_bare}", self.first_bare);
         let client_key = sign(&salted, "Client Key");
         let stored_key = ring::digest::digest(algorithm.digest_algorithm(), client_key.as_ref());
-        let signature = sign(stored_key.as_ref(), &conversation);
+        let signature = sign(stored_key.as_ref(), &auth_message);
         let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, mask)| key ^ mask).collect();
-        let server_signature = sign(sign(&salted, "Server Key").as_ref(), &conversation);
+        let server_signature = sign(sign(&salted, "Server Key").as_ref(), &auth_message);
         Some(Proof {
             message: format!("{last_bare},p={}", STANDARD.encode(proof)),
             expected: format!("v={}", STANDARD.encode(server_signature)),

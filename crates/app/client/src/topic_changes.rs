@@ -3,7 +3,7 @@
 use crate::client::{Backoff, Client};
 use crate::connection::BROKER_TIMEOUT_MS;
 use crate::topics::TOPIC_RESOURCE;
-use crate::{Error, codes, wire};
+use crate::{Error, codes, wire_string};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longest wait until a broker has applied a change. A timeout is no error, because the change is committed.
-const APPLIED_LIMIT: Duration = Duration::from_secs(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Selects the broker's default for the number of partitions or replicas.
 const DEFAULT: i16 = -1;
 
@@ -31,10 +31,11 @@ impl Client {
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<Value, Error> {
         check_not_internal(&topic.name)?;
         let configs = topic.configs.iter();
-        let configs = configs
-            .map(|(name, value)| CreatableTopicConfig::default().with_name(wire(name)).with_value(Some(wire(value))));
+        let configs = configs.map(|(name, value)| {
+            CreatableTopicConfig::default().with_name(wire_string(name)).with_value(Some(wire_string(value)))
+        });
         let new = CreatableTopic::default()
-            .with_name(wire(&topic.name))
+            .with_name(wire_string(&topic.name))
             .with_num_partitions(topic.partitions.unwrap_or(i32::from(DEFAULT)))
             .with_replication_factor(DEFAULT)
             .with_configs(configs.collect());
@@ -42,14 +43,14 @@ impl Client {
         let action = format!("create topic {:?}", topic.name);
         let create = || async {
             let result =
-                self.call_controller(&request).await?.topics.pop().ok_or_else(|| codes::unanswered(&action))?;
+                self.call_controller(&request).await?.topics.pop().ok_or_else(|| codes::missing_result(&action))?;
             codes::check(result.error_code, result.error_message.as_ref(), &action).map(|()| result.num_partitions)
         };
-        let told = self.retry(create).await?;
-        let partitions = topic.partitions.or((told > 0).then_some(told));
+        let created = self.retry(create).await?;
+        let partitions = topic.partitions.or((created > 0).then_some(created));
         // The permission to create a topic does not include the permission to describe it.
-        let shown = self.applied(&topic.name, |_| true).await;
-        Ok(shown.unwrap_or_else(|| json!({"name": topic.name, "partitions": partitions})))
+        let json = self.describe_when_applied(&topic.name, |_| true).await;
+        Ok(json.unwrap_or_else(|| json!({"name": topic.name, "partitions": partitions})))
     }
 
     /// Changes options or adds partitions, and describes the topic.
@@ -72,8 +73,8 @@ impl Client {
         if let Some(count) = change.partitions {
             self.retry(|| self.add_partitions(name, count)).await?;
         }
-        let shown = self.applied(name, |topic| shows(topic, change)).await;
-        Ok(shown.unwrap_or_else(|| json!({"name": name})))
+        let json = self.describe_when_applied(name, |topic| reflects(topic, change)).await;
+        Ok(json.unwrap_or_else(|| json!({"name": name})))
     }
 
     /// Deletes a topic.
@@ -83,18 +84,18 @@ impl Client {
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         check_not_internal(name)?;
         let request =
-            DeleteTopicsRequest::default().with_topic_names(vec![wire(name)]).with_timeout_ms(BROKER_TIMEOUT_MS);
+            DeleteTopicsRequest::default().with_topic_names(vec![wire_string(name)]).with_timeout_ms(BROKER_TIMEOUT_MS);
         let action = format!("delete topic {name:?}");
         let delete = || async {
             let result =
-                self.call_controller(&request).await?.responses.pop().ok_or_else(|| codes::unanswered(&action))?;
+                self.call_controller(&request).await?.responses.pop().ok_or_else(|| codes::missing_result(&action))?;
             if result.error_code == Code::UnknownTopicOrPartition.code() {
                 return Err(codes::no_topic(name));
             }
             codes::check(result.error_code, result.error_message.as_ref(), &action)
         };
         self.retry(delete).await?;
-        let mut backoff = Backoff::new(APPLIED_LIMIT);
+        let mut backoff = Backoff::new(APPLY_TIMEOUT);
         while self.topic_metadata(name).await.is_ok() && backoff.wait().await {}
         Ok(())
     }
@@ -113,29 +114,33 @@ impl Client {
                     format!("can't {action}: Unknown topic config name: {name}"),
                 ));
             }
-            let config = AlterableConfig::default().with_name(wire(name)).with_value(value.as_deref().map(wire));
+            let config =
+                AlterableConfig::default().with_name(wire_string(name)).with_value(value.as_deref().map(wire_string));
             configs.push(config.with_config_operation(if value.is_some() { SET } else { DELETE }));
         }
         let resource = AlterConfigsResource::default()
             .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(wire(topic))
+            .with_resource_name(wire_string(topic))
             .with_configs(configs);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let result = self.call_controller(&request).await?.responses.pop().ok_or_else(|| codes::unanswered(&action))?;
+        let result =
+            self.call_controller(&request).await?.responses.pop().ok_or_else(|| codes::missing_result(&action))?;
         codes::check(result.error_code, result.error_message.as_ref(), &action)
     }
 
     async fn add_partitions(&self, name: &str, count: i32) -> Result<(), Error> {
-        let topic = CreatePartitionsTopic::default().with_name(wire(name)).with_count(count).with_assignments(None);
+        let topic =
+            CreatePartitionsTopic::default().with_name(wire_string(name)).with_count(count).with_assignments(None);
         let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
         let action = format!("add partitions to topic {name:?}");
-        let result = self.call_controller(&request).await?.results.pop().ok_or_else(|| codes::unanswered(&action))?;
+        let result =
+            self.call_controller(&request).await?.results.pop().ok_or_else(|| codes::missing_result(&action))?;
         codes::check(result.error_code, result.error_message.as_ref(), &action)
     }
 
     /// Describes a topic when it exists and has the change, or as it is at the time limit.
-    async fn applied(&self, name: &str, has_change: impl Fn(&Value) -> bool) -> Option<Value> {
-        let mut backoff = Backoff::new(APPLIED_LIMIT);
+    async fn describe_when_applied(&self, name: &str, has_change: impl Fn(&Value) -> bool) -> Option<Value> {
+        let mut backoff = Backoff::new(APPLY_TIMEOUT);
         loop {
             let topic = self.topic(name).await;
             let is_final = topic.as_ref().map_or_else(|error| error.kind != ErrorKind::NotFound, &has_change);
@@ -147,7 +152,7 @@ impl Client {
 }
 
 /// Returns whether the description of a topic has the change.
-fn shows(topic: &Value, change: &AlterTopic) -> bool {
+fn reflects(topic: &Value, change: &AlterTopic) -> bool {
     let has_options = change.configs.iter().all(|(name, value)| topic["configs"][name].as_str() == value.as_deref());
     has_options && change.partitions.is_none_or(|count| topic["partitions"] == count)
 }

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, name_of};
 use crate::offsets::{ByTopic, Offsets, Partition, Position, offset_of};
-use crate::{Error, wire};
+use crate::{Error, wire_string};
 use futures::future::join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -32,7 +32,7 @@ pub struct Options {
 }
 
 /// Figures of some topics. A figure is missing if its broker does not answer or the user may not see it.
-struct Figures {
+struct Statistics {
     starts: Offsets,
     ends: Offsets,
     bytes: BTreeMap<Partition, u64>,
@@ -47,10 +47,10 @@ impl Client {
     pub async fn topics(&self) -> Result<Vec<Value>, Error> {
         let mut topics = self.retry(|| self.metadata(None)).await?.topics;
         topics.sort_by(|a, b| name_of(a).cmp(name_of(b)));
-        let figures = self.figures(&topics, Some(&[CLEANUP_POLICY, REMOTE_STORAGE])).await?;
+        let statistics = self.statistics(&topics, Some(&[CLEANUP_POLICY, REMOTE_STORAGE])).await?;
         let row = |topic: &MetadataResponseTopic| {
-            let detail = figures.detail(topic);
-            figures.without_unknown(&detail, json!(detail.row))
+            let detail = statistics.detail(topic);
+            statistics.null_unknown_fields(&detail, json!(detail.row))
         };
         Ok(topics.iter().map(row).collect())
     }
@@ -61,8 +61,8 @@ impl Client {
     /// The topic does not exist, the user may not see it, or the cluster does not answer.
     pub async fn topic(&self, name: &str) -> Result<Value, Error> {
         let topic = self.retry(|| self.topic_metadata(name)).await?;
-        let figures = self.figures(std::slice::from_ref(&topic), None).await?;
-        let mut detail = figures.detail(&topic);
+        let statistics = self.statistics(std::slice::from_ref(&topic), None).await?;
+        let mut detail = statistics.detail(&topic);
         // Only a partition with replicas out of sync can have eligible leader replicas.
         if let Some(lagging) = topic.partitions.iter().find(|one| one.isr_nodes.len() < one.replica_nodes.len()) {
             let broker = lagging.leader_id.0;
@@ -73,10 +73,10 @@ impl Client {
                 one.elr = eligible.remove(&one.partition).unwrap_or_default();
             }
         }
-        Ok(figures.without_unknown(&detail, json!(detail)))
+        Ok(statistics.null_unknown_fields(&detail, json!(detail)))
     }
 
-    async fn figures(&self, topics: &[MetadataResponseTopic], keys: Option<&[&str]>) -> Result<Figures, Error> {
+    async fn statistics(&self, topics: &[MetadataResponseTopic], keys: Option<&[&str]>) -> Result<Statistics, Error> {
         let (mut names, mut partitions, mut by_leader) = (Vec::new(), Vec::new(), BTreeMap::<i32, ByTopic>::new());
         for topic in topics {
             let name = name_of(topic).to_owned();
@@ -98,7 +98,7 @@ impl Client {
             join_all(sizes),
         );
         let options = self.retry(|| self.options(&names, keys)).await?;
-        Ok(Figures { starts, ends, bytes: sizes.into_iter().flatten().collect(), options })
+        Ok(Statistics { starts, ends, bytes: sizes.into_iter().flatten().collect(), options })
     }
 
     /// Reads options by topic: all, or those in `keys`. Topics whose options the user may not see are left out.
@@ -110,8 +110,8 @@ impl Client {
         let resources = names.iter().map(|name| {
             DescribeConfigsResource::default()
                 .with_resource_type(TOPIC_RESOURCE)
-                .with_resource_name(wire(name))
-                .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| wire(key)).collect()))
+                .with_resource_name(wire_string(name))
+                .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| wire_string(key)).collect()))
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
         let mut found = BTreeMap::<String, Options>::new();
@@ -130,9 +130,9 @@ impl Client {
 
     /// Reads the sizes of a leader's logs. The result is empty without the permission to describe the cluster.
     async fn sizes(&self, leader: i32, topics: ByTopic) -> Vec<(Partition, u64)> {
-        let topics = topics
-            .into_iter()
-            .map(|(name, indexes)| DescribableLogDirTopic::default().with_topic(wire(&name)).with_partitions(indexes));
+        let topics = topics.into_iter().map(|(name, indexes)| {
+            DescribableLogDirTopic::default().with_topic(wire_string(&name)).with_partitions(indexes)
+        });
         let request = DescribeLogDirsRequest::default().with_topics(Some(topics.collect()));
         let Ok(response) = self.call(leader, &request).await else { return Vec::new() };
         let mut sizes = Vec::new();
@@ -150,8 +150,8 @@ impl Client {
         let (mut found, mut next) = (BTreeMap::new(), 0);
         loop {
             let request = DescribeTopicPartitionsRequest::default()
-                .with_topics(vec![TopicRequest::default().with_name(wire(name))])
-                .with_cursor(Some(Cursor::default().with_topic_name(wire(name)).with_partition_index(next)));
+                .with_topics(vec![TopicRequest::default().with_name(wire_string(name))])
+                .with_cursor(Some(Cursor::default().with_topic_name(wire_string(name)).with_partition_index(next)));
             let Ok(response) = self.call(broker, &request).await else { return found };
             for one in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 found.insert(one.partition_index, ids(one.eligible_leader_replicas.as_deref().unwrap_or_default()));
@@ -164,7 +164,7 @@ impl Client {
     }
 }
 
-impl Figures {
+impl Statistics {
     fn detail(&self, topic: &MetadataResponseTopic) -> TopicDetail {
         let name = name_of(topic);
         let mut partitions: Vec<PartitionDetail> =
@@ -205,7 +205,7 @@ impl Figures {
     }
 
     /// Replaces the fields of a topic's JSON that are incomplete by null.
-    fn without_unknown(&self, detail: &TopicDetail, mut shown: Value) -> Value {
+    fn null_unknown_fields(&self, detail: &TopicDetail, mut json: Value) -> Value {
         let (partitions, lacks_options) = (&detail.partition_details, !self.options.contains_key(&detail.row.name));
         for (field, is_unknown) in [
             ("records", partitions.iter().any(|one| one.problem.is_some())),
@@ -214,10 +214,10 @@ impl Figures {
             ("cold", lacks_options),
         ] {
             if is_unknown {
-                shown[field] = Value::Null;
+                json[field] = Value::Null;
             }
         }
-        shown
+        json
     }
 }
 

@@ -1,9 +1,9 @@
 //! Finds the [`Caller`] of a request: by the `Authorization` header, the session cookie or the client certificate, in
 //! this order. A forwarded request carries the identity that the first node has verified.
 
-use crate::answer::refuse;
-use crate::middleware::authorization::{Need, Needs};
+use crate::middleware::authorization::{Permission, Policies};
 use crate::ports::Node;
+use crate::response::error_response;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 pub const SESSION_COOKIE: &str = "millstream_session";
 /// [`Identity`] as JSON in base64. Only the router for other nodes reads it.
-const IDENTITY: HeaderName = HeaderName::from_static("millstream-identity");
+const IDENTITY_HEADER: HeaderName = HeaderName::from_static("millstream-identity");
 
 /// The other end of a client's connection. The server adds it to the extensions of each request.
 #[derive(Debug, Clone)]
@@ -33,8 +33,8 @@ pub struct Peer {
 
 /// Authenticates the request of a client. Public routes ignore wrong credentials, such as an expired cookie.
 /// Handlers find the [`Caller`] in the extensions of the request.
-pub async fn of_client(
-    State((node, needs)): State<(Arc<Node>, Arc<Needs>)>,
+pub async fn authenticate_client(
+    State((node, policies)): State<(Arc<Node>, Arc<Policies>)>,
     Extension(peer): Extension<Peer>,
     request: Request,
     next: Next,
@@ -42,7 +42,7 @@ pub async fn of_client(
     let (mut parts, body) = request.into_parts();
     let caller = match identify(&node.access, &peer, &parts).await {
         Ok(caller) => caller,
-        Err(_) if matches!(needs.of(&parts).need, Need::Nothing) => node.access.anonymous(peer.address),
+        Err(_) if matches!(policies.of(&parts).permission, Permission::Public) => node.access.anonymous(peer.address),
         Err(error) => return challenge(parts.uri.path(), error),
     };
     parts.extensions.insert(caller);
@@ -50,8 +50,8 @@ pub async fn of_client(
 }
 
 /// Adopts the identity in the request of another node. Nodes of earlier versions send none.
-pub async fn of_node(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
-    let json = request.headers().get(IDENTITY).and_then(|value| STANDARD.decode(value).ok());
+pub async fn adopt_identity(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
+    let json = request.headers().get(IDENTITY_HEADER).and_then(|value| STANDARD.decode(value).ok());
     let caller = match json.and_then(|json| serde_json::from_slice::<Identity>(&json).ok()) {
         Some(identity) => Caller::new(node.access.clone(), identity),
         None => node.access.anonymous(Ipv4Addr::UNSPECIFIED.into()),
@@ -62,20 +62,21 @@ pub async fn of_node(State(node): State<Arc<Node>>, mut request: Request, next: 
 
 /// Replaces the credentials of a request with the caller's identity before the request is forwarded.
 pub fn forward(caller: &Caller, headers: &mut HeaderMap) {
-    for name in [header::AUTHORIZATION, header::COOKIE, IDENTITY] {
+    for name in [header::AUTHORIZATION, header::COOKIE, IDENTITY_HEADER] {
         headers.remove(name);
     }
     let json = serde_json::json!(caller.identity()).to_string();
-    headers.extend(HeaderValue::from_str(&STANDARD.encode(json)).map(|value| (IDENTITY, value)));
+    headers.extend(HeaderValue::from_str(&STANDARD.encode(json)).map(|value| (IDENTITY_HEADER, value)));
 }
 
 /// Returns the response to a failed authentication. It does not offer Basic, for which browsers open their own dialog.
 pub fn challenge(path: &str, error: Error) -> Response {
     if error.kind != ErrorKind::Unauthorized {
-        return refuse(path, error);
+        return error_response(path, error);
     }
     let is_registry = crate::openapi::is_registry(path);
-    let mut response = if is_registry { crate::routes::registry::challenge(error) } else { refuse(path, error) };
+    let mut response =
+        if is_registry { crate::routes::registry::challenge(error) } else { error_response(path, error) };
     *response.status_mut() = StatusCode::UNAUTHORIZED;
     response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"millstream\""));
     response
@@ -90,7 +91,7 @@ async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<
     // A node without users ignores credentials: they may be meant for a proxy in front of it.
     let needs_login = access.needs_login();
     if needs_login && let Some(value) = request.headers.get(header::AUTHORIZATION) {
-        return by_header(access, value.to_str().unwrap_or_default(), peer.address).await;
+        return check_authorization_header(access, value.to_str().unwrap_or_default(), peer.address).await;
     }
     // Browsers also send the cookie from pages at other ports of this host, but those pages cannot set a content type that the API accepts.
     let is_own_page = request.method.is_safe() || request.headers.contains_key(header::CONTENT_TYPE);
@@ -107,7 +108,7 @@ async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<
     caller.require_login().map(|()| caller)
 }
 
-async fn by_header(access: &Arc<Access>, value: &str, from: IpAddr) -> Result<Caller, Error> {
+async fn check_authorization_header(access: &Arc<Access>, value: &str, from: IpAddr) -> Result<Caller, Error> {
     let (scheme, credentials) = value.split_once(' ').unwrap_or_default();
     if scheme.eq_ignore_ascii_case("bearer") {
         return access.check_token(credentials.trim(), from);

@@ -1,10 +1,10 @@
 //! Enforces the permission that each route declares, and writes changes to the audit log. A route without a
 //! declaration needs an administrator.
 
-use crate::about::Operation;
-use crate::answer::refuse;
 use crate::console;
 use crate::middleware::authentication::challenge;
+use crate::response::error_response;
+use crate::route_doc::Operation;
 use axum::Extension;
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
 use axum::http::Method;
@@ -20,48 +20,52 @@ use utoipa::openapi::HttpMethod;
 
 /// Permission that a route needs.
 #[derive(Clone, Copy)]
-pub enum Need {
+pub enum Permission {
     /// The route is public.
-    Nothing,
+    Public,
     /// Every user may call the route. The handler checks, filters and audits with its [`Caller`].
     Login,
     /// A right that does not depend on the request.
     Right(Right<'static>),
     /// A right on the resource that the first path parameter names.
-    Named(fn(&str) -> Right<'_>),
+    OnResource(fn(&str) -> Right<'_>),
 }
 
 /// Authorization of a route.
 #[derive(Clone, Copy)]
 pub struct Policy {
-    pub need: Need,
+    pub permission: Permission,
     /// Set if successful requests, except GET and HEAD, are written to the audit log.
     pub is_audited: bool,
 }
 
 impl Policy {
-    pub const ADMIN: Self = Self::of(Need::Right(Right::Admin));
+    pub const ADMIN: Self = Self::of(Permission::Right(Right::Admin));
 
-    pub const fn of(need: Need) -> Self {
-        Self { need, is_audited: matches!(need, Need::Right(_) | Need::Named(_)) }
+    pub const fn of(permission: Permission) -> Self {
+        Self { permission, is_audited: matches!(permission, Permission::Right(_) | Permission::OnResource(_)) }
     }
 }
 
 /// Policies of all routes by path.
-pub struct Needs(BTreeMap<String, Vec<(HttpMethod, Policy)>>);
+pub struct Policies(BTreeMap<String, Vec<(HttpMethod, Policy)>>);
 
-impl Needs {
+impl Policies {
     pub fn new<'a>(operations: impl Iterator<Item = &'a Operation>) -> Self {
         let mut paths: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for Operation { method, path, about } in operations {
-            paths.entry(path.clone()).or_default().push((method.clone(), about.policy));
+        for Operation { method, path, doc } in operations {
+            paths.entry(path.clone()).or_default().push((method.clone(), doc.policy));
         }
         Self(paths)
     }
 
     pub fn of(&self, request: &Parts) -> Policy {
         let Some(route) = request.extensions.get::<MatchedPath>() else {
-            return Policy::of(if console::has_file(request.uri.path()) { Need::Nothing } else { Need::Login });
+            return Policy::of(if console::has_file(request.uri.path()) {
+                Permission::Public
+            } else {
+                Permission::Login
+            });
         };
         let method = match request.method {
             Method::GET | Method::HEAD => HttpMethod::Get,
@@ -78,17 +82,17 @@ impl Needs {
 
 /// Runs the request if the caller has the permission of its route.
 pub async fn enforce(
-    State(needs): State<Arc<Needs>>,
+    State(policies): State<Arc<Policies>>,
     Extension(caller): Extension<Caller>,
     request: Request,
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    let Policy { need, is_audited } = needs.of(&parts);
-    match check(&caller, need, &mut parts).await {
+    let Policy { permission, is_audited } = policies.of(&parts);
+    match check(&caller, permission, &mut parts).await {
         Ok(()) => {}
         Err(error) if caller.lacks_login() => return challenge(parts.uri.path(), error),
-        Err(error) => return refuse(parts.uri.path(), error),
+        Err(error) => return error_response(parts.uri.path(), error),
     }
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let response = next.run(Request::from_parts(parts, body)).await;
@@ -98,12 +102,12 @@ pub async fn enforce(
     response
 }
 
-async fn check(caller: &Caller, need: Need, request: &mut Parts) -> Result<(), Error> {
-    match need {
-        Need::Nothing => Ok(()),
-        Need::Login => caller.require_login(),
-        Need::Right(right) => caller.require(right),
-        Need::Named(right) => {
+async fn check(caller: &Caller, permission: Permission, request: &mut Parts) -> Result<(), Error> {
+    match permission {
+        Permission::Public => Ok(()),
+        Permission::Login => caller.require_login(),
+        Permission::Right(right) => caller.require(right),
+        Permission::OnResource(right) => {
             let parameters = RawPathParams::from_request_parts(request, &()).await;
             let parameters = parameters.map_err(|error| Error::new(ErrorKind::Invalid, error.body_text()))?;
             caller.require(parameters.iter().next().map_or(Right::Admin, |(_, name)| right(name)))

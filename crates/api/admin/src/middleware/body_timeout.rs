@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time allowed for a body in addition to its size divided by the minimum rate.
-const WAIT: Duration = Duration::from_secs(30);
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Minimum transfer rate of a body.
 const BYTES_PER_SECOND_MIN: u32 = 4 << 10;
 
@@ -21,7 +21,7 @@ pub async fn limit(State(node): State<Arc<Node>>, request: Request, next: Next) 
         return next.run(request).await;
     }
     let clock = node.runtime.clock.clone();
-    next.run(request.map(|body| Body::from_stream(limited(body.into_data_stream(), clock)))).await
+    next.run(request.map(|body| Body::from_stream(with_timeout(body.into_data_stream(), clock)))).await
 }
 
 /// Reason for an incomplete body.
@@ -37,9 +37,9 @@ enum BodyError {
     Connection(#[from] axum::Error),
 }
 
-/// Yields the chunks of a body. Fails once the total waiting time exceeds [`WAIT`] plus the time that the received
+/// Yields the chunks of a body. Fails once the total waiting time exceeds [`GRACE_PERIOD`] plus the time that the received
 /// bytes need at the minimum rate.
-fn limited(
+fn with_timeout(
     body: impl Stream<Item = Result<Bytes, axum::Error>> + Send + Unpin + 'static,
     clock: Arc<dyn Clock>,
 ) -> impl Stream<Item = Result<Bytes, BodyError>> + Send {
@@ -47,18 +47,18 @@ fn limited(
         let clock = clock.clone();
         async move {
             let (mut body, received, waited) = state?;
-            let limit = WAIT + Duration::from_secs(received) / BYTES_PER_SECOND_MIN;
-            let begun = clock.elapsed();
-            let piece = tokio::select! {
+            let limit = GRACE_PERIOD + Duration::from_secs(received) / BYTES_PER_SECOND_MIN;
+            let start = clock.elapsed();
+            let chunk = tokio::select! {
                 biased;
-                piece = body.next() => piece?,
+                chunk = body.next() => chunk?,
                 () = clock.sleep(limit.saturating_sub(waited)) => {
                     return Some((Err(BodyError::Slow { received, waited_s: limit.as_secs() }), None));
                 }
             };
-            let waited = waited + clock.elapsed().saturating_sub(begun);
-            let received = received + piece.as_ref().map_or(0, |bytes| bytes.len() as u64);
-            Some((piece.map_err(BodyError::from), Some((body, received, waited))))
+            let waited = waited + clock.elapsed().saturating_sub(start);
+            let received = received + chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);
+            Some((chunk.map_err(BodyError::from), Some((body, received, waited))))
         }
     })
 }
@@ -72,15 +72,15 @@ mod tests {
     /// Reads a body of `count` chunks of `bytes` each, which arrive at intervals of `pause`.
     async fn read(bytes: usize, pause: Duration, count: usize) -> (usize, Option<String>) {
         let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
-        let pieces = stream::unfold(count, move |left| async move {
+        let chunks = stream::unfold(count, move |left| async move {
             tokio::time::sleep(pause).await;
             (left > 0).then(|| (Ok(Bytes::from(vec![b'x'; bytes])), left - 1))
         });
         let mut read = 0;
-        let mut body = pin!(limited(pieces.boxed(), clock));
-        while let Some(piece) = body.next().await {
-            match piece {
-                Ok(piece) => read += piece.len(),
+        let mut body = pin!(with_timeout(chunks.boxed(), clock));
+        while let Some(chunk) = body.next().await {
+            match chunk {
+                Ok(chunk) => read += chunk.len(),
                 Err(error) => return (read, Some(error.to_string())),
             }
         }
@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn half_a_body_ends_in_time() {
+    async fn stalled_body_times_out() {
         let (read_bytes, error) = read(1, Duration::from_secs(3_600), 2).await;
         assert_eq!(read_bytes, 0);
         assert!(error.unwrap().contains("0 bytes arrived in 30 s"));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_trickled_body_times_out_too() {
+    async fn trickled_body_times_out() {
         let (read_bytes, error) = read(1, Duration::from_secs(1), 1_000).await;
         assert!((28..=30).contains(&read_bytes), "{read_bytes}");
         assert!(error.is_some());

@@ -7,10 +7,10 @@
 //! and `Sec-Fetch-Site` headers that browsers add, and the content type, which must be one that a simple request cannot
 //! have.
 
-use crate::answer::refuse;
 use crate::api::MediaTypes;
 use crate::hosts::{Hosts, host_of};
 use crate::ports::Node;
+use crate::response::error_response;
 use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, Method, Uri, header};
@@ -21,10 +21,10 @@ use millstream_types::ErrorKind;
 use std::sync::Arc;
 
 /// Content types that a simple request can have.
-const SIMPLE: [&str; 3] = ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
+const SIMPLE_CONTENT_TYPES: [&str; 3] = ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
 /// Header of CloudEvents in binary mode, whose content type is that of the event's data. A simple request cannot have
 /// it.
-const CLOUD_EVENT: &str = "ce-specversion";
+const CLOUD_EVENT_HEADER: &str = "ce-specversion";
 
 /// Rejects the request if a page of another site may have sent it.
 pub async fn refuse_cross_site(
@@ -33,14 +33,14 @@ pub async fn refuse_cross_site(
     next: Next,
 ) -> Response {
     let has_body = request.body().size_hint().exact() != Some(0);
-    let asked = RequestOrigin { method: request.method(), uri: request.uri(), headers: request.headers(), has_body };
+    let origin = RequestOrigin { method: request.method(), uri: request.uri(), headers: request.headers(), has_body };
     let expected = || {
         let route = request.extensions().get::<MatchedPath>()?;
         types.get(route.as_str()).copied()
     };
-    match asked.check(&node.hosts, expected) {
+    match origin.check(&node.hosts, expected) {
         Ok(()) => next.run(request).await,
-        Err(error) => refuse(request.uri().path(), error),
+        Err(error) => error_response(request.uri().path(), error),
     }
 }
 
@@ -69,9 +69,10 @@ impl<'a> RequestOrigin<'a> {
     }
 
     fn check_host(&self, hosts: &Hosts) -> Result<(), Error> {
-        let of_uri = self.uri.authority().map(axum::http::uri::Authority::as_str);
-        let of_headers = self.headers.get_all(header::HOST).iter().map(|value| value.to_str().unwrap_or_default());
-        let Some(unknown) = of_uri.into_iter().chain(of_headers).map(host_of).find(|host| !hosts.has(host)) else {
+        let uri_host = self.uri.authority().map(axum::http::uri::Authority::as_str);
+        let header_hosts = self.headers.get_all(header::HOST).iter().map(|value| value.to_str().unwrap_or_default());
+        let Some(unknown) = uri_host.into_iter().chain(header_hosts).map(host_of).find(|host| !hosts.allows(host))
+        else {
             return Ok(());
         };
         let message = format!(
@@ -92,7 +93,7 @@ impl<'a> RequestOrigin<'a> {
             let own =
                 self.header(header::HOST).or_else(|| self.uri.authority().map(axum::http::uri::Authority::as_str));
             let is_own = authority.is_some_and(|authority| {
-                own.is_some_and(|own| own.eq_ignore_ascii_case(authority)) || hosts.is_named(host_of(authority))
+                own.is_some_and(|own| own.eq_ignore_ascii_case(authority)) || hosts.is_listed(host_of(authority))
             });
             return if is_own { Ok(()) } else { refused(&format!("another origin ({origin:?})")) };
         }
@@ -103,12 +104,14 @@ impl<'a> RequestOrigin<'a> {
     }
 
     fn check_content_type(&self, expected: impl FnOnce() -> Option<&'static str>) -> Result<(), Error> {
-        if self.headers.contains_key(CLOUD_EVENT) {
+        if self.headers.contains_key(CLOUD_EVENT_HEADER) {
             return Ok(());
         }
         let given = self.header(header::CONTENT_TYPE).map(|value| value.split(';').next().unwrap_or_default().trim());
         let is_simple = match given {
-            Some(given) => given.is_empty() || SIMPLE.iter().any(|simple| simple.eq_ignore_ascii_case(given)),
+            Some(given) => {
+                given.is_empty() || SIMPLE_CONTENT_TYPES.iter().any(|simple| simple.eq_ignore_ascii_case(given))
+            }
             None => self.has_body,
         };
         if !is_simple {
@@ -131,16 +134,16 @@ mod tests {
     use axum::http::{HeaderName, HeaderValue};
 
     /// Checks a request given as words: `METHOD`, `body` if it has one, and `name: value` for headers.
-    fn ask(words: &[&str]) -> Result<(), String> {
+    fn check_request(words: &[&str]) -> Result<(), String> {
         let method: Method = words[0].parse().unwrap();
         let mut headers = HeaderMap::from_iter([(header::HOST, HeaderValue::from_static("localhost:9080"))]);
         for (name, value) in words.iter().filter_map(|word| word.split_once(": ")) {
             headers.insert(name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
         }
         let uri = "/v1/rules/large/reset".parse().unwrap();
-        let asked = RequestOrigin { method: &method, uri: &uri, headers: &headers, has_body: words.contains(&"body") };
+        let origin = RequestOrigin { method: &method, uri: &uri, headers: &headers, has_body: words.contains(&"body") };
         let hosts = Hosts::new(["proxy.corp.example".to_owned()], false);
-        asked.check(&hosts, || Some("application/json")).map_err(|error| error.message)
+        origin.check(&hosts, || Some("application/json")).map_err(|error| error.message)
     }
 
     #[test]
@@ -158,19 +161,19 @@ mod tests {
             &["POST", "body", "content-type: text/plain", "ce-specversion: 1.0"],
             &["PUT", "body", "content-type: application/wasm"],
         ] {
-            assert_eq!(ask(words), Ok(()), "{words:?}");
+            assert_eq!(check_request(words), Ok(()), "{words:?}");
         }
     }
 
     #[test]
-    fn a_page_of_the_node_itself_or_of_a_named_host_is_answered() {
+    fn own_and_listed_origins_are_allowed() {
         for words in [
             &["POST", "origin: http://localhost:9080", "sec-fetch-site: same-origin"][..],
             &["POST", "origin: https://proxy.corp.example", "host: 127.0.0.1:9080"],
             &["GET", "sec-fetch-site: cross-site", "sec-fetch-mode: navigate"],
             &["GET", "sec-fetch-site: none", "sec-fetch-mode: navigate"],
         ] {
-            assert_eq!(ask(words), Ok(()), "{words:?}");
+            assert_eq!(check_request(words), Ok(()), "{words:?}");
         }
     }
 
@@ -192,7 +195,7 @@ mod tests {
             (&["GET", "host: evil.example:9080"], "\"evil.example\" is not a name of this node"),
             (&["POST", "host: evil.example", "origin: http://evil.example"], "http.hosts"),
         ] {
-            let error = ask(words).unwrap_err();
+            let error = check_request(words).unwrap_err();
             assert!(error.contains(expected), "{words:?}: {error}");
         }
     }

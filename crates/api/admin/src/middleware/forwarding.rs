@@ -1,9 +1,9 @@
 //! Passes requests on to the home node, which runs tasks and queries and leads the partitions. Each node answers
 //! for its own health, metrics and logins.
 
-use crate::answer::refuse;
 use crate::middleware::authentication;
 use crate::ports::Node;
+use crate::response::error_response;
 use crate::routes::session;
 use async_trait::async_trait;
 use axum::Extension;
@@ -19,11 +19,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Paths that every node answers itself.
-const LOCAL: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/v1/cluster/join-token"];
+const LOCAL_PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/v1/cluster/join-token"];
 /// Path of the cluster's status, which an operator needs most when the home node is gone.
-const STATUS: &str = "/v1/cluster";
-/// Time after which a node answers [`STATUS`] from its own metadata.
-const STATUS_WAIT: Duration = Duration::from_secs(2);
+const STATUS_PATH: &str = "/v1/cluster";
+/// Time after which a node answers [`STATUS_PATH`] from its own metadata.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The node that answers requests, on this machine or another one.
 #[async_trait]
@@ -49,26 +49,26 @@ pub trait Connection: Send {
 }
 
 /// Handles the request here if this is the home node, and passes it on otherwise.
-pub async fn pass_on(
+pub async fn forward_to_home(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    if node.home.is_here() || LOCAL.contains(&path) || path.starts_with(session::PATH) {
+    if node.home.is_here() || LOCAL_PATHS.contains(&path) || path.starts_with(session::PATH) {
         return next.run(request).await;
     }
-    if path == STATUS && request.method() == Method::GET {
+    if path == STATUS_PATH && request.method() == Method::GET {
         let mut copy = Request::new(Body::empty());
         (*copy.uri_mut(), *copy.headers_mut()) = (request.uri().clone(), request.headers().clone());
-        return match status_at_home(&node, &caller, copy).await {
+        return match forward_status(&node, &caller, copy).await {
             Some(response) => response,
             None => next.run(request).await,
         };
     }
     let path = path.to_owned();
-    let answered = match node.home.connect().await {
+    let forwarded = match node.home.connect().await {
         Ok(None) => return next.run(request).await,
         Ok(Some(connection)) => {
             authentication::forward(&caller, request.headers_mut());
@@ -76,24 +76,24 @@ pub async fn pass_on(
         }
         Err(error) => Err(error),
     };
-    answered.unwrap_or_else(|error| refuse(&path, error))
+    forwarded.unwrap_or_else(|error| error_response(&path, error))
 }
 
-/// Returns the response of the home node to a request for [`STATUS`], unless that node is unavailable or late.
-async fn status_at_home(node: &Node, caller: &Caller, mut request: Request) -> Option<Response> {
+/// Returns the response of the home node to a request for [`STATUS_PATH`], unless that node is unavailable or late.
+async fn forward_status(node: &Node, caller: &Caller, mut request: Request) -> Option<Response> {
     authentication::forward(caller, request.headers_mut());
-    let answered = async { node.home.connect().await.ok()??.send(request).await.ok() };
+    let forwarded = async { node.home.connect().await.ok()??.send(request).await.ok() };
     tokio::select! {
         biased;
-        response = answered => response.filter(|response| !response.status().is_server_error()),
-        () = node.runtime.clock.sleep(STATUS_WAIT) => None,
+        response = forwarded => response.filter(|response| !response.status().is_server_error()),
+        () = node.runtime.clock.sleep(STATUS_TIMEOUT) => None,
     }
 }
 
 /// Refuses a request of another node if this is not the home node any more.
-pub async fn only_at_home(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+pub async fn require_home(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     if node.home.is_here() {
         return next.run(request).await;
     }
-    refuse(request.uri().path(), Error::new(ErrorKind::Unavailable, "another node has taken over; try again"))
+    error_response(request.uri().path(), Error::new(ErrorKind::Unavailable, "another node has taken over; try again"))
 }

@@ -1,10 +1,10 @@
 //! `/v1/buses`: event buses, and CloudEvents posted to them.
 
-use crate::about::About;
-use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid, not_found};
+use crate::route_doc::RouteDoc;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -21,25 +21,33 @@ use utoipa::ToSchema;
 pub fn routes() -> Api {
     let row = json!({"name": "shop", "topic": "bus.shop", "events": 12, "rules": 1});
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
-    let put_about = About::new(
+    let put_doc = RouteDoc::new(
         "Send CloudEvents to a bus in structured, binary or batched mode. Events with a known id are dropped as duplicates.",
-    ).needs(Need::Login);
-    let made = About::new("Create a bus.")
-        .needs(Need::Login)
-        .takes::<Create>(json!({"name": "shop", "partitions": 3}))
+    ).needs(Permission::Login);
+    let create_doc = RouteDoc::new("Create a bus.")
+        .needs(Permission::Login)
+        .request::<Create>(json!({"name": "shop", "partitions": 3}))
         .status(201);
     Api::default()
-        .get("/v1/buses", list, About::new("List the event buses.").needs(Need::Login).shows(json!([row])))
-        .post("/v1/buses", create, made.shows(row.clone()))
-        .get("/v1/buses/{name}", describe, About::new("Show a bus.").needs(Need::Login).shows(row))
-        .delete("/v1/buses/{name}", delete, About::new("Delete a bus and its events.").needs(Need::Login).status(204))
+        .get(
+            "/v1/buses",
+            list,
+            RouteDoc::new("List the event buses.").needs(Permission::Login).response_like(json!([row])),
+        )
+        .post("/v1/buses", create, create_doc.response_like(row.clone()))
+        .get("/v1/buses/{name}", describe, RouteDoc::new("Show a bus.").needs(Permission::Login).response_like(row))
+        .delete(
+            "/v1/buses/{name}",
+            delete,
+            RouteDoc::new("Delete a bus and its events.").needs(Permission::Login).status(204),
+        )
         .post(
             "/v1/buses/{name}/events",
             put,
-            put_about
-                .takes_any("application/cloudevents+json", event)
+            put_doc
+                .untyped_request("application/cloudevents+json", event)
                 .status(202)
-                .shows(json!({"accepted": 1, "duplicates": 0})),
+                .response_like(json!({"accepted": 1, "duplicates": 0})),
         )
 }
 
@@ -61,32 +69,32 @@ async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(create): Body<Create>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    JsonBody(create): JsonBody<Create>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     let topic =
         NewTopic { name: node.buses.topic(&create.name), partitions: create.partitions, configs: BTreeMap::new() };
     caller.require(Right::Create(&topic.name))?;
     node.cluster.create_topic(topic).await?;
     caller.changed("create", &format!("bus:{}", create.name));
-    Ok((StatusCode::CREATED, Json(one(&node, &create.name)?)))
+    Ok((StatusCode::CREATED, Json(find_row(&node, &create.name)?)))
 }
 
 async fn describe(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Answer<Json<Value>> {
+) -> ApiResult<Json<Value>> {
     caller.require(Right::Describe(&node.buses.topic(&name)))?;
-    Ok(Json(one(&node, &name)?))
+    Ok(Json(find_row(&node, &name)?))
 }
 
 async fn delete(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Answer<StatusCode> {
+) -> ApiResult<StatusCode> {
     caller.require(Right::Delete(&node.buses.topic(&name)))?;
-    one(&node, &name)?;
+    find_row(&node, &name)?;
     node.cluster.delete_topic(&node.buses.topic(&name)).await?;
     caller.changed("delete", &format!("bus:{name}"));
     Ok(StatusCode::NO_CONTENT)
@@ -98,15 +106,15 @@ async fn put(
     Path(name): Path<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Answer<(StatusCode, Json<Value>)> {
+) -> ApiResult<(StatusCode, Json<Value>)> {
     caller.require(Right::Write(&node.buses.topic(&name)))?;
-    let headers = headers.iter().filter_map(text).collect::<Answer<Vec<(String, String)>>>()?;
+    let headers = headers.iter().filter_map(header_text).collect::<ApiResult<Vec<(String, String)>>>()?;
     let (accepted, duplicates) = node.buses.put(&name, &headers, body).await?;
     Ok((StatusCode::ACCEPTED, Json(json!({"accepted": accepted, "duplicates": duplicates}))))
 }
 
 /// Converts a header to text. Attributes of an event must be text; other headers that are not text are skipped.
-fn text((name, value): (&HeaderName, &HeaderValue)) -> Option<Answer<(String, String)>> {
+fn header_text((name, value): (&HeaderName, &HeaderValue)) -> Option<ApiResult<(String, String)>> {
     match str::from_utf8(value.as_bytes()) {
         Ok(value) => Some(Ok((name.as_str().to_owned(), value.to_owned()))),
         Err(_) if name.as_str().starts_with("ce-") => {
@@ -116,7 +124,7 @@ fn text((name, value): (&HeaderName, &HeaderValue)) -> Option<Answer<(String, St
     }
 }
 
-fn one(node: &Node, name: &str) -> Answer<Value> {
+fn find_row(node: &Node, name: &str) -> ApiResult<Value> {
     let found = rows(node).into_iter().find(|row| row["name"] == name);
     found.ok_or_else(|| not_found(format!("bus {name:?} does not exist; `millstream bus create {name}` creates it")))
 }

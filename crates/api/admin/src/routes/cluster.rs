@@ -1,10 +1,10 @@
 //! `/v1/cluster`: the nodes of the cluster.
 
-use crate::about::About;
-use crate::answer::Answer;
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::ApiResult;
+use crate::route_doc::RouteDoc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -16,11 +16,11 @@ pub fn routes() -> Api {
     let row = json!({"node": 1, "address": "127.0.0.1:9092", "epoch": 1, "controller": true, "fenced": false,
         "home": true, "voter": true, "topics": 4, "partitions": 12, "replicas": 12, "out_of_sync": 0, "at_risk": "",
         "cluster_address": "127.0.0.1:9093", "answers": true});
-    let token = About::new(
+    let token = RouteDoc::new(
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );
-    let remove = About::new("Remove a stopped node, which must not be needed for any partition.").status(204);
-    let accept = About::new(
+    let remove = RouteDoc::new("Remove a stopped node, which must not be needed for any partition.").status(204);
+    let accept = RouteDoc::new(
         "Let the longest running replica lead each partition that has no leader. Committed records can be lost.",
     );
     let elected = json!([{"topic": "orders", "partition": 0, "leader": 2}]);
@@ -28,10 +28,10 @@ pub fn routes() -> Api {
         .get(
             "/v1/cluster",
             status,
-            About::new("List the nodes.").needs(Need::Login).gives::<Vec<NodeStatus>>(json!([row])),
+            RouteDoc::new("List the nodes.").needs(Permission::Login).response::<Vec<NodeStatus>>(json!([row])),
         )
-        .get("/v1/cluster/join-token", join_token, token.shows(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
-        .post("/v1/cluster/accept-loss", accept_loss, accept.gives::<Vec<UncleanElection>>(elected))
+        .get("/v1/cluster/join-token", join_token, token.response_like(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
+        .post("/v1/cluster/accept-loss", accept_loss, accept.response::<Vec<UncleanElection>>(elected))
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 
@@ -39,15 +39,15 @@ async fn status(State(node): State<Arc<Node>>) -> Json<Vec<NodeStatus>> {
     Json(node.cluster.node_statuses().await)
 }
 
-async fn join_token(State(node): State<Arc<Node>>) -> Answer<Json<Value>> {
+async fn join_token(State(node): State<Arc<Node>>) -> ApiResult<Json<Value>> {
     Ok(Json(json!({"token": node.cluster.join_token()?})))
 }
 
-async fn accept_loss(State(node): State<Arc<Node>>) -> Answer<Json<Vec<UncleanElection>>> {
+async fn accept_loss(State(node): State<Arc<Node>>) -> ApiResult<Json<Vec<UncleanElection>>> {
     Ok(Json(node.cluster.accept_loss().await?))
 }
 
-async fn remove_node(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> Answer<StatusCode> {
+async fn remove_node(State(node): State<Arc<Node>>, Path(id): Path<i32>) -> ApiResult<StatusCode> {
     node.cluster.remove_node(id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,10 +1,10 @@
 //! `/v1/connector-types` and the creation of connectors.
 
-use crate::about::About;
-use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, not_found};
+use crate::route_doc::RouteDoc;
 use crate::routes::deployments::{Deploy, deploy, require_stored};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -21,20 +21,25 @@ pub fn routes() -> Api {
     let mut named = file.clone();
     named["name"] = json!("people");
     named["replace"] = json!(true);
-    let types_about = About::new("List the connector types.").needs(Need::Login);
+    let types_doc = RouteDoc::new("List the connector types.").needs(Permission::Login);
     let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic."});
     let schema = json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
-    let settings_about = About::new("Get the JSON Schema of a connector type's settings.").needs(Need::Login);
-    let create_about =
-        About::new("Create a connector, or change its settings.").needs(Need::Login).takes::<Connector>(named.clone());
-    let validate_about = About::new("Check a connector's settings without creating anything.")
-        .needs(Need::Login)
-        .takes::<Connector>(named);
+    let settings_doc = RouteDoc::new("Get the JSON Schema of a connector type's settings.").needs(Permission::Login);
+    let create_doc = RouteDoc::new("Create a connector, or change its settings.")
+        .needs(Permission::Login)
+        .request::<Connector>(named.clone());
+    let validate_doc = RouteDoc::new("Check a connector's settings without creating anything.")
+        .needs(Permission::Login)
+        .request::<Connector>(named);
     Api::default()
-        .get("/v1/connector-types", types, types_about.shows(json!([kind])))
-        .get("/v1/connector-types/{name}", settings, settings_about.gives::<Value>(schema))
-        .post("/v1/connectors", create, create_about.status(201).shows(json!({"name": "people", "generation": 1})))
-        .post("/v1/connectors/validate", validate, validate_about.shows(json!({"name": "people", "valid": true})))
+        .get("/v1/connector-types", types, types_doc.response_like(json!([kind])))
+        .get("/v1/connector-types/{name}", settings, settings_doc.response::<Value>(schema))
+        .post(
+            "/v1/connectors",
+            create,
+            create_doc.status(201).response_like(json!({"name": "people", "generation": 1})),
+        )
+        .post("/v1/connectors/validate", validate, validate_doc.response_like(json!({"name": "people", "valid": true})))
 }
 
 /// A connector as users write it: its name next to the fields of its spec (`type`, `topics`, `settings` and so on).
@@ -55,7 +60,7 @@ async fn types(State(node): State<Arc<Node>>) -> Json<Value> {
     Json(node.connector_types.list())
 }
 
-async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<Json<Value>> {
+async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<Json<Value>> {
     let schema = node.connector_types.settings_schema(&name);
     schema.map(Json).ok_or_else(|| {
         not_found(format!("connector type {name:?} does not exist; `millstream connector types` lists them"))
@@ -65,17 +70,18 @@ async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> An
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(connector): Body<Connector>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    JsonBody(connector): JsonBody<Connector>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     let Connector { name, replace, spec } = connector;
-    deploy(&node, &caller, DeploymentKind::Connector, Body(Deploy { name, spec: Value::Object(spec), replace })).await
+    deploy(&node, &caller, DeploymentKind::Connector, JsonBody(Deploy { name, spec: Value::Object(spec), replace }))
+        .await
 }
 
 async fn validate(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(connector): Body<Connector>,
-) -> Answer<Json<Value>> {
+    JsonBody(connector): JsonBody<Connector>,
+) -> ApiResult<Json<Value>> {
     let key = DeploymentKey { kind: DeploymentKind::Connector, name: connector.name.clone() };
     let spec = Value::Object(connector.spec);
     require_stored(&node, &caller, &key)?;

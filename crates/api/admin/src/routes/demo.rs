@@ -2,11 +2,11 @@
 //! function. `millstream demo` uses all of the data. `/v1/demo` returns its first rows, which the console loads
 //! through the public API.
 
-use crate::about::About;
-use crate::answer::Answer;
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::ApiResult;
+use crate::route_doc::RouteDoc;
 use axum::Json;
 use axum::extract::State;
 use base64::Engine as _;
@@ -42,18 +42,18 @@ pub static FUNCTION: &[u8] = include_bytes!("../../../../../functions/flights-en
 
 pub(crate) fn routes() -> Api {
     let tables = json!({"airlines": "carrier,name\nUA,United Air Lines Inc.\n"});
-    let about = About::new(
+    let doc = RouteDoc::new(
         "Get a sample of the demo: the first rows of its tables as CSV, the JSON Schemas of its topics, and its function in base64.",
     )
-    .needs(Need::Login)
-    .shows(json!({"tables": tables, "schemas": {"airlines": "{\"type\":\"object\"}"}, "component": "AGFzbQ0AAQA="}));
-    Api::default().get("/v1/demo", get, about)
+    .needs(Permission::Login)
+    .response_like(json!({"tables": tables, "schemas": {"airlines": "{\"type\":\"object\"}"}, "component": "AGFzbQ0AAQA="}));
+    Api::default().get("/v1/demo", get, doc)
 }
 
-async fn get(State(node): State<Arc<Node>>) -> Answer<Json<Value>> {
+async fn get(State(node): State<Arc<Node>>) -> ApiResult<Json<Value>> {
     let internal = |reason: String| Error::new(ErrorKind::Internal, format!("the demo's data can't be read: {reason}"));
-    let made = node.runtime.compute.run(async { sample() }).await.map_err(|lost| internal(lost.to_string()))?;
-    Ok(Json(made.map_err(|error| internal(error.to_string()))?))
+    let sampled = node.runtime.compute.run(async { sample() }).await.map_err(|error| internal(error.to_string()))?;
+    Ok(Json(sampled.map_err(|error| internal(error.to_string()))?))
 }
 
 fn sample() -> std::io::Result<Value> {

@@ -3,11 +3,11 @@
 mod cycles;
 
 use self::cycles::Step;
-use crate::about::About;
-use crate::answer::{Answer, Body, not_found};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, not_found};
+use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -27,11 +27,11 @@ pub fn routes() -> Api {
         ("connectors", DeploymentKind::Connector),
         ("rules", DeploymentKind::Rule),
     ];
-    kinds.into_iter().fold(Api::default(), |api, (path, kind)| api.merge(of(&format!("/v1/{path}"), kind)))
+    kinds.into_iter().fold(Api::default(), |api, (path, kind)| api.merge(routes_of_kind(&format!("/v1/{path}"), kind)))
 }
 
 /// Routes of one kind of deployment. The creation differs by kind and has its own file.
-fn of(path: &str, kind: DeploymentKind) -> Api {
+fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
     let key = move |name: String| DeploymentKey { kind, name };
     let list = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>| async move {
         Json(rows(&node, &caller, kind))
@@ -49,42 +49,43 @@ fn of(path: &str, kind: DeploymentKind) -> Api {
             _ => node.host.delete(&key).await?,
         }
         audit(&caller, "delete", &key);
-        Answer::Ok(StatusCode::NO_CONTENT)
+        ApiResult::Ok(StatusCode::NO_CONTENT)
     };
-    let act = move |State(node): State<Arc<Node>>,
-                    Extension(caller): Extension<Caller>,
-                    Path((name, verb)): Path<(String, String)>,
-                    body: axum::body::Bytes| async move { act(&node, &caller, key(name), &verb, &body).await };
+    let run_action =
+        move |State(node): State<Arc<Node>>,
+              Extension(caller): Extension<Caller>,
+              Path((name, verb)): Path<(String, String)>,
+              body: axum::body::Bytes| async move { run_action(&node, &caller, key(name), &verb, &body).await };
     let logs = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>, Path(name): Path<String>| async move {
         logs(&node, &caller, &key(name))
     };
-    let about = RouteDescriptions { kind: kind.word() };
+    let doc = KindDocs { kind: kind.word() };
     let one = format!("{path}/{{name}}");
     Api::default()
-        .get(path, list, about.list().needs(Need::Login))
-        .get(one.as_str(), describe, about.describe().needs(Need::Login))
-        .delete(one.as_str(), delete, about.delete().needs(Need::Login))
-        .get(format!("{one}/logs"), logs, about.logs().needs(Need::Login))
-        .post(format!("{one}/{{verb}}"), act, about.act().needs(Need::Login))
+        .get(path, list, doc.list().needs(Permission::Login))
+        .get(one.as_str(), describe, doc.describe().needs(Permission::Login))
+        .delete(one.as_str(), delete, doc.delete().needs(Permission::Login))
+        .get(format!("{one}/logs"), logs, doc.logs().needs(Permission::Login))
+        .post(format!("{one}/{{verb}}"), run_action, doc.run_action().needs(Permission::Login))
 }
 
 /// Descriptions of the routes of one kind.
-struct RouteDescriptions {
+struct KindDocs {
     kind: &'static str,
 }
 
-impl RouteDescriptions {
+impl KindDocs {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
             "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "error": null})
     }
 
-    fn list(&self) -> About {
-        About::new(format!("List every {} with its state, record counts and lag.", self.kind))
-            .shows(json!([Self::row()]))
+    fn list(&self) -> RouteDoc {
+        RouteDoc::new(format!("List every {} with its state, record counts and lag.", self.kind))
+            .response_like(json!([Self::row()]))
     }
 
-    fn describe(&self) -> About {
+    fn describe(&self) -> RouteDoc {
         let mut described = Self::row();
         described["spec"] = json!({});
         described["group"] = json!(format!("millstream-{}-large", self.kind));
@@ -93,40 +94,40 @@ impl RouteDescriptions {
         described["warning"] = Value::Null;
         described["status"] = json!({});
         described["history"] = json!([]);
-        About::new(format!("Show a {}: its spec, tasks, progress, last error and earlier generations.", self.kind))
-            .shows(described)
+        RouteDoc::new(format!("Show a {}: its spec, tasks, progress, last error and earlier generations.", self.kind))
+            .response_like(described)
     }
 
-    fn delete(&self) -> About {
-        About::new(format!("Stop and delete a {}. Its topics are not deleted.", self.kind)).status(204)
+    fn delete(&self) -> RouteDoc {
+        RouteDoc::new(format!("Stop and delete a {}. Its topics are not deleted.", self.kind)).status(204)
     }
 
-    fn logs(&self) -> About {
+    fn logs(&self) -> RouteDoc {
         let line = json!({"time": "2026-01-31T12:00:00.000Z", "level": "info", "message": "began"});
-        About::new(format!(
+        RouteDoc::new(format!(
             "Get the recent log lines and errors of a {}. Each error has the time of its first occurrence.",
             self.kind
         ))
-        .shows(json!([line]))
+        .response_like(json!([line]))
     }
 
-    fn act(&self) -> About {
-        About::new(format!(
+    fn run_action(&self) -> RouteDoc {
+        RouteDoc::new(format!(
             "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`. `restart-failed` restarts only the failed tasks and lists them in `restarted`.",
             self.kind
         ))
-        .takes_any("application/json", json!({"to": "earliest"}))
-        .shows(json!({"name": "large", "generation": 1}))
+        .untyped_request("application/json", json!({"to": "earliest"}))
+        .response_like(json!({"name": "large", "generation": 1}))
     }
 }
 
 /// Describes the route that deploys a `kind`.
-pub fn deploy_about(kind: &str, name: &str, spec: Value) -> About {
-    About::new(format!("Deploy a {kind}, or the next generation of an existing one."))
-        .needs(Need::Login)
-        .takes::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
+pub fn deploy_doc(kind: &str, name: &str, spec: Value) -> RouteDoc {
+    RouteDoc::new(format!("Deploy a {kind}, or the next generation of an existing one."))
+        .needs(Permission::Login)
+        .request::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
         .status(201)
-        .shows(json!({"name": name, "generation": 1}))
+        .response_like(json!({"name": name, "generation": 1}))
 }
 
 #[derive(Deserialize, Default)]
@@ -142,16 +143,22 @@ struct Reset {
     to: String,
 }
 
-async fn act(node: &Node, caller: &Caller, key: DeploymentKey, verb: &str, body: &[u8]) -> Answer<Json<Value>> {
+async fn run_action(
+    node: &Node,
+    caller: &Caller,
+    key: DeploymentKey,
+    verb: &str,
+    body: &[u8],
+) -> ApiResult<Json<Value>> {
     require_stored(node, caller, &key)?;
-    let mut answer = json!({"name": key.name});
+    let mut result = json!({"name": key.name});
     match verb {
         "pause" => drop(node.host.pause(&key).await?),
         "resume" => drop(node.host.resume(&key).await?),
         "restart" => drop(node.host.restart(&key).await?),
         "restart-failed" => {
             let tasks = node.host.restart_failed(&key).await?;
-            answer["restarted"] = json!(tasks);
+            result["restarted"] = json!(tasks);
         }
         "rollback" => {
             let rollback: Rollback = if body.is_empty() { Rollback::default() } else { parse(body)? };
@@ -164,7 +171,7 @@ async fn act(node: &Node, caller: &Caller, key: DeploymentKey, verb: &str, body:
         }
         "reset" => {
             let reset: Reset = parse(body)?;
-            node.host.reset(&key, TopicPosition::parse(&reset.to)?.reset()).await?;
+            node.host.reset(&key, TopicPosition::parse(&reset.to)?.to_reset_target()).await?;
         }
         other => {
             return Err(not_found(format!(
@@ -173,13 +180,13 @@ async fn act(node: &Node, caller: &Caller, key: DeploymentKey, verb: &str, body:
         }
     }
     audit(caller, verb, &key);
-    answer["generation"] = json!(node.host.deployment(&key).map(|deployment| deployment.generation));
-    Ok(Json(answer))
+    result["generation"] = json!(node.host.deployment(&key).map(|deployment| deployment.generation));
+    Ok(Json(result))
 }
 
-fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> Answer<T> {
+fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
     serde_json::from_slice(body)
-        .map_err(|error| crate::answer::invalid(format!("the request body is invalid: {error}")))
+        .map_err(|error| crate::response::invalid(format!("the request body is invalid: {error}")))
 }
 
 /// List entries of the deployments of one kind that the caller may see.
@@ -197,7 +204,7 @@ fn row(status: &DeploymentStatus) -> Value {
     })
 }
 
-fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Value>> {
+fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Value>> {
     let missing = || {
         not_found(format!(
             "{} {:?} does not exist; `millstream {} list` shows all",
@@ -214,7 +221,7 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Va
         status
             .last_error
             .as_ref()
-            .map(|last| json!({"time": time(last.at), "kind": last.kind, "message": last.message}))
+            .map(|last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message}))
     );
     described["group"] = json!(key.group());
     described["may_change"] = json!(caller.may_change(&stored));
@@ -238,7 +245,7 @@ fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Opt
 }
 
 /// Returns the recent log lines and errors of a deployment.
-fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Vec<Value>>> {
+fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
     let missing = || not_found(format!("{} {:?} does not exist", key.kind.word(), key.name));
     node.host.deployment(key).filter(|stored| caller.sees(stored)).ok_or_else(missing)?;
     let guest = node
@@ -248,17 +255,19 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<Json<Vec<Va
         .map(|components| components.logs(&key.name));
     let mut lines = guest.unwrap_or_default();
     lines.extend(node.host.errors(key).into_iter().map(|LoggedError { since, error }| {
-        json!({"time": time(error.at), "since": time(since), "level": "error", "message": error.message})
+        json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
     }));
     let status = node.host.status_one(key).into_iter().flat_map(|status| status.tasks);
     let notices = status.flat_map(|task| task.notices);
-    lines.extend(notices.map(|notice| json!({"time": time(notice.at), "level": "warning", "message": notice.message})));
+    lines.extend(
+        notices.map(|notice| json!({"time": format_time(notice.at), "level": "warning", "message": notice.message})),
+    );
     // All times have the same text format, so text order is time order.
     lines.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
     Ok(Json(lines))
 }
 
-fn time(at: TimestampMs) -> Option<String> {
+fn format_time(at: TimestampMs) -> Option<String> {
     chrono::DateTime::from_timestamp_millis(at.0).map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
 }
 
@@ -281,8 +290,8 @@ pub async fn deploy(
     node: &Node,
     caller: &Caller,
     kind: DeploymentKind,
-    Body(deploy): Body<Deploy>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    JsonBody(deploy): JsonBody<Deploy>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     let key = DeploymentKey { kind, name: deploy.name };
     require_stored(node, caller, &key)?;
     caller.require_deployment(&key, &deploy.spec)?;
@@ -299,7 +308,7 @@ pub async fn deploy(
 }
 
 /// Checks the rights to change the deployment, if it exists.
-pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> Answer<()> {
+pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<()> {
     Ok(node.host.deployment(key).map_or(Ok(()), |stored| caller.require_stored(&stored))?)
 }
 

@@ -2,12 +2,12 @@
 
 mod dry_run;
 
-use crate::about::About;
-use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::routes::deployments::{Deploy, deploy, deploy_about};
+use crate::response::{ApiError, ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
+use crate::routes::deployments::{Deploy, deploy, deploy_doc};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -22,26 +22,26 @@ use std::sync::Arc;
 pub fn routes() -> Api {
     let hash = "fe7f4635791dfd8fe2ad31b26c5fd1f2d76fc9e54b3204b8ca5fa1c121da4bc3";
     let spec = json!({"component": hash, "inputs": ["orders"], "outputs": ["discounted"], "settings": {"min": 100}});
-    let upload_about =
-        About::new("Upload a Wasm component. The returned hash identifies it in a function's spec.").needs(Need::Login);
+    let upload_doc = RouteDoc::new("Upload a Wasm component. The returned hash identifies it in a function's spec.")
+        .needs(Permission::Login);
     Api::default()
         .put(
             "/v1/components",
             upload,
-            upload_about
-                .takes_any("application/wasm", json!("(the component)"))
+            upload_doc
+                .untyped_request("application/wasm", json!("(the component)"))
                 .status(201)
-                .shows(json!({"hash": hash, "bytes": 86_481})),
+                .response_like(json!({"hash": hash, "bytes": 86_481})),
         )
-        .post("/v1/functions", create, deploy_about("function", "discount", spec.clone()))
+        .post("/v1/functions", create, deploy_doc("function", "discount", spec.clone()))
         .merge(dry_run::routes(&spec))
 }
 
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    body: Body<Deploy>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    body: JsonBody<Deploy>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     deploy(&node, &caller, DeploymentKind::Function, body).await
 }
 
@@ -49,7 +49,7 @@ async fn upload(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     request: Request,
-) -> Answer<(StatusCode, Json<Value>)> {
+) -> ApiResult<(StatusCode, Json<Value>)> {
     if !caller.may_on_some_topic(Operation::Write) {
         caller.require(Right::Admin)?;
     }
@@ -59,7 +59,7 @@ async fn upload(
         let message = format!(
             "the component could not be read, or is larger than {limit} bytes; raise function.component.bytes to accept more"
         );
-        Refusal(Error::new(ErrorKind::Invalid, message))
+        ApiError(Error::new(ErrorKind::Invalid, message))
     };
     let component = axum::body::to_bytes(request.into_body(), limit).await.map_err(too_large)?;
     let bytes = component.len();
@@ -69,7 +69,7 @@ async fn upload(
 }
 
 /// Returns the port to the components, or an error in a build without functions.
-pub fn components(node: &Node) -> Answer<&Arc<dyn Components>> {
+pub fn components(node: &Node) -> ApiResult<&Arc<dyn Components>> {
     let message = "this binary was built without functions; build it with the feature `functions`";
-    node.components.as_ref().ok_or_else(|| Refusal(Error::new(ErrorKind::Invalid, message)))
+    node.components.as_ref().ok_or_else(|| ApiError(Error::new(ErrorKind::Invalid, message)))
 }

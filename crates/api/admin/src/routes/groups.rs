@@ -1,15 +1,15 @@
 //! `/v1/groups`: consumer groups.
 
-use crate::about::About;
-use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_operations::{Done, GroupDetail, GroupRow, Reset, refuse_members};
+use millstream_operations::{GroupDetail, GroupRow, Reset, ResetOutcome, check_group_empty};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use serde_json::json;
@@ -25,40 +25,40 @@ pub fn routes() -> Api {
         "member": "billing-1-6f1c"}]);
     let moved = json!({"group": "billing", "applied": false, "partitions": [{"topic": "orders", "partition": 0, "old_offset": 383,
         "new_offset": 0, "read_again": 383, "skipped": 0}]});
-    let reset_about =
-        About::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.")
-            .needs(Need::Named(|name| Right::ChangeGroup(name)))
+    let reset_doc =
+        RouteDoc::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.")
+            .needs(Permission::OnResource(|name| Right::ChangeGroup(name)))
             .unaudited();
     Api::default()
         .get(
             "/v1/groups",
             list,
-            About::new("List the consumer groups.").needs(Need::Login).gives::<Vec<GroupRow>>(json!([row])),
+            RouteDoc::new("List the consumer groups.").needs(Permission::Login).response::<Vec<GroupRow>>(json!([row])),
         )
         .get(
             "/v1/groups/{name}",
             describe,
-            About::new("Show a group.")
-                .needs(Need::Named(|name| Right::DescribeGroup(name)))
-                .gives::<GroupDetail>(detail),
+            RouteDoc::new("Show a group.")
+                .needs(Permission::OnResource(|name| Right::DescribeGroup(name)))
+                .response::<GroupDetail>(detail),
         )
         .delete(
             "/v1/groups/{name}",
             delete,
-            About::new("Delete a group without members.")
-                .needs(Need::Named(|name| Right::ChangeGroup(name)))
+            RouteDoc::new("Delete a group without members.")
+                .needs(Permission::OnResource(|name| Right::ChangeGroup(name)))
                 .status(204),
         )
         .post(
             "/v1/groups/{name}/reset",
             reset,
-            reset_about
-                .takes::<Reset>(json!({"topics": ["orders"], "to": "earliest", "dry_run": true}))
-                .gives::<Done>(moved),
+            reset_doc
+                .request::<Reset>(json!({"topics": ["orders"], "to": "earliest", "dry_run": true}))
+                .response::<ResetOutcome>(moved),
         )
 }
 
-async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Answer<Json<Vec<GroupRow>>> {
+async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> ApiResult<Json<Vec<GroupRow>>> {
     let mut rows = node.groups.list().await?;
     rows.retain(|row| caller.may(Right::DescribeGroup(&row.group)));
     rows.iter_mut().for_each(|row| hide_topics(&caller, row));
@@ -69,17 +69,17 @@ async fn describe(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Answer<Json<GroupDetail>> {
+) -> ApiResult<Json<GroupDetail>> {
     let mut group = node.groups.describe(&name).await?;
     hide_topics(&caller, &mut group.row);
     group.offsets.retain(|offset| group.row.topics.contains_key(&offset.topic));
     Ok(Json(group))
 }
 
-async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
+async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {
     let deleted = node.groups.delete(&name).await;
     if deleted.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
-        refuse_members(&node.groups.describe(&name).await?, "it can't be deleted")?;
+        check_group_empty(&node.groups.describe(&name).await?, "it can't be deleted")?;
     }
     deleted?;
     Ok(StatusCode::NO_CONTENT)
@@ -89,25 +89,26 @@ async fn reset(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(group): Path<String>,
-    Body(request): Body<Reset>,
-) -> Answer<Json<Done>> {
+    JsonBody(request): JsonBody<Reset>,
+) -> ApiResult<Json<ResetOutcome>> {
     let now = node.runtime.clock.now();
     request.validate(now)?;
-    refuse_deployment(&node, &group)?;
+    check_not_deployment_group(&node, &group)?;
     let described = node.groups.describe(&group).await;
-    let names = request
-        .selected(described, |topic| node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic)))?;
+    let names = request.select_partitions(described, |topic| {
+        node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic))
+    })?;
     for name in &names {
         caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
     }
-    let done = request.apply(&*node.topics, &group, &names, now).await?;
-    if done.applied {
+    let outcome = request.apply(&*node.topics, &group, &names, now).await?;
+    if outcome.applied {
         caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
     }
-    Ok(Json(done))
+    Ok(Json(outcome))
 }
 
-fn refuse_deployment(node: &Node, group: &str) -> Result<(), Error> {
+fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {
     let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) else { return Ok(()) };
     let (kind, name) = (owner.key.kind.word(), owner.key.name);
     let message = format!(

@@ -1,9 +1,9 @@
 //! `/healthz`, `/readyz` and `/metrics`.
 
-use crate::about::About;
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::route_doc::RouteDoc;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -17,31 +17,31 @@ pub fn routes() -> Api {
     Api::default()
         .get(
             "/healthz",
-            alive,
-            About::new("Check that the process responds.").needs(Need::Nothing).text("text/plain; charset=utf-8", "ok\n"),
+            liveness,
+            RouteDoc::new("Check that the process responds.").needs(Permission::Public).text_response("text/plain; charset=utf-8", "ok\n"),
         )
         .get(
             "/readyz",
-            ready,
-            About::new("Check that the node serves clients; otherwise 503 and the reason. Lists partitions with damaged or missing records.").needs(Need::Nothing)
-                .text("text/plain; charset=utf-8", "ready\n"),
+            readiness,
+            RouteDoc::new("Check that the node serves clients; otherwise 503 and the reason. Lists partitions with damaged or missing records.").needs(Permission::Public)
+                .text_response("text/plain; charset=utf-8", "ready\n"),
         )
         .get(
             "/metrics",
             metrics,
-            About::new("Get all metrics in Prometheus text format.").needs(Need::Right(Right::DescribeCluster))
-                .text("text/plain; version=0.0.4; charset=utf-8", prometheus),
+            RouteDoc::new("Get all metrics in Prometheus text format.").needs(Permission::Right(Right::DescribeCluster))
+                .text_response("text/plain; version=0.0.4; charset=utf-8", prometheus),
         )
 }
 
 /// Returns success while the process can respond.
-async fn alive() -> &'static str {
+async fn liveness() -> &'static str {
     "ok\n"
 }
 
 /// Returns success if the node serves clients, otherwise 503 and the reason. Details name topics and folders, so they
 /// need a right. The probe listener has no caller and shows them.
-async fn ready(State(node): State<Arc<Node>>, caller: Option<Extension<Caller>>) -> Response {
+async fn readiness(State(node): State<Arc<Node>>, caller: Option<Extension<Caller>>) -> Response {
     let is_brief = caller.is_some_and(|caller| !caller.may(Right::DescribeCluster));
     match node.cluster.ready() {
         Ok(()) if is_brief => "ready\n".into_response(),

@@ -4,13 +4,13 @@
 //! A cookie holds one random secret during the login. State, nonce and code verifier derive from it, so the node stores
 //! nothing for clients that are not authenticated, and any node can finish the login.
 
-use crate::about::About;
-use crate::answer::{Answer, not_found};
 use crate::api::Api;
 use crate::middleware::authentication::{SESSION_COOKIE, cookie};
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::query::Query;
+use crate::response::{ApiResult, not_found};
+use crate::route_doc::RouteDoc;
 use crate::routes::session::{self, set_cookie};
 use axum::Extension;
 use axum::extract::State;
@@ -18,7 +18,7 @@ use axum::http::HeaderMap;
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use millstream_access::{Caller, OIDC_SESSION, Proof, random_text};
+use millstream_access::{Caller, OIDC_SESSION_PREFIX, Proof, random_text};
 use millstream_metadata::access::{ANONYMOUS, Outcome, WILDCARD};
 use millstream_sasl::jwt::{Claims, KeySet, Validator};
 use millstream_task::Error;
@@ -37,14 +37,14 @@ use tokio::sync::{OnceCell, Semaphore};
 pub const OIDC_CALLBACK: &str = "/v1/session/oidc/callback";
 const LOGIN_COOKIE: &str = "millstream_oidc";
 /// Time that a user has for the login at the provider.
-const LOGIN_TIME_MAX: Duration = Duration::from_secs(600);
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of concurrent requests to the provider.
 const REQUESTS_MAX: usize = 16;
 const CLOCK_SKEW_MS: i64 = 30_000;
 /// Characters that client credentials escape (RFC 6749, section 2.3.1).
-const FORM: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const FORM_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The options `oidc.*`.
 #[derive(Clone)]
@@ -88,10 +88,10 @@ impl Oidc {
     /// # Errors
     /// The TLS library cannot start.
     pub fn new(config: OidcConfig) -> Result<Self, Error> {
-        let client = Client::builder().timeout(REQUEST_TIME_MAX).redirect(reqwest::redirect::Policy::none()).build();
+        let client = Client::builder().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none()).build();
         Ok(Self {
             config,
-            client: client.map_err(unusable)?,
+            client: client.map_err(provider_error)?,
             discovery: OnceCell::new(),
             requests: Semaphore::new(REQUESTS_MAX),
         })
@@ -101,9 +101,9 @@ impl Oidc {
         let issuer = self.config.issuer.trim_end_matches('/');
         let load = || async {
             let json = self.fetch(self.client.get(format!("{issuer}/.well-known/openid-configuration"))).await?;
-            let found: Discovery = serde_json::from_slice(&json).map_err(unusable)?;
+            let found: Discovery = serde_json::from_slice(&json).map_err(provider_error)?;
             if found.issuer.trim_end_matches('/') != issuer {
-                return Err(unusable(format!("its issuer is {:?}, expected {issuer:?}", found.issuer)));
+                return Err(provider_error(format!("its issuer is {:?}, expected {issuer:?}", found.issuer)));
             }
             Ok(found)
         };
@@ -111,7 +111,7 @@ impl Oidc {
     }
 
     /// Exchanges the code for an ID token and validates it. The keys are fetched each time, which covers their rotation.
-    async fn redeem(&self, code: &str, secret: &str, now_ms: i64) -> Result<Claims, Error> {
+    async fn exchange_code(&self, code: &str, secret: &str, now_ms: i64) -> Result<Claims, Error> {
         let (config, discovery) = (&self.config, self.discover().await?);
         let mut request = self.client.post(&discovery.token_endpoint).form(&[
             ("grant_type", "authorization_code"),
@@ -121,24 +121,25 @@ impl Oidc {
             ("code_verifier", secret),
         ]);
         if !config.client_secret.is_empty() {
-            let [id, secret] = [&config.client_id, &config.client_secret].map(|text| utf8_percent_encode(text, FORM));
+            let [id, secret] =
+                [&config.client_id, &config.client_secret].map(|text| utf8_percent_encode(text, FORM_ESCAPES));
             request = request.basic_auth(id, Some(secret));
         }
-        let tokens: Value = serde_json::from_slice(&self.fetch(request).await?).map_err(unusable)?;
-        let token = tokens["id_token"].as_str().ok_or_else(|| unusable("it sent no ID token"))?;
-        let keys = KeySet::parse(&self.fetch(self.client.get(&discovery.jwks_uri)).await?).map_err(unusable)?;
+        let tokens: Value = serde_json::from_slice(&self.fetch(request).await?).map_err(provider_error)?;
+        let token = tokens["id_token"].as_str().ok_or_else(|| provider_error("it sent no ID token"))?;
+        let keys = KeySet::parse(&self.fetch(self.client.get(&discovery.jwks_uri)).await?).map_err(provider_error)?;
         let validator = Validator {
             issuer: Some(discovery.issuer.clone()),
             audiences: vec![config.client_id.clone()],
             user_claim: config.user_claim.clone(),
             clock_skew_ms: CLOCK_SKEW_MS,
         };
-        let claims = validator.validate(token, &keys, now_ms).map_err(refused)?;
+        let claims = validator.validate(token, &keys, now_ms).map_err(login_error)?;
         if claims.all.get("nonce").and_then(Value::as_str) != Some(&derive("nonce", secret)) {
-            return Err(refused("the ID token belongs to another login"));
+            return Err(login_error("the ID token belongs to another login"));
         }
         if config.user_claim == "email" && claims.all.get("email_verified") != Some(&Value::Bool(true)) {
-            return Err(refused("the provider has not verified the email address"));
+            return Err(login_error("the provider has not verified the email address"));
         }
         Ok(claims)
     }
@@ -146,13 +147,13 @@ impl Oidc {
     async fn fetch(&self, request: RequestBuilder) -> Result<Vec<u8>, Error> {
         let busy = |_| Error::new(ErrorKind::Throttled, "too many logins wait for the OpenID provider; try again");
         let _permit = self.requests.try_acquire().map_err(busy)?;
-        let failed = |error: reqwest::Error| unusable(with_causes(&error));
+        let failed = |error: reqwest::Error| provider_error(with_causes(&error));
         let mut response = request.send().await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > RESPONSE_BYTES_MAX {
-                return Err(unusable(format!("its response has more than {RESPONSE_BYTES_MAX} bytes")));
+                return Err(provider_error(format!("its response has more than {RESPONSE_BYTES_MAX} bytes")));
             }
         }
         Ok(body)
@@ -164,11 +165,11 @@ impl Oidc {
 }
 
 pub fn routes() -> Api {
-    let about = |summary| About::new(summary).needs(Need::Nothing).status(303);
-    Api::default().get("/v1/session/oidc", begin, about("Send the browser to the OpenID provider for a login.")).get(
+    let doc = |summary| RouteDoc::new(summary).needs(Permission::Public).status(303);
+    Api::default().get("/v1/session/oidc", begin, doc("Send the browser to the OpenID provider for a login.")).get(
         OIDC_CALLBACK,
         finish,
-        about("Finish a login at the OpenID provider and send the browser to the console."),
+        doc("Finish a login at the OpenID provider and send the browser to the console."),
     )
 }
 
@@ -180,11 +181,11 @@ struct Callback {
     error: String,
 }
 
-fn provider(node: &Node) -> Answer<&Oidc> {
+fn provider(node: &Node) -> ApiResult<&Oidc> {
     node.oidc.as_ref().ok_or_else(|| not_found("this node has no OpenID provider; set the option oidc.issuer"))
 }
 
-async fn begin(State(node): State<Arc<Node>>) -> Answer<Response> {
+async fn begin(State(node): State<Arc<Node>>) -> ApiResult<Response> {
     let (oidc, secret) = (provider(&node)?, random_text()?);
     let parameters = [
         ("response_type", "code"),
@@ -196,33 +197,34 @@ async fn begin(State(node): State<Arc<Node>>) -> Answer<Response> {
         ("code_challenge", &derive("", &secret)),
         ("code_challenge_method", "S256"),
     ];
-    let url = Url::parse_with_params(&oidc.discover().await?.authorization_endpoint, parameters).map_err(unusable)?;
-    Ok(([set_cookie(LOGIN_COOKIE, &secret, LOGIN_TIME_MAX, oidc.is_secure())], Redirect::to(url.as_str()))
+    let url =
+        Url::parse_with_params(&oidc.discover().await?.authorization_endpoint, parameters).map_err(provider_error)?;
+    Ok(([set_cookie(LOGIN_COOKIE, &secret, LOGIN_TIMEOUT, oidc.is_secure())], Redirect::to(url.as_str()))
         .into_response())
 }
 
 async fn finish(
     State(node): State<Arc<Node>>,
-    Extension(before): Extension<Caller>,
+    Extension(previous_caller): Extension<Caller>,
     headers: HeaderMap,
     Query(callback): Query<Callback>,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     let (oidc, access) = (provider(&node)?, &node.access);
     let secret = cookie(&headers, LOGIN_COOKIE).filter(|secret| derive("state", secret) == callback.state);
     let secret =
-        secret.ok_or_else(|| refused("it took too long, or did not begin in this browser at this host name"))?;
+        secret.ok_or_else(|| login_error("it took too long, or did not begin in this browser at this host name"))?;
     if !callback.error.is_empty() {
-        return Err(refused(format!("the provider answered {:?}", callback.error)).into());
+        return Err(login_error(format!("the provider answered {:?}", callback.error)).into());
     }
-    let Claims { user, expires_ms, .. } = oidc.redeem(&callback.code, secret, access.now_ms()).await?;
-    let caller = access.caller(&user, before.identity().host, Proof::Jwt { expires_ms });
+    let Claims { user, expires_ms, .. } = oidc.exchange_code(&callback.code, secret, access.now_ms()).await?;
+    let caller = access.caller(&user, previous_caller.identity().host, Proof::Jwt { expires_ms });
     // Some providers let people choose their names.
     if [ANONYMOUS, WILDCARD].contains(&user.as_str()) || access.has_password(&user) {
         caller.audit(Outcome::LoginFailed, "login", &format!("user:{user}"));
-        return Err(refused(format!("the name {user:?} belongs to a user of the node")).into());
+        return Err(login_error(format!("the name {user:?} belongs to a user of the node")).into());
     }
     let lifetime = access.session_lifetime();
-    let session = session::begin(&node, &caller, OIDC_SESSION, lifetime).await?;
+    let session = session::create(&node, &caller, OIDC_SESSION_PREFIX, lifetime).await?;
     let cookies = [
         set_cookie(SESSION_COOKIE, &session, lifetime, oidc.is_secure()),
         set_cookie(LOGIN_COOKIE, "", Duration::ZERO, oidc.is_secure()),
@@ -235,10 +237,10 @@ fn derive(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(format!("{purpose}{secret}")))
 }
 
-fn unusable(reason: impl fmt::Display) -> Error {
+fn provider_error(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::Unavailable, format!("the OpenID provider can't be used: {reason}; check the options oidc.*"))
 }
 
-fn refused(reason: impl fmt::Display) -> Error {
+fn login_error(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::Unauthorized, format!("the login failed: {reason}; open the console and log in again"))
 }

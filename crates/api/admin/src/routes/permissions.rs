@@ -5,8 +5,8 @@ mod quotas;
 mod tokens;
 mod users;
 
-use crate::answer::{Answer, Refusal};
 use crate::api::Api;
+use crate::response::{ApiError, ApiResult};
 use millstream_access::{Access, Caller};
 use millstream_metadata::access::{Role, SetRole};
 use millstream_task::Error;
@@ -15,14 +15,14 @@ pub fn routes() -> Api {
     users::routes().merge(tokens::routes()).merge(acls::routes()).merge(quotas::routes())
 }
 
-impl From<millstream_metadata::Error> for Refusal {
+impl From<millstream_metadata::Error> for ApiError {
     fn from(error: millstream_metadata::Error) -> Self {
         Self(Error::new(error.kind(), error.to_string()))
     }
 }
 
 /// Prepares for a new role or ACL. The cluster's first role or ACL turns authorization on, and that must not lock the caller out.
-async fn keep_administrator(access: &Access, caller: &Caller) -> Answer<()> {
+async fn prevent_lockout(access: &Access, caller: &Caller) -> ApiResult<()> {
     access.require_authorizer()?;
     if !access.is_enforced() && !access.is_configured(caller.name()) {
         access.ask(SetRole { user: caller.name().to_owned(), role: Some(Role::Admin) }).await?;

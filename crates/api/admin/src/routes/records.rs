@@ -1,11 +1,11 @@
 //! `/v1/topics/{name}/records`: appends records, and returns records as a stream of JSON lines.
 
-use crate::about::About;
-use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::query::Query;
+use crate::response::{ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
 use crate::routes::sql::engine;
 use axum::body::Body as Stream;
 use axum::extract::{Path, State};
@@ -29,20 +29,18 @@ pub fn routes() -> Api {
         "partition": null, "timestamp": null}], "schema": null, "partial": false});
     let appended = json!({"appended": 1, "offsets": [{"partition": 2, "offset": 41, "records": 1}], "failed": []});
     let line = "{\"partition\":2,\"offset\":41,\"timestamp\":1700000000000,\"key\":\"ada\",\"value\":\"...\",\"headers\":[[\"source\",\"web\"]]}\n";
-    let produce_about = About::new(
+    let produce_doc = RouteDoc::new(
         "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
-    ).needs(Need::Named(|name| Right::Write(name))).unaudited();
-    Api::default().get("/v1/topics/{name}/records", consume, consume_about().text("application/x-ndjson", line)).post(
-        "/v1/topics/{name}/records",
-        produce,
-        produce_about.takes::<Produce>(records).shows(appended),
-    )
+    ).needs(Permission::OnResource(|name| Right::Write(name))).unaudited();
+    Api::default()
+        .get("/v1/topics/{name}/records", consume, consume_doc().text_response("application/x-ndjson", line))
+        .post("/v1/topics/{name}/records", produce, produce_doc.request::<Produce>(records).response_like(appended))
 }
 
-fn consume_about() -> About {
-    About::new(
+fn consume_doc() -> RouteDoc {
+    RouteDoc::new(
         "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}.",
-    ).needs(Need::Named(|name| Right::Read(name)))
+    ).needs(Permission::OnResource(|name| Right::Read(name)))
     .query(
         "from",
         "Start position: earliest (default), latest, an offset, -N for N records before the end of each partition, or a time such as 2026-01-31T12:00:00Z.",
@@ -69,8 +67,8 @@ fn consume_about() -> About {
 async fn produce(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,
-    Body(produce): Body<Produce>,
-) -> Answer<Json<Appended>> {
+    JsonBody(produce): JsonBody<Produce>,
+) -> ApiResult<Json<Appended>> {
     Ok(Json(node.records().append(&name, &produce).await?))
 }
 
@@ -79,7 +77,7 @@ async fn consume(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Query(query): Query<Consume>,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     let records = node.records();
     records.topic(&name)?;
     let condition = match &query.condition {

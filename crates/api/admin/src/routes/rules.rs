@@ -1,11 +1,11 @@
 //! Creation of rules, and tests of events against them.
 
-use crate::about::About;
-use crate::answer::{Answer, Body};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::routes::deployments::{Deploy, deploy, deploy_about};
+use crate::response::{ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
+use crate::routes::deployments::{Deploy, deploy, deploy_doc};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -20,13 +20,13 @@ use utoipa::ToSchema;
 pub fn routes() -> Api {
     let spec = json!({"input": {"bus": "shop"}, "pattern": {"data": {"amount": [{"numeric": [">", 100]}]}}, "target": {"topic": "big-orders"}});
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
-    let verdicts = json!([{"rule": "big", "matches": true, "target": {"topic": "big-orders"}}]);
-    let test_about =
-        About::new("Test which rules match an event. `rule` limits the test to one rule.").needs(Need::Login);
-    Api::default().post("/v1/rules", create, deploy_about("rule", "big", spec)).post(
+    let results = json!([{"rule": "big", "matches": true, "target": {"topic": "big-orders"}}]);
+    let test_doc =
+        RouteDoc::new("Test which rules match an event. `rule` limits the test to one rule.").needs(Permission::Login);
+    Api::default().post("/v1/rules", create, deploy_doc("rule", "big", spec)).post(
         "/v1/rules/test",
         test,
-        test_about.takes::<Test>(json!({"event": event, "rule": null})).shows(verdicts),
+        test_doc.request::<Test>(json!({"event": event, "rule": null})).response_like(results),
     )
 }
 
@@ -46,16 +46,16 @@ struct Test {
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    body: Body<Deploy>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    body: JsonBody<Deploy>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     deploy(&node, &caller, DeploymentKind::Rule, body).await
 }
 
 async fn test(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(test): Body<Test>,
-) -> Answer<Json<Vec<Value>>> {
+    JsonBody(test): JsonBody<Test>,
+) -> ApiResult<Json<Vec<Value>>> {
     let wanted = |name: &str| test.rule.as_deref().is_none_or(|rule| rule == name);
     let stored = node
         .host
@@ -67,11 +67,11 @@ async fn test(
         None => stored.map(|one| (one.key.name, one.spec)).collect(),
     };
     if let (Some(rule), true) = (&test.rule, rules.is_empty()) {
-        return Err(crate::answer::not_found(format!("rule {rule:?} does not exist")));
+        return Err(crate::response::not_found(format!("rule {rule:?} does not exist")));
     }
     let (buses, specs) = (node.buses.clone(), rules.clone());
     let matches = node.runtime.compute.run(async move { buses.test(&test.event, &specs) }).await;
-    let matches = matches.map_err(|lost| millstream_task::Error::new(ErrorKind::Internal, lost.to_string()))??;
+    let matches = matches.map_err(|error| millstream_task::Error::new(ErrorKind::Internal, error.to_string()))??;
     let row = |((name, spec), matches): ((String, Value), bool)| json!({"rule": name, "matches": matches, "target": secret::hide(&spec)["target"]});
     Ok(Json(rules.into_iter().zip(matches).map(row).collect()))
 }

@@ -1,18 +1,18 @@
 //! `/v1/session`: login, logout, and the rights of the caller. Sessions are stored as hashes in the metadata, so they
 //! are valid on every node and survive restarts.
 
-use crate::about::About;
-use crate::answer::{Answer, Body};
 use crate::api::Api;
 use crate::middleware::authentication::{Peer, SESSION_COOKIE, challenge};
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::query::Query;
+use crate::response::{ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use millstream_access::{Caller, NewToken, Proof, Right, random};
+use millstream_access::{Caller, NewToken, Proof, Right, random_bytes};
 use millstream_metadata::access::{DeleteToken, Operation};
 use millstream_task::Error;
 use serde::Deserialize;
@@ -29,18 +29,18 @@ const BEARER_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 
 pub fn routes() -> Api {
     let session = json!({"needs_login": true, "oidc": false, "user": null});
-    let show_about = About::new("Get the ways to log in and, after a login, the caller's name and role.");
-    let login_about = About::new("Log in with a password. The session is returned as a cookie, or as a bearer token.")
-        .takes::<Login>(json!({"user": "ann", "password": "secret", "bearer": false}));
-    let rights_about = About::new("Get the rights of the caller on the topic and the group of a name.")
+    let show_doc = RouteDoc::new("Get the ways to log in and, after a login, the caller's name and role.");
+    let login_doc = RouteDoc::new("Log in with a password. The session is returned as a cookie, or as a bearer token.")
+        .request::<Login>(json!({"user": "ann", "password": "secret", "bearer": false}));
+    let rights_doc = RouteDoc::new("Get the rights of the caller on the topic and the group of a name.")
         .query("name", "Name of the topic or group.")
-        .shows(json!({"read": true, "write": false, "alter": false, "alter_configs": false, "delete": false, "change_group": false}));
+        .response_like(json!({"read": true, "write": false, "alter": false, "alter_configs": false, "delete": false, "change_group": false}));
     let limited = axum::handler::Handler::layer(login, axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX));
     Api::default()
-        .get(PATH, show, show_about.needs(Need::Nothing).shows(session))
-        .post(PATH, limited, login_about.needs(Need::Nothing).shows(json!({"user": "ann"})))
-        .delete(PATH, logout, About::new("End the session.").needs(Need::Login).status(204))
-        .get("/v1/session/rights", rights, rights_about.needs(Need::Login))
+        .get(PATH, show, show_doc.needs(Permission::Public).response_like(session))
+        .post(PATH, limited, login_doc.needs(Permission::Public).response_like(json!({"user": "ann"})))
+        .delete(PATH, logout, RouteDoc::new("End the session.").needs(Permission::Login).status(204))
+        .get("/v1/session/rights", rights, rights_doc.needs(Permission::Login))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -54,7 +54,7 @@ struct Login {
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct RightsQuery {
     name: String,
 }
 
@@ -76,7 +76,7 @@ async fn show(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller
     Json(session)
 }
 
-async fn rights(Extension(caller): Extension<Caller>, Query(Named { name }): Query<Named>) -> Json<Value> {
+async fn rights(Extension(caller): Extension<Caller>, Query(RightsQuery { name }): Query<RightsQuery>) -> Json<Value> {
     Json(json!({
         "read": caller.may(Right::Read(&name)), "write": caller.may(Right::Write(&name)),
         "alter": caller.may(Right::Alter(&name)), "alter_configs": caller.may(Right::AlterConfigs(&name)),
@@ -88,14 +88,14 @@ async fn login(
     State(node): State<Arc<Node>>,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    Body(login): Body<Login>,
-) -> Answer<Response> {
+    JsonBody(login): JsonBody<Login>,
+) -> ApiResult<Response> {
     let caller = match node.access.check_password(&login.user, &login.password, peer.address).await {
         Ok(caller) => caller,
         Err(error) => return Ok(challenge(PATH, error)),
     };
     let lifetime = if login.bearer { BEARER_LIFETIME } else { node.access.session_lifetime() };
-    let secret = begin(&node, &caller, "session-", lifetime).await?;
+    let secret = create(&node, &caller, "session-", lifetime).await?;
     if login.bearer {
         return Ok(Json(json!({"user": login.user, "token": secret})).into_response());
     }
@@ -105,7 +105,7 @@ async fn login(
     Ok(([set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)], Json(json!({"user": login.user}))).into_response())
 }
 
-async fn logout(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Answer<Response> {
+async fn logout(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> ApiResult<Response> {
     if let Proof::Token { sha256, is_session: true } = &caller.identity().proof
         && let Some(token) = node.access.token(sha256)
     {
@@ -115,10 +115,12 @@ async fn logout(State(node): State<Arc<Node>>, Extension(caller): Extension<Call
 }
 
 /// Stores a session whose name starts with `prefix`, and returns its secret.
-pub async fn begin(node: &Node, caller: &Caller, prefix: &str, lifetime: Duration) -> Result<String, Error> {
-    let name = format!("{prefix}{}", hex::encode(random::<12>()?));
-    let secret =
-        node.access.issue(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true }).await?;
+pub async fn create(node: &Node, caller: &Caller, prefix: &str, lifetime: Duration) -> Result<String, Error> {
+    let name = format!("{prefix}{}", hex::encode(random_bytes::<12>()?));
+    let secret = node
+        .access
+        .issue_token(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true })
+        .await?;
     caller.changed("login", &format!("user:{}", caller.name()));
     Ok(secret)
 }

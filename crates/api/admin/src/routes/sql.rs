@@ -2,15 +2,15 @@
 //!
 //! Two HTTP fields report the result's problems. `millstream-quarantined: orders=6` counts the records that a query
 //! skipped because they do not match the schema of their topic. It is a header if the query ends within
-//! [`HELD_BYTES_MAX`] and [`HELD_TIME_MAX`] of its first rows, as aggregates usually do. Otherwise it is a trailer,
+//! [`BUFFER_BYTES_MAX`] and [`BUFFER_TIME_MAX`] of its first rows, as aggregates usually do. Otherwise it is a trailer,
 //! which HTTP sends only to clients with `te: trailers`. `millstream-error` is always a trailer and contains the kind
 //! of the error that ended the rows early.
 
-use crate::about::About;
-use crate::answer::{Answer, Body, Refusal};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::{Node, Sql};
+use crate::response::{ApiError, ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -34,31 +34,38 @@ use utoipa::ToSchema;
 /// Number of skipped records by topic: `orders=6, payments=1`.
 const QUARANTINED: HeaderName = HeaderName::from_static("millstream-quarantined");
 /// Kind of the error that ended the rows early.
-const FAILED: HeaderName = HeaderName::from_static("millstream-error");
+const ERROR_KIND: HeaderName = HeaderName::from_static("millstream-error");
 /// Bytes of rows to buffer before the headers are sent.
-const HELD_BYTES_MAX: usize = 64 << 10;
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Time to buffer the first rows.
-const HELD_TIME_MAX: Duration = Duration::from_millis(250);
+const BUFFER_TIME_MAX: Duration = Duration::from_millis(250);
 
 pub fn routes() -> Api {
-    let query_about = About::new(
+    let query_doc = RouteDoc::new(
         "Run SQL statements and stream the rows of the last one as JSON lines (default), a table, CSV or an Arrow IPC stream.",
-    ).needs(Need::Login);
-    let ask = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
+    ).needs(Permission::Login);
+    let example = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
     let statement = json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
-    let create_about = About::new("Create a stream from a `CREATE STREAM` statement.").needs(Need::Login);
-    let follow_about =
-        About::new("Stream the rows of a query over one view or topic, and then their changes, as JSON lines.")
-            .needs(Need::Login)
-            .takes::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
-            .text("application/x-ndjson", "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n");
+    let create_doc = RouteDoc::new("Create a stream from a `CREATE STREAM` statement.").needs(Permission::Login);
+    let follow_doc =
+        RouteDoc::new("Stream the rows of a query over one view or topic, and then their changes, as JSON lines.")
+            .needs(Permission::Login)
+            .request::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
+            .text_response("application/x-ndjson", "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n");
     Api::default()
-        .post("/v1/sql/follow", follow, follow_about)
-        .post("/v1/sql", query, query_about.takes::<Query>(ask).text("application/x-ndjson", "{\"orders\":3}\n"))
+        .post("/v1/sql/follow", follow, follow_doc)
+        .post(
+            "/v1/sql",
+            query,
+            query_doc.request::<Query>(example).text_response("application/x-ndjson", "{\"orders\":3}\n"),
+        )
         .post(
             "/v1/streams",
             create,
-            create_about.takes::<Create>(statement).status(201).shows(json!({"name": "large", "generation": 1})),
+            create_doc
+                .request::<Create>(statement)
+                .status(201)
+                .response_like(json!({"name": "large", "generation": 1})),
         )
 }
 
@@ -93,44 +100,44 @@ struct Follow {
     query: String,
 }
 
-pub fn engine(node: &Node) -> Answer<&Arc<dyn Sql>> {
-    let without = || {
-        Refusal(Error::new(ErrorKind::Invalid, "this binary was built without SQL; build it with the feature `sql`"))
+pub fn engine(node: &Node) -> ApiResult<&Arc<dyn Sql>> {
+    let not_built = || {
+        ApiError(Error::new(ErrorKind::Invalid, "this binary was built without SQL; build it with the feature `sql`"))
     };
-    node.sql.as_ref().ok_or_else(without)
+    node.sql.as_ref().ok_or_else(not_built)
 }
 
 async fn query(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(query): Body<Query>,
-) -> Answer<Response> {
-    let answer = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
-    respond(node.runtime.clock.as_ref(), answer, query.format).await
+    JsonBody(query): JsonBody<Query>,
+) -> ApiResult<Response> {
+    let result = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
+    respond(node.runtime.clock.as_ref(), result, query.format).await
 }
 
 async fn follow(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(follow): Body<Follow>,
-) -> Answer<Response> {
+    JsonBody(follow): JsonBody<Follow>,
+) -> ApiResult<Response> {
     let lines = engine(&node)?.follow(&caller, &follow.query).await?;
     let body = axum::body::Body::new(StreamBody::new(frames(lines, Format::Json, Box::new(Vec::new))));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
-async fn respond(clock: &dyn Clock, answer: QueryAnswer, format: Format) -> Answer<Response> {
-    let QueryAnswer { content_type, body, left_out } = answer;
+async fn respond(clock: &dyn Clock, result: QueryAnswer, format: Format) -> ApiResult<Response> {
+    let QueryAnswer { content_type, body, left_out } = result;
     let mut rows = body.fuse();
     // Wait for the first rows: an error before them can still set the HTTP status.
     let first = rows.next().await.transpose()?;
-    let (held, ended) = hold(clock, first, &mut rows).await;
+    let (buffered, is_complete) = buffer_first_chunks(clock, first, &mut rows).await;
     let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
-    if ended && let Some(counts) = quarantined(&left_out()) {
+    if is_complete && let Some(counts) = quarantined(&left_out()) {
         headers.insert(QUARANTINED, counts);
     }
     headers.insert(header::TRAILER, HeaderValue::from_static("millstream-quarantined, millstream-error"));
-    let rows = stream::iter(held).chain(rows).boxed();
+    let rows = stream::iter(buffered).chain(rows).boxed();
     let body = axum::body::Body::new(StreamBody::new(frames(rows, format, left_out)));
     Ok((headers, body).into_response())
 }
@@ -138,27 +145,27 @@ async fn respond(clock: &dyn Clock, answer: QueryAnswer, format: Format) -> Answ
 type Rows = BoxStream<'static, Result<Bytes, Error>>;
 
 /// Buffers the first chunks of a result and returns whether they are complete.
-async fn hold(
+async fn buffer_first_chunks(
     clock: &dyn Clock,
     first: Option<Bytes>,
     rows: &mut stream::Fuse<Rows>,
 ) -> (Vec<Result<Bytes, Error>>, bool) {
     let Some(first) = first else { return (Vec::new(), true) };
     let mut bytes = first.len();
-    let mut held = vec![Ok(first)];
-    let mut patience = clock.sleep(HELD_TIME_MAX);
-    while bytes < HELD_BYTES_MAX {
-        match select(rows.next(), patience).await {
-            Either::Left((None, _)) => return (held, true),
-            Either::Left((Some(piece), rest)) => {
-                patience = rest;
-                bytes += piece.as_ref().map_or(0, Bytes::len);
-                held.push(piece);
+    let mut buffered = vec![Ok(first)];
+    let mut timeout = clock.sleep(BUFFER_TIME_MAX);
+    while bytes < BUFFER_BYTES_MAX {
+        match select(rows.next(), timeout).await {
+            Either::Left((None, _)) => return (buffered, true),
+            Either::Left((Some(chunk), rest)) => {
+                timeout = rest;
+                bytes += chunk.as_ref().map_or(0, Bytes::len);
+                buffered.push(chunk);
             }
             Either::Right(_) => break,
         }
     }
-    (held, false)
+    (buffered, false)
 }
 
 /// Sends the rows, followed by the trailers. The status is already sent when an error ends the rows. The error is
@@ -176,11 +183,11 @@ fn frames(
     stream::unfold((Next::Rows(rows), left_out), move |(next, left_out)| async move {
         match next {
             Next::Rows(mut rows) => match rows.next().await {
-                Some(Ok(piece)) => Some((Ok(Frame::data(piece)), (Next::Rows(rows), left_out))),
+                Some(Ok(chunk)) => Some((Ok(Frame::data(chunk)), (Next::Rows(rows), left_out))),
                 Some(Err(error)) => {
                     tracing::warn!(%error, "a query failed while it returned rows");
                     let kind = error.kind;
-                    let last = last_words(format, error);
+                    let last = error_line(format, error);
                     let next = if last.is_ok() { Next::Trailers(Some(kind)) } else { Next::End };
                     Some((last.map(Frame::data), (next, left_out)))
                 }
@@ -194,7 +201,7 @@ fn frames(
 
 fn trailers(error: Option<ErrorKind>, left_out: &[LeftOut]) -> HeaderMap {
     let kind = error.and_then(|kind| json!(kind).as_str().and_then(|word| HeaderValue::from_str(word).ok()));
-    let fields = [(QUARANTINED, quarantined(left_out)), (FAILED, kind)];
+    let fields = [(QUARANTINED, quarantined(left_out)), (ERROR_KIND, kind)];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
@@ -204,7 +211,7 @@ fn quarantined(left_out: &[LeftOut]) -> Option<HeaderValue> {
     HeaderValue::from_str(&counts.join(", ")).ok().filter(|value| !value.is_empty())
 }
 
-fn last_words(format: Format, error: Error) -> Result<Bytes, Error> {
+fn error_line(format: Format, error: Error) -> Result<Bytes, Error> {
     match format {
         Format::Table => Ok(format!("error: {}\n", error.message).into()),
         Format::Json => Ok(format!("{}\n", json!({"error": {"kind": error.kind, "message": error.message}})).into()),
@@ -215,8 +222,8 @@ fn last_words(format: Format, error: Error) -> Result<Bytes, Error> {
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(create): Body<Create>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    JsonBody(create): JsonBody<Create>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;
     Ok((StatusCode::CREATED, Json(json!({"name": name, "generation": generation}))))
 }
@@ -247,12 +254,12 @@ mod tests {
 
     /// Builds a query result in which each chunk adds one skipped record. As with a real query, its stream must not be
     /// polled after its end.
-    fn answer(pieces: Vec<Result<Bytes, Error>>) -> QueryAnswer {
+    fn result(chunks: Vec<Result<Bytes, Error>>) -> QueryAnswer {
         let count = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let counted = count.clone();
-        let body = stream::unfold(pieces.into_iter(), move |mut pieces| {
+        let body = stream::unfold(chunks.into_iter(), move |mut chunks| {
             counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            async move { pieces.next().map(|piece| (piece, pieces)) }
+            async move { chunks.next().map(|chunk| (chunk, chunks)) }
         });
         let left_out = move || {
             let records = count.load(std::sync::atomic::Ordering::Relaxed) - 1;
@@ -261,8 +268,8 @@ mod tests {
         QueryAnswer { content_type: "text/plain", body: body.boxed(), left_out: Box::new(left_out) }
     }
 
-    fn respond_to(pieces: Vec<Result<Bytes, Error>>, format: Format) -> (HeaderMap, String, HeaderMap) {
-        let response = block_on(respond(&FrozenClock, answer(pieces), format)).unwrap();
+    fn respond_to(chunks: Vec<Result<Bytes, Error>>, format: Format) -> (HeaderMap, String, HeaderMap) {
+        let response = block_on(respond(&FrozenClock, result(chunks), format)).unwrap();
         let headers = response.headers().clone();
         let whole = block_on(response.into_body().collect()).unwrap();
         let trailers = whole.trailers().cloned().unwrap_or_default();
@@ -270,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_rows_is_empty() {
+    fn result_without_rows_is_empty() {
         for format in [Format::Json, Format::Table, Format::Csv, Format::Arrow] {
             let (headers, body, _) = respond_to(Vec::new(), format);
             assert_eq!((body.as_str(), headers.get(QUARANTINED)), ("", None));
@@ -278,26 +285,26 @@ mod tests {
     }
 
     #[test]
-    fn records_left_out_are_in_the_header_of_a_short_answer_and_in_the_trailer_of_a_long_one() {
+    fn only_short_results_have_the_quarantine_header() {
         let (headers, _, trailers) = respond_to(vec![Ok("a".into()), Ok("b".into())], Format::Json);
         assert_eq!(
             (&headers[QUARANTINED], &trailers[QUARANTINED]),
             (&"orders=2".parse().unwrap(), &"orders=2".parse().unwrap())
         );
-        let long = Bytes::from(vec![b'x'; HELD_BYTES_MAX]);
+        let long = Bytes::from(vec![b'x'; BUFFER_BYTES_MAX]);
         let (headers, body, trailers) = respond_to(vec![Ok(long), Ok("b".into())], Format::Json);
-        assert_eq!((headers.get(QUARANTINED), body.len()), (None, HELD_BYTES_MAX + 1));
+        assert_eq!((headers.get(QUARANTINED), body.len()), (None, BUFFER_BYTES_MAX + 1));
         assert_eq!(trailers[QUARANTINED], "orders=2");
     }
 
     #[test]
-    fn an_error_after_the_first_rows_is_the_last_line_and_a_trailer() {
-        let pieces = || vec![Ok("1\n".into()), Err(Error::new(ErrorKind::Invalid, "it broke"))];
-        let (_, body, trailers) = respond_to(pieces(), Format::Json);
+    fn late_error_is_the_last_line_and_a_trailer() {
+        let chunks = || vec![Ok("1\n".into()), Err(Error::new(ErrorKind::Invalid, "it broke"))];
+        let (_, body, trailers) = respond_to(chunks(), Format::Json);
         assert_eq!(body, "1\n{\"error\":{\"kind\":\"invalid\",\"message\":\"it broke\"}}\n");
-        assert_eq!(trailers[FAILED], "invalid");
-        let response = block_on(respond(&FrozenClock, answer(pieces()), Format::Csv)).unwrap();
+        assert_eq!(trailers[ERROR_KIND], "invalid");
+        let response = block_on(respond(&FrozenClock, result(chunks()), Format::Csv)).unwrap();
         assert!(block_on(response.into_body().collect()).is_err(), "CSV has no room for an error");
-        assert!(block_on(respond(&FrozenClock, answer(pieces().split_off(1)), Format::Csv)).is_err());
+        assert!(block_on(respond(&FrozenClock, result(chunks().split_off(1)), Format::Csv)).is_err());
     }
 }

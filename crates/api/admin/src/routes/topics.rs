@@ -1,10 +1,10 @@
 //! `/v1/topics`: topics.
 
-use crate::about::About;
-use crate::answer::{Answer, Body, invalid};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid};
+use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Topic option that needs an administrator, because it makes the node write to its object store.
-const COLD_STORAGE: &str = "remote.storage.enable";
+const REMOTE_STORAGE_OPTION: &str = "remote.storage.enable";
 
 pub fn routes() -> Api {
     let row = json!({"name": "orders", "id": "mfWb0DppRw6rwYHTn7Ez2g", "internal": false, "partitions": 3, "records": 1200,
@@ -28,34 +28,38 @@ pub fn routes() -> Api {
         "high_watermark": 400, "bytes": 16033}]);
     let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "3600000"}});
     let change = json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});
-    let made = About::new("Create a topic.")
-        .needs(Need::Login)
-        .takes::<NewTopic>(new)
+    let create_doc = RouteDoc::new("Create a topic.")
+        .needs(Permission::Login)
+        .request::<NewTopic>(new)
         .status(201)
-        .gives::<TopicDetail>(detail.clone());
-    let altered = About::new("Set topic options (null restores the default) or add partitions.")
-        .needs(Need::Login)
-        .takes::<AlterTopic>(change);
+        .response::<TopicDetail>(detail.clone());
+    let alter_doc = RouteDoc::new("Set topic options (null restores the default) or add partitions.")
+        .needs(Permission::Login)
+        .request::<AlterTopic>(change);
     let option =
         json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted."});
-    let options_about = About::new("List the options of topics. The options of the node can replace a default.");
+    let options_doc = RouteDoc::new("List the options of topics. The options of the node can replace a default.");
     Api::default()
-        .get("/v1/topic-options", options, options_about.needs(Need::Login).shows(json!([option])))
-        .get("/v1/topics", list, About::new("List the topics.").needs(Need::Login).gives::<Vec<TopicRow>>(json!([row])))
-        .post("/v1/topics", create, made)
+        .get("/v1/topic-options", options, options_doc.needs(Permission::Login).response_like(json!([option])))
+        .get(
+            "/v1/topics",
+            list,
+            RouteDoc::new("List the topics.").needs(Permission::Login).response::<Vec<TopicRow>>(json!([row])),
+        )
+        .post("/v1/topics", create, create_doc)
         .get(
             "/v1/topics/{name}",
             describe,
-            About::new("Show a topic.")
-                .needs(Need::Named(|name| Right::Describe(name)))
-                .gives::<TopicDetail>(detail.clone()),
+            RouteDoc::new("Show a topic.")
+                .needs(Permission::OnResource(|name| Right::Describe(name)))
+                .response::<TopicDetail>(detail.clone()),
         )
-        .patch("/v1/topics/{name}", alter, altered.gives::<TopicDetail>(detail))
+        .patch("/v1/topics/{name}", alter, alter_doc.response::<TopicDetail>(detail))
         .delete(
             "/v1/topics/{name}",
             delete,
-            About::new("Delete a topic and all its records.")
-                .needs(Need::Named(|name| Right::Delete(name)))
+            RouteDoc::new("Delete a topic and all its records.")
+                .needs(Permission::OnResource(|name| Right::Delete(name)))
                 .status(204),
         )
 }
@@ -72,11 +76,11 @@ async fn options() -> Json<Vec<Value>> {
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(topic): Body<NewTopic>,
-) -> Answer<(StatusCode, Json<TopicDetail>)> {
+    JsonBody(topic): JsonBody<NewTopic>,
+) -> ApiResult<(StatusCode, Json<TopicDetail>)> {
     caller.require(Right::Create(&topic.name))?;
     check_not_internal(&topic.name)?;
-    check_cold_storage(&caller, topic.configs.contains_key(COLD_STORAGE))?;
+    check_cold_storage(&caller, topic.configs.contains_key(REMOTE_STORAGE_OPTION))?;
     let created = node.cluster.create_topic(topic).await?;
     caller.changed("create", &format!("topic:{}", created.row.name));
     Ok((StatusCode::CREATED, Json(created)))
@@ -86,16 +90,16 @@ async fn describe(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Answer<Json<TopicDetail>> {
-    Ok(Json(visible(&caller, node.cluster.topic(&name).await?)))
+) -> ApiResult<Json<TopicDetail>> {
+    Ok(Json(hide_configs(&caller, node.cluster.topic(&name).await?)))
 }
 
 async fn alter(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(change): Body<AlterTopic>,
-) -> Answer<Json<TopicDetail>> {
+    JsonBody(change): JsonBody<AlterTopic>,
+) -> ApiResult<Json<TopicDetail>> {
     if change.configs.is_empty() && change.partitions.is_none() {
         return Err(invalid(format!(
             "the request changes nothing in topic {name:?}: expected options or a number of partitions"
@@ -114,22 +118,22 @@ async fn alter(
     }
     if !change.configs.is_empty() {
         caller.require(Right::AlterConfigs(&name))?;
-        check_cold_storage(&caller, change.configs.contains_key(COLD_STORAGE))?;
+        check_cold_storage(&caller, change.configs.contains_key(REMOTE_STORAGE_OPTION))?;
     }
     let action =
         format!("alter {}", json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions}));
     let altered = node.cluster.alter_topic(&name, change).await?;
     caller.changed(&action, &format!("topic:{name}"));
-    Ok(Json(visible(&caller, altered)))
+    Ok(Json(hide_configs(&caller, altered)))
 }
 
-async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answer<StatusCode> {
+async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {
     node.topics.check_writable(&name)?;
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn check_cold_storage(caller: &Caller, is_changed: bool) -> Answer<()> {
+fn check_cold_storage(caller: &Caller, is_changed: bool) -> ApiResult<()> {
     if is_changed {
         caller.require(Right::Admin)?;
     }
@@ -137,7 +141,7 @@ fn check_cold_storage(caller: &Caller, is_changed: bool) -> Answer<()> {
 }
 
 /// Removes the options if the caller may not see them.
-fn visible(caller: &Caller, mut topic: TopicDetail) -> TopicDetail {
+fn hide_configs(caller: &Caller, mut topic: TopicDetail) -> TopicDetail {
     if !caller.may(Right::DescribeConfigs(&topic.row.name)) {
         topic.configs.clear();
     }

@@ -2,10 +2,10 @@
 //!
 //! Prometheus keeps longer histories. This short history exists so that the console has something to draw on any node.
 
-use crate::about::About;
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
@@ -138,11 +138,11 @@ pub fn routes() -> Api {
         "topics": {"orders": {"records_in": 1200.5, "bytes_in": 48100.0, "bytes_out": 96200.0}},
         "last_writes": {"orders": 1_769_860_800},
         "disk": [{"folder": "/var/lib/millstream", "free_bytes": 50_000_000_000_u64, "used_bytes": 12_000_000_000_u64}]});
-    let about = About::new(
+    let doc = RouteDoc::new(
         "Get the records and bytes per second of the last hour, the current rates of each topic, and the disk space.",
     )
-    .needs(Need::Login);
-    Api::default().get("/v1/traffic", report, about.gives::<Report>(example))
+    .needs(Permission::Login);
+    Api::default().get("/v1/traffic", report, doc.response::<Report>(example))
 }
 
 async fn report(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Report> {

@@ -1,8 +1,8 @@
 //! Appends the records of a request. All records are checked before the first one is written. Errors contain the index
 //! of the record.
 
+use super::codec::{Encode, Encoder};
 use super::content::{Headers, RequestContent};
-use super::translate::{Encode, Encoder};
 use super::{Records, partition};
 use millstream_record::Columns;
 use millstream_task::{Error, TopicView};
@@ -57,8 +57,8 @@ struct NewRecord {
 #[derive(Default, Serialize)]
 pub struct Appended {
     appended: usize,
-    offsets: Vec<Placed>,
-    failed: Vec<Failed>,
+    offsets: Vec<OffsetRange>,
+    failed: Vec<FailedRecord>,
     /// Set if records are older than the retention of the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
@@ -66,7 +66,7 @@ pub struct Appended {
 
 /// A range of consecutive offsets.
 #[derive(Serialize)]
-struct Placed {
+struct OffsetRange {
     partition: i32,
     offset: i64,
     records: usize,
@@ -74,7 +74,7 @@ struct Placed {
 
 /// A record that was not appended.
 #[derive(Serialize)]
-struct Failed {
+struct FailedRecord {
     /// Index in the request.
     record: usize,
     kind: ErrorKind,
@@ -85,7 +85,7 @@ struct Failed {
 #[derive(Default)]
 struct Batch {
     records: Columns,
-    places: Vec<usize>,
+    indexes: Vec<usize>,
 }
 
 pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Result<Appended, Error> {
@@ -123,18 +123,18 @@ fn batches(
     topic: &TopicView,
     encoder: Option<&Encoder>,
     records: &[NewRecord],
-    failed: &mut Vec<Failed>,
+    failed: &mut Vec<FailedRecord>,
 ) -> Result<Vec<(i32, Batch)>, Error> {
     let now = log.runtime.clock.now().0;
     // Like the sticky partitioner, all records of a request without key and partition go to one partition.
     let sticky = i32::try_from(log.runtime.random.below(u64::try_from(topic.partitions).unwrap_or(1))).unwrap_or(0);
     let mut open: BTreeMap<i32, Batch> = BTreeMap::new();
     let (mut full, mut bytes) = (Vec::new(), 0);
-    for (place, record) in records.iter().enumerate() {
-        let (index, content) = match record.placed(topic, sticky, encoder) {
-            Ok(placed) => placed,
+    for (request_index, record) in records.iter().enumerate() {
+        let (index, content) = match record.prepared(topic, sticky, encoder) {
+            Ok(prepared) => prepared,
             Err(error) => {
-                failed.push(Failed { record: place, kind: error.kind, message: error.message });
+                failed.push(FailedRecord { record: request_index, kind: error.kind, message: error.message });
                 continue;
             }
         };
@@ -147,12 +147,12 @@ fn batches(
         let batch = open.entry(index).or_default();
         let headers = content.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
         batch.records.push(record.timestamp.unwrap_or(now), content.key.as_deref(), content.value.as_deref(), headers);
-        batch.places.push(place);
+        batch.indexes.push(request_index);
         if batch.records.payload_bytes() >= BATCH_BYTES {
             full.push((index, std::mem::take(batch)));
         }
     }
-    full.extend(open.into_iter().filter(|(_, batch)| !batch.places.is_empty()));
+    full.extend(open.into_iter().filter(|(_, batch)| !batch.indexes.is_empty()));
     Ok(full)
 }
 
@@ -168,7 +168,7 @@ fn retention_warning(log: &Records, topic: &TopicView, records: &[NewRecord]) ->
 }
 
 /// Bytes of a record.
-struct Content {
+struct RecordBytes {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(String, Option<Vec<u8>>)>,
@@ -176,7 +176,7 @@ struct Content {
 
 impl NewRecord {
     /// Returns the record's partition and bytes.
-    fn placed(&self, topic: &TopicView, sticky: i32, encoder: Option<&Encoder>) -> Result<(i32, Content), Error> {
+    fn prepared(&self, topic: &TopicView, sticky: i32, encoder: Option<&Encoder>) -> Result<(i32, RecordBytes), Error> {
         let content = self.content(encoder).map_err(|reason| Error::new(ErrorKind::Invalid, reason))?;
         let index = match (self.partition, &content.key) {
             (Some(index), _) => index,
@@ -187,10 +187,10 @@ impl NewRecord {
         Ok((index, content))
     }
 
-    fn content(&self, encoder: Option<&Encoder>) -> Result<Content, String> {
-        let given =
+    fn content(&self, encoder: Option<&Encoder>) -> Result<RecordBytes, String> {
+        let parse =
             |json: &Option<Box<RawValue>>| json.as_deref().map_or(Ok(RequestContent::Null), RequestContent::parse);
-        let value = given(&self.value).map_err(|reason| format!("value: {reason}"))?;
+        let value = parse(&self.value).map_err(|reason| format!("value: {reason}"))?;
         let value = match encoder {
             Some(encoder) => encoder.value(value)?,
             None => value,
@@ -199,8 +199,8 @@ impl NewRecord {
             let value = RequestContent::parse(value).map_err(|reason| format!("header {name:?}: {reason}"))?;
             Ok((name.clone(), value.into_bytes()))
         };
-        Ok(Content {
-            key: given(&self.key).map_err(|reason| format!("key: {reason}"))?.into_bytes(),
+        Ok(RecordBytes {
+            key: parse(&self.key).map_err(|reason| format!("key: {reason}"))?.into_bytes(),
             value: value.into_bytes(),
             headers: self.headers.0.iter().map(header).collect::<Result<_, String>>()?,
         })
@@ -217,42 +217,45 @@ async fn append(
     outcome: &mut Appended,
 ) -> Result<(), Error> {
     let to = partition(topic, index)?;
-    let Batch { records, places } = batch;
-    let whole = log.topics.append(to, &records).await;
-    let is_refused = whole.as_ref().is_err_and(|error| error.kind == ErrorKind::Invalid);
-    if !is_refused || places.len() == 1 {
-        outcome.add(index, &places, whole.map(|offset| offset.0));
+    let Batch { records, indexes } = batch;
+    let batch_offset = log.topics.append(to, &records).await;
+    let is_refused = batch_offset.as_ref().is_err_and(|error| error.kind == ErrorKind::Invalid);
+    if !is_refused || indexes.len() == 1 {
+        outcome.add(index, &indexes, batch_offset.map(|offset| offset.0));
         return Ok(());
     }
-    for (at, place) in places.iter().enumerate() {
+    for (at, request_index) in indexes.iter().enumerate() {
         let mut one = Columns::default();
         one.push(records.timestamps[at], records.keys.get(at), records.values.get(at), records.headers.get(at));
         let appended = log.topics.append(to, &one).await;
-        outcome.add(index, &[*place], appended.map(|offset| offset.0));
+        outcome.add(index, &[*request_index], appended.map(|offset| offset.0));
     }
     Ok(())
 }
 
 impl Appended {
-    fn add(&mut self, partition: i32, places: &[usize], appended: Result<i64, Error>) {
+    fn add(&mut self, partition: i32, indexes: &[usize], appended: Result<i64, Error>) {
         match appended {
             Ok(offset) => {
-                self.appended += places.len();
+                self.appended += indexes.len();
                 match self.offsets.last_mut() {
                     Some(last) if last.partition == partition && last.offset + last.records as i64 == offset => {
-                        last.records += places.len();
+                        last.records += indexes.len();
                     }
-                    _ => self.offsets.push(Placed { partition, offset, records: places.len() }),
+                    _ => self.offsets.push(OffsetRange { partition, offset, records: indexes.len() }),
                 }
             }
             Err(mut error) => {
-                if let [_] = places {
+                if let [_] = indexes {
                     // The caller reports the record's index in the request, so its index in this single-record batch is removed from the message.
                     error.message = error.message.replace("record 0 of the batch", "the record");
                 }
-                let failed =
-                    |place: &usize| Failed { record: *place, kind: error.kind, message: error.message.clone() };
-                self.failed.extend(places.iter().map(failed));
+                let failed = |request_index: &usize| FailedRecord {
+                    record: *request_index,
+                    kind: error.kind,
+                    message: error.message.clone(),
+                };
+                self.failed.extend(indexes.iter().map(failed));
             }
         }
     }

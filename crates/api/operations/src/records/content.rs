@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 /// Content in a response.
-pub enum Shown<'a> {
+pub enum ResponseContent<'a> {
     /// The stored bytes.
     Exact(Option<&'a [u8]>),
     /// A value that its schema has decoded to text.
@@ -18,7 +18,7 @@ pub enum Shown<'a> {
     Json(Box<RawValue>),
 }
 
-impl Serialize for Shown<'_> {
+impl Serialize for ResponseContent<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Exact(None) => serializer.serialize_unit(),
@@ -50,7 +50,7 @@ pub enum RequestContent {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Encoded {
+struct Base64Object {
     base64: String,
 }
 
@@ -67,8 +67,8 @@ impl RequestContent {
                 let text: String = serde_json::from_str(text).map_err(|error| error.to_string())?;
                 Ok(Self::Text(text.into_bytes()))
             }
-            Some(b'{') => match serde_json::from_str::<Encoded>(text) {
-                Ok(Encoded { base64 }) => {
+            Some(b'{') => match serde_json::from_str::<Base64Object>(text) {
+                Ok(Base64Object { base64 }) => {
                     let bytes = STANDARD.decode(&base64);
                     bytes.map(Self::Bytes).map_err(|error| format!("{base64:?} is not base64: {error}"))
                 }
@@ -91,7 +91,7 @@ impl RequestContent {
 #[must_use]
 pub fn exact(bytes: &[u8]) -> Box<RawValue> {
     // Strings and objects of strings always have a JSON form.
-    to_raw_value(&Shown::Exact(Some(bytes))).unwrap_or_else(|_| RawValue::NULL.to_owned())
+    to_raw_value(&ResponseContent::Exact(Some(bytes))).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
 /// Headers in order. They are written as pairs, and read from pairs or from an object.
@@ -100,8 +100,8 @@ pub struct Headers(pub Vec<(String, Box<RawValue>)>);
 
 impl<'de> Deserialize<'de> for Headers {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Either;
-        impl<'de> Visitor<'de> for Either {
+        struct HeadersVisitor;
+        impl<'de> Visitor<'de> for HeadersVisitor {
             type Value = Headers;
 
             fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -124,7 +124,7 @@ impl<'de> Deserialize<'de> for Headers {
                 Ok(Headers(headers))
             }
         }
-        deserializer.deserialize_any(Either)
+        deserializer.deserialize_any(HeadersVisitor)
     }
 }
 
@@ -145,36 +145,36 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn given(json: &str) -> Result<RequestContent, String> {
+    fn parse(json: &str) -> Result<RequestContent, String> {
         RequestContent::parse(&RawValue::from_string(json.to_owned()).expect("JSON"))
     }
 
     #[test]
-    fn every_form_is_read() {
-        assert_eq!(given("null"), Ok(RequestContent::Null));
-        assert_eq!(given(r#""a\n\"b""#), Ok(RequestContent::Text(b"a\n\"b".to_vec())));
-        assert_eq!(given(r#"{"base64":"/wA="}"#), Ok(RequestContent::Bytes(vec![255, 0])));
+    fn every_form_is_parsed() {
+        assert_eq!(parse("null"), Ok(RequestContent::Null));
+        assert_eq!(parse(r#""a\n\"b""#), Ok(RequestContent::Text(b"a\n\"b".to_vec())));
+        assert_eq!(parse(r#"{"base64":"/wA="}"#), Ok(RequestContent::Bytes(vec![255, 0])));
         assert_eq!(
-            given(r#"{"base64":"/wA=","b":1}"#),
+            parse(r#"{"base64":"/wA=","b":1}"#),
             Ok(RequestContent::Json(br#"{"base64":"/wA=","b":1}"#.to_vec()))
         );
-        assert!(given(r#"{"base64":"no!"}"#).expect_err("not base64").contains("not base64"));
+        assert!(parse(r#"{"base64":"no!"}"#).expect_err("not base64").contains("not base64"));
     }
 
     #[test]
     fn json_keeps_its_order_and_its_numbers() {
         let json = "{ \"z\" : 12345678901234567890123 ,\n \"a\\\" \" : [ 1.10, \" \\\\\" ] }";
         assert_eq!(
-            given(json),
+            parse(json),
             Ok(RequestContent::Json(br#"{"z":12345678901234567890123,"a\" ":[1.10," \\"]}"#.to_vec()))
         );
     }
 
     proptest! {
         #[test]
-        fn what_is_shown_is_read_as_it_was(bytes in any::<Option<Vec<u8>>>(), text in any::<String>()) {
+        fn bytes_round_trip_through_json(bytes in any::<Option<Vec<u8>>>(), text in any::<String>()) {
             for bytes in [bytes.as_deref(), Some(text.as_bytes()), Some(br#"{"base64":"/wA="}"#)] {
-                let json = to_raw_value(&Shown::Exact(bytes)).expect("JSON");
+                let json = to_raw_value(&ResponseContent::Exact(bytes)).expect("JSON");
                 let read = RequestContent::parse(&json).expect("it was just written").into_bytes();
                 prop_assert_eq!(read.as_deref(), bytes);
             }

@@ -1,9 +1,9 @@
 //! Records of several partitions as JSON lines, merged by time.
 
-use super::content::Shown;
+use super::codec::Decoder;
+use super::content::ResponseContent;
 use super::resume::ReadPosition;
-use super::select::{Piece, Source};
-use super::translate::Decoder;
+use super::select::{Chunk, Source};
 use bytes::Bytes;
 use millstream_runtime::Clock;
 use millstream_task::Error;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Size of one piece of the response.
-const LINES_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Interval at which a waiting reader looks for new partitions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,21 +24,21 @@ pub struct Cursor {
     next: Offset,
     /// End of the range, exclusive. It moves while the reader follows the topic.
     end: Offset,
-    piece: Piece,
+    chunk: Chunk,
     /// Number of selected records of the piece that were already returned.
-    given: usize,
+    returned: usize,
 }
 
 impl Cursor {
     pub fn new(partition: TopicPartition, next: Offset, end: Offset) -> Self {
-        let piece = Piece { records: Arc::default(), wanted: Vec::new(), next, unfit: 0 };
-        Self { partition, next, end, piece, given: 0 }
+        let chunk = Chunk { records: Arc::default(), selected: Vec::new(), next, unfit: 0 };
+        Self { partition, next, end, chunk, returned: 0 }
     }
 
     /// Returns the timestamp of the next record, if it was read.
     fn time(&self) -> Option<i64> {
-        let index = *self.piece.wanted.get(self.given)? as usize;
-        self.piece.records.timestamps.get(index).copied()
+        let index = *self.chunk.selected.get(self.returned)? as usize;
+        self.chunk.records.timestamps.get(index).copied()
     }
 }
 
@@ -50,7 +50,7 @@ pub struct Reader {
     pub(super) cursors: Vec<Cursor>,
     pub(super) decoder: Decoder,
     /// Maximum number of records still to return.
-    pub(super) left: u64,
+    pub(super) remaining: u64,
     /// Set if the reader waits for new records at the end.
     pub(super) follow: bool,
     /// Clock for the discovery of new partitions; `None` if only some partitions are read.
@@ -66,9 +66,9 @@ struct Line<'a> {
     partition: i32,
     offset: i64,
     timestamp: i64,
-    key: Shown<'a>,
-    value: Shown<'a>,
-    headers: Vec<(&'a str, Shown<'a>)>,
+    key: ResponseContent<'a>,
+    value: ResponseContent<'a>,
+    headers: Vec<(&'a str, ResponseContent<'a>)>,
 }
 
 impl Reader {
@@ -86,14 +86,14 @@ impl Reader {
             if !lines.is_empty() {
                 return Ok(Some(lines.into()));
             }
-            let is_done = self.left == 0 || self.cursors.iter().all(|cursor| cursor.next >= cursor.end);
+            let is_done = self.remaining == 0 || self.cursors.iter().all(|cursor| cursor.next >= cursor.end);
             if !is_done {
                 continue;
             }
             if self.unfit > 0 {
-                return Ok(Some(self.notice()));
+                return Ok(Some(self.quarantine_notice()));
             }
-            if self.left == 0 || !self.follow {
+            if self.remaining == 0 || !self.follow {
                 return Ok(None);
             }
             self.wait().await?;
@@ -103,11 +103,11 @@ impl Reader {
     /// Reads the next piece of each partition whose previous piece was returned completely.
     async fn fill(&mut self) -> Result<(), Error> {
         for cursor in &mut self.cursors {
-            while self.left > 0 && cursor.time().is_none() && cursor.next < cursor.end {
-                cursor.piece = self.source.read(cursor.partition, cursor.next, cursor.end).await?;
-                cursor.next = cursor.piece.next;
-                cursor.given = 0;
-                self.unfit += if self.counts_unfit { cursor.piece.unfit } else { 0 };
+            while self.remaining > 0 && cursor.time().is_none() && cursor.next < cursor.end {
+                cursor.chunk = self.source.read(cursor.partition, cursor.next, cursor.end).await?;
+                cursor.next = cursor.chunk.next;
+                cursor.returned = 0;
+                self.unfit += if self.counts_unfit { cursor.chunk.unfit } else { 0 };
             }
         }
         Ok(())
@@ -117,12 +117,12 @@ impl Reader {
     /// partition does not change.
     fn merge(&mut self) -> Vec<u8> {
         let mut lines = Vec::new();
-        while self.left > 0 && lines.len() < LINES_BYTES {
+        while self.remaining > 0 && lines.len() < CHUNK_BYTES {
             let heads = self.cursors.iter_mut().filter_map(|cursor| Some((cursor.time()?, cursor)));
             let Some((_, cursor)) = heads.min_by_key(|(time, _)| *time) else { break };
-            write(cursor, &mut self.decoder, &mut lines);
-            cursor.given += 1;
-            self.left -= 1;
+            write_line(cursor, &mut self.decoder, &mut lines);
+            cursor.returned += 1;
+            self.remaining -= 1;
             if cursor.time().is_none() && cursor.next < cursor.end {
                 break;
             }
@@ -130,7 +130,7 @@ impl Reader {
         lines
     }
 
-    fn notice(&mut self) -> Bytes {
+    fn quarantine_notice(&mut self) -> Bytes {
         let (count, name) = (std::mem::take(&mut self.unfit), &self.source.name);
         let records = if count == 1 { "1 record does".to_owned() } else { format!("{count} records do") };
         let message = format!(
@@ -167,16 +167,16 @@ impl Reader {
     }
 }
 
-fn write(cursor: &Cursor, decoder: &mut Decoder, lines: &mut Vec<u8>) {
-    let Some(index) = cursor.piece.wanted.get(cursor.given).map(|index| *index as usize) else { return };
-    let records = &cursor.piece.records;
+fn write_line(cursor: &Cursor, decoder: &mut Decoder, lines: &mut Vec<u8>) {
+    let Some(index) = cursor.chunk.selected.get(cursor.returned).map(|index| *index as usize) else { return };
+    let records = &cursor.chunk.records;
     let line = Line {
         partition: cursor.partition.partition.0,
         offset: records.offsets[index],
         timestamp: records.timestamps[index],
         key: decoder.key(records.keys.get(index)),
         value: decoder.value(records.values.get(index)),
-        headers: records.headers.get(index).map(|(name, value)| (name, Shown::Exact(value))).collect(),
+        headers: records.headers.get(index).map(|(name, value)| (name, ResponseContent::Exact(value))).collect(),
     };
     // Serializing these types to memory does not fail.
     let _ = serde_json::to_writer(&mut *lines, &line);

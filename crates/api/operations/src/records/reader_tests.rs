@@ -1,9 +1,9 @@
 //! Tests of reading records: merge order, limits and transactions.
 
 use super::*;
+use crate::records::codec::Decode;
 use crate::records::select::Selection;
 use crate::records::tail;
-use crate::records::translate::Decode;
 use millstream_record::Columns;
 use millstream_schema::MemorySchemas;
 use millstream_task::Topics;
@@ -28,7 +28,7 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
         source,
         cursors,
         decoder,
-        left: u64::MAX,
+        remaining: u64::MAX,
         follow: false,
         discovery: None,
         unfit: 0,
@@ -73,7 +73,7 @@ async fn partitions_are_merged_by_time() {
 }
 
 #[tokio::test]
-async fn the_last_records_are_the_last_of_all_partitions() {
+async fn last_records_span_all_partitions() {
     let topics = topic(&[&[1, 4, 9], &[2, 3, 10, 11], &[], &[5]]).await;
     for (count, key, expected) in [
         (1, None, &[11][..]),
@@ -96,7 +96,7 @@ async fn the_last_records_are_the_last_of_all_partitions() {
 }
 
 #[tokio::test]
-async fn a_read_that_brings_only_the_end_of_a_transaction_is_followed_by_what_comes_after() {
+async fn reader_continues_after_a_lone_transaction_marker() {
     let topics = Arc::new(MemoryTopics::new());
     let topic = topics.create("t", 1, &BTreeMap::new()).await.unwrap();
     let partition = topic.topic_partitions().next().unwrap();
@@ -115,10 +115,10 @@ async fn a_read_that_brings_only_the_end_of_a_transaction_is_followed_by_what_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_following_reader_gets_the_records_of_new_partitions() {
+async fn following_reader_discovers_new_partitions() {
     let topics = topic(&[&[]]).await;
     let discovery = Some(millstream_runtime::Runtime::real().clock);
-    let reader = Reader { follow: true, discovery, left: 1, ..reader(&topics, Selection::default()).await };
+    let reader = Reader { follow: true, discovery, remaining: 1, ..reader(&topics, Selection::default()).await };
     topics.grow("t", 2);
     let mut records = Columns::default();
     records.push(7, None, None, []);

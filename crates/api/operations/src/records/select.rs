@@ -31,11 +31,11 @@ pub struct Source {
 }
 
 /// Records of one read.
-pub struct Piece {
+pub struct Chunk {
     /// All records that were read.
     pub records: Arc<Columns>,
     /// Indexes of the selected records, in order.
-    pub wanted: Vec<u32>,
+    pub selected: Vec<u32>,
     /// Offset of the next read.
     pub next: Offset,
     /// Number of records that do not match the topic's schema, so that no condition is true for them.
@@ -47,16 +47,16 @@ impl Source {
     ///
     /// # Errors
     /// Errors of the log and of the condition. An error for a damaged batch contains its offset.
-    pub async fn read(&self, partition: TopicPartition, from: Offset, end: Offset) -> Result<Piece, Error> {
-        let nothing = |next| Piece { records: Arc::default(), wanted: Vec::new(), next, unfit: 0 };
+    pub async fn read(&self, partition: TopicPartition, from: Offset, end: Offset) -> Result<Chunk, Error> {
+        let empty = |next| Chunk { records: Arc::default(), selected: Vec::new(), next, unfit: 0 };
         let fetched = match self.topics.read(partition, from, self.read_bytes).await {
             Ok(fetched) => fetched,
             Err(error) if error.kind == ErrorKind::Invalid => {
                 // Retention may have deleted the next records.
                 let start = self.topics.bounds(partition).await?.log_start;
-                return if start > from { Ok(nothing(start)) } else { Err(error) };
+                return if start > from { Ok(empty(start)) } else { Err(error) };
             }
-            Err(error) => return Err(go_on_after(error, partition)),
+            Err(error) => return Err(with_skip_advice(error, partition)),
         };
         let mut records = Columns::default();
         let mut next = from;
@@ -77,10 +77,10 @@ impl Source {
         }
         if next <= from {
             // An empty read below `end` means that the log was truncated.
-            return Ok(nothing(end));
+            return Ok(empty(end));
         }
-        let (records, wanted, unfit) = self.select(partition, records, end).await?;
-        Ok(Piece { records, wanted, next: next.min(end), unfit })
+        let (records, selected, unfit) = self.select(partition, records, end).await?;
+        Ok(Chunk { records, selected, next: next.min(end), unfit })
     }
 
     /// Returns the records, the indexes of the selected ones, and the number of records that do not match the schema.
@@ -91,7 +91,7 @@ impl Source {
         end: Offset,
     ) -> Result<(Arc<Columns>, Vec<u32>, usize), Error> {
         let Selection { key, since, until, condition } = &self.selection;
-        let is_wanted = |index: &u32| {
+        let is_selected = |index: &u32| {
             let at = *index as usize;
             let time = records.timestamps[at];
             records.offsets[at] < end.0
@@ -100,12 +100,12 @@ impl Source {
                 && key.as_deref().is_none_or(|key| records.keys.get(at) == Some(key))
         };
         let count = u32::try_from(records.len()).unwrap_or(u32::MAX);
-        let wanted: Vec<u32> = (0..count).filter(is_wanted).collect();
-        let Some(condition) = condition.as_ref().filter(|_| !wanted.is_empty()) else {
-            return Ok((Arc::new(records), wanted, 0));
+        let selected: Vec<u32> = (0..count).filter(is_selected).collect();
+        let Some(condition) = condition.as_ref().filter(|_| !selected.is_empty()) else {
+            return Ok((Arc::new(records), selected, 0));
         };
         let mut narrowed = Columns::default();
-        wanted.iter().for_each(|index| narrowed.push_from(&records, *index as usize));
+        selected.iter().for_each(|index| narrowed.push_from(&records, *index as usize));
         let narrowed = Arc::new(narrowed);
         let matches = condition.matches(partition.partition.0, narrowed.clone()).await?;
         Ok((narrowed, matches.rows, matches.unfit))
@@ -121,7 +121,7 @@ impl Source {
 }
 
 /// Extends the error message with the option that skips the damaged records.
-fn go_on_after(error: Error, partition: TopicPartition) -> Error {
+fn with_skip_advice(error: Error, partition: TopicPartition) -> Error {
     let Some(offsets) = &error.damaged else { return error };
     let index = partition.partition;
     let message = format!("{}; to continue after them: --partition {index} --from {}", error.message, offsets.end);

@@ -14,7 +14,7 @@ struct BackwardCursor {
     partition: TopicPartition,
     start: Offset,
     /// End of the range that was not read yet.
-    unread: Offset,
+    unread_end: Offset,
     step: i64,
     /// Timestamps and offsets of read records that are not counted yet, in order.
     found: VecDeque<(i64, Offset)>,
@@ -32,24 +32,24 @@ pub async fn starts(
     ranges: &[(TopicPartition, Offset, Offset)],
     count: u64,
 ) -> Result<(Vec<Offset>, Option<usize>), Error> {
-    let whole: i64 = ranges.iter().map(|(_, start, end)| end.0.saturating_sub(start.0)).sum();
-    if i64::try_from(count).is_ok_and(|count| count >= whole) {
+    let total: i64 = ranges.iter().map(|(_, start, end)| end.0.saturating_sub(start.0)).sum();
+    if i64::try_from(count).is_ok_and(|count| count >= total) {
         return Ok((ranges.iter().map(|(_, start, _)| *start).collect(), None));
     }
     let step = i64::try_from(count).unwrap_or(STEP_MAX).clamp(1, STEP_MAX);
-    let back = |(partition, start, end): &(TopicPartition, Offset, Offset)| BackwardCursor {
+    let new_cursor = |(partition, start, end): &(TopicPartition, Offset, Offset)| BackwardCursor {
         partition: *partition,
         start: *start,
-        unread: *end,
+        unread_end: *end,
         step,
         found: VecDeque::new(),
         first: *end,
     };
-    let mut partitions: Vec<BackwardCursor> = ranges.iter().map(back).collect();
+    let mut partitions: Vec<BackwardCursor> = ranges.iter().map(new_cursor).collect();
     let mut unfit = 0;
     for _ in 0..count {
         for one in &mut partitions {
-            while one.found.is_empty() && one.unread > one.start {
+            while one.found.is_empty() && one.unread_end > one.start {
                 unfit += one.step_back(source).await?;
             }
         }
@@ -65,17 +65,17 @@ pub async fn starts(
 
 impl BackwardCursor {
     async fn step_back(&mut self, source: &Source) -> Result<usize, Error> {
-        let from = self.start.max(Offset(self.unread.0.saturating_sub(self.step)));
+        let from = self.start.max(Offset(self.unread_end.0.saturating_sub(self.step)));
         let (mut next, mut unfit) = (from, 0);
-        while next < self.unread {
-            let piece = source.read(self.partition, next, self.unread).await?;
-            let records = &piece.records;
-            let places = piece.wanted.iter().map(|index| *index as usize);
-            self.found.extend(places.map(|index| (records.timestamps[index], Offset(records.offsets[index]))));
-            unfit += piece.unfit;
-            next = piece.next;
+        while next < self.unread_end {
+            let chunk = source.read(self.partition, next, self.unread_end).await?;
+            let records = &chunk.records;
+            let indexes = chunk.selected.iter().map(|index| *index as usize);
+            self.found.extend(indexes.map(|index| (records.timestamps[index], Offset(records.offsets[index]))));
+            unfit += chunk.unfit;
+            next = chunk.next;
         }
-        self.unread = from;
+        self.unread_end = from;
         self.step = self.step.saturating_mul(2);
         Ok(unfit)
     }

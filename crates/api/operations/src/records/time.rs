@@ -6,9 +6,9 @@ use millstream_types::{ErrorKind, TimestampMs};
 
 /// Numbers at or above this value are milliseconds since the epoch (from 1973), smaller ones are seconds (up to the
 /// year 5138).
-const MILLIS_FROM: i64 = 100_000_000_000;
+const MILLIS_MIN: i64 = 100_000_000_000;
 /// Smaller numbers are rejected, because they are probably ages without a unit.
-const SECONDS_FROM: i64 = 100_000_000;
+const SECONDS_MIN: i64 = 100_000_000;
 
 /// Parses `text` relative to the current time `now`.
 ///
@@ -19,7 +19,7 @@ pub fn parse(text: &str, now: TimestampMs) -> Result<TimestampMs, Error> {
     if trimmed == "now" {
         return Ok(now);
     }
-    let found = epoch(trimmed).or_else(|| ago(trimmed, now)).or_else(|| date_time(trimmed));
+    let found = parse_epoch(trimmed).or_else(|| parse_age(trimmed, now)).or_else(|| parse_date_time(trimmed));
     found.map(TimestampMs).ok_or_else(|| {
         let message = format!(
             "{text:?} is not a time: expected an age (90s, 10m, 1h30m, 2d), a date or time such as 2026-01-31 or \
@@ -29,16 +29,16 @@ pub fn parse(text: &str, now: TimestampMs) -> Result<TimestampMs, Error> {
     })
 }
 
-fn epoch(text: &str) -> Option<i64> {
+fn parse_epoch(text: &str) -> Option<i64> {
     match text.parse::<i64>().ok()? {
-        number if number >= MILLIS_FROM => Some(number),
-        number if number >= SECONDS_FROM => Some(number * 1000),
+        number if number >= MILLIS_MIN => Some(number),
+        number if number >= SECONDS_MIN => Some(number * 1000),
         _ => None,
     }
 }
 
 /// Parses an age such as `1h30m` and returns the time before `now`.
-fn ago(text: &str, now: TimestampMs) -> Option<i64> {
+fn parse_age(text: &str, now: TimestampMs) -> Option<i64> {
     let mut rest = text.strip_prefix('-').unwrap_or(text);
     let mut total: i64 = 0;
     if rest.is_empty() {
@@ -65,7 +65,7 @@ fn ago(text: &str, now: TimestampMs) -> Option<i64> {
 }
 
 /// Parses RFC 3339, or a date with or without a time, which is taken as UTC.
-fn date_time(text: &str) -> Option<i64> {
+fn parse_date_time(text: &str) -> Option<i64> {
     if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) {
         return Some(time.timestamp_millis());
     }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_read() {
+    fn every_form_is_parsed() {
         let now = TimestampMs(1_800_000_000_000);
         for (text, expected) in [
             ("now", now.0),

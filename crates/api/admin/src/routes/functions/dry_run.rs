@@ -1,10 +1,10 @@
 //! `/v1/components/test`: runs a function that is not deployed over the newest records of a topic.
 
-use crate::about::About;
-use crate::answer::{Answer, Body, invalid};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid};
+use crate::route_doc::RouteDoc;
 use crate::routes::functions::components;
 use axum::extract::State;
 use axum::{Extension, Json};
@@ -24,20 +24,20 @@ const RECORDS_MAX: u64 = 200;
 /// Size of the input after which no further record is read.
 const INPUT_BYTES_MAX: usize = 16 << 20;
 /// Time limit of the run, for guests that sleep instead of using CPU time.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the route. `spec` is the example of a function's spec.
 pub fn routes(spec: &Value) -> Api {
     let output = json!({"topic": "discounted", "key": "ada", "value": "{\"discount\":12}", "headers": []});
     let record = json!({"partition": 2, "offset": 41, "key": "ada", "value": "{\"amount\":120}", "headers": [],
         "outputs": [output], "error": null});
-    let about = About::new(
+    let doc = RouteDoc::new(
         "Run a function that is not deployed over the newest records of a topic. Returns the outputs or the error of each record, and writes nothing. `untried` counts the records that were left after 5 seconds of CPU time or 16 MiB of outputs.",
     )
-    .needs(Need::Login)
-    .takes::<FunctionTest>(json!({"name": "discount", "spec": spec, "topic": "orders", "last": RECORDS_DEFAULT}))
-    .shows(json!({"records": [record], "untried": 0, "log": []}));
-    Api::default().post("/v1/components/test", test, about)
+    .needs(Permission::Login)
+    .request::<FunctionTest>(json!({"name": "discount", "spec": spec, "topic": "orders", "last": RECORDS_DEFAULT}))
+    .response_like(json!({"records": [record], "untried": 0, "log": []}));
+    Api::default().post("/v1/components/test", test, doc)
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -57,8 +57,8 @@ struct FunctionTest {
 async fn test(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(test): Body<FunctionTest>,
-) -> Answer<Json<Value>> {
+    JsonBody(test): JsonBody<FunctionTest>,
+) -> ApiResult<Json<Value>> {
     let FunctionTest { name, spec, topic, last } = test;
     let key = DeploymentKey { kind: DeploymentKind::Function, name };
     caller.require(Right::Read(&topic))?;
@@ -73,8 +73,8 @@ async fn test(
     let functions = components(&node)?;
     let run = tokio::select! {
         run = functions.dry_run(&draft, &topic, &records) => run?,
-        () = node.runtime.clock.sleep(WAIT_MAX) => {
-            let message = format!("the function did not finish {count} records in {WAIT_MAX:?}: set `last` to fewer");
+        () = node.runtime.clock.sleep(TIMEOUT) => {
+            let message = format!("the function did not finish {count} records in {TIMEOUT:?}: set `last` to fewer");
             return Err(Error::new(ErrorKind::Timeout, message).into());
         }
     };

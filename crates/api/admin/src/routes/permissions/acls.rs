@@ -1,10 +1,10 @@
 //! `/v1/acls`: the ACLs that `kafka-acls` also manages.
 
-use super::keep_administrator;
-use crate::about::About;
-use crate::answer::{Answer, Body, invalid, not_found};
+use super::prevent_lockout;
 use crate::api::Api;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid, not_found};
+use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -20,12 +20,13 @@ const ACLS_MAX: usize = 1_000;
 pub fn routes() -> Api {
     let acls = json!([{"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic",
         "pattern_type": "literal", "name": "orders", "host": "*"}]);
-    let about =
-        |summary| About::new(summary).unaudited().takes_any("application/json", acls.clone()).shows(acls.clone());
+    let doc = |summary| {
+        RouteDoc::new(summary).unaudited().untyped_request("application/json", acls.clone()).response_like(acls.clone())
+    };
     Api::default()
-        .get("/v1/acls", list, About::new("List the ACLs.").shows(acls.clone()))
-        .post("/v1/acls", create, about("Create ACLs.").status(201))
-        .post("/v1/acls/delete", delete, about("Delete exactly these ACLs. Returns those that existed."))
+        .get("/v1/acls", list, RouteDoc::new("List the ACLs.").response_like(acls.clone()))
+        .post("/v1/acls", create, doc("Create ACLs.").status(201))
+        .post("/v1/acls/delete", delete, doc("Delete exactly these ACLs. Returns those that existed."))
 }
 
 async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Acl>> {
@@ -35,13 +36,13 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Acl>> {
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(acls): Body<Vec<Acl>>,
-) -> Answer<(StatusCode, Json<Vec<Acl>>)> {
+    JsonBody(acls): JsonBody<Vec<Acl>>,
+) -> ApiResult<(StatusCode, Json<Vec<Acl>>)> {
     check_count(&acls)?;
     let command = CreateAcls(acls.clone());
     // The controller would store the valid ACLs of a partly invalid list. This dry run refuses the whole request instead.
     command.decide(&node.access.image())?.answer.into_iter().collect::<Result<(), _>>()?;
-    keep_administrator(&node.access, &caller).await?;
+    prevent_lockout(&node.access, &caller).await?;
     for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {
         outcome?;
         caller.changed("create ACL", &acl.to_string());
@@ -52,8 +53,8 @@ async fn create(
 async fn delete(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(acls): Body<Vec<Acl>>,
-) -> Answer<Json<Vec<Acl>>> {
+    JsonBody(acls): JsonBody<Vec<Acl>>,
+) -> ApiResult<Json<Vec<Acl>>> {
     check_count(&acls)?;
     let deleted = node.access.ask(DeleteAcls(acls.into_iter().map(AclFilter::from).collect())).await?.concat();
     if deleted.is_empty() {
@@ -63,7 +64,7 @@ async fn delete(
     Ok(Json(deleted))
 }
 
-fn check_count(acls: &[Acl]) -> Answer<()> {
+fn check_count(acls: &[Acl]) -> ApiResult<()> {
     match acls.len() {
         1..=ACLS_MAX => Ok(()),
         count => Err(invalid(format!("the request has {count} ACLs: expected 1 to {ACLS_MAX}"))),

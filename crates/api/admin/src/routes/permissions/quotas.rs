@@ -1,9 +1,9 @@
 //! `/v1/quotas`: quotas of Kafka clients (KIP-546).
 
-use crate::about::About;
-use crate::answer::{Answer, Body};
 use crate::api::Api;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -17,12 +17,12 @@ use utoipa::ToSchema;
 
 pub fn routes() -> Api {
     let quota = json!({"entity": {"user": "ann"}, "limits": {"producer_byte_rate": 1_048_576}});
-    let list_about = About::new("List the quotas of Kafka clients.").gives::<Vec<Quota>>(json!([quota]));
-    let alter_about = About::new("Set or remove quotas of a user, client id or IP address.").unaudited();
-    Api::default().get("/v1/quotas", list, list_about).patch(
+    let list_doc = RouteDoc::new("List the quotas of Kafka clients.").response::<Vec<Quota>>(json!([quota]));
+    let alter_doc = RouteDoc::new("Set or remove quotas of a user, client id or IP address.").unaudited();
+    Api::default().get("/v1/quotas", list, list_doc).patch(
         "/v1/quotas",
         alter,
-        alter_about.takes::<Quota>(quota).status(204),
+        alter_doc.request::<Quota>(quota).status(204),
     )
 }
 
@@ -43,8 +43,8 @@ async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
 async fn alter(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(quota): Body<Quota>,
-) -> Answer<StatusCode> {
+    JsonBody(quota): JsonBody<Quota>,
+) -> ApiResult<StatusCode> {
     let (action, resource) = (format!("set quotas {}", json!(quota.limits)), json!(quota.entity).to_string());
     let changes = quota.limits.into_iter().collect();
     node.access.ask(AlterQuotas { parts: quota.entity, changes, validate_only: false }).await?;

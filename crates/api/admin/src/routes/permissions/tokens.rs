@@ -1,11 +1,11 @@
 //! `/v1/tokens`: API tokens for programs. A token has the rights of its user. Users manage their own tokens, and
 //! administrators manage all tokens.
 
-use crate::about::About;
-use crate::answer::{Answer, Body, invalid, not_found};
 use crate::api::Api;
-use crate::middleware::authorization::Need;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, invalid, not_found};
+use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -18,15 +18,15 @@ use std::time::Duration;
 use utoipa::ToSchema;
 
 pub fn routes() -> Api {
-    let about = |summary| About::new(summary).needs(Need::Login);
+    let doc = |summary| RouteDoc::new(summary).needs(Permission::Login);
     let row = json!({"name": "ci", "user": "ann", "created": "2026-01-31T12:00:00Z", "expires": null});
-    let create_about = about("Create an API token. Only this response contains its secret.")
-        .takes::<Create>(json!({"name": "ci", "user": "ann", "days": 90}))
-        .shows(json!({"name": "ci", "user": "ann", "token": "mst_..."}));
+    let create_doc = doc("Create an API token. Only this response contains its secret.")
+        .request::<Create>(json!({"name": "ci", "user": "ann", "days": 90}))
+        .response_like(json!({"name": "ci", "user": "ann", "token": "mst_..."}));
     Api::default()
-        .get("/v1/tokens", list, about("List the API tokens.").shows(json!([row])))
-        .post("/v1/tokens", create, create_about.status(201))
-        .delete("/v1/tokens/{name}", delete, about("Revoke an API token.").status(204))
+        .get("/v1/tokens", list, doc("List the API tokens.").response_like(json!([row])))
+        .post("/v1/tokens", create, create_doc.status(201))
+        .delete("/v1/tokens/{name}", delete, doc("Revoke an API token.").status(204))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -40,7 +40,7 @@ struct Create {
     days: Option<u16>,
 }
 
-fn manages(caller: &Caller, token: &Token) -> bool {
+fn may_manage(caller: &Caller, token: &Token) -> bool {
     !token.is_session && (token.user == caller.name() || caller.may(Right::Admin))
 }
 
@@ -48,14 +48,14 @@ async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller
     let time =
         |ms| Some(chrono::DateTime::from_timestamp_millis(ms)?.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
     let row = |token: &Token| json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time)});
-    Json(node.access.image().access().tokens().filter(|token| manages(&caller, token)).map(row).collect())
+    Json(node.access.image().access().tokens().filter(|token| may_manage(&caller, token)).map(row).collect())
 }
 
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Body(create): Body<Create>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    JsonBody(create): JsonBody<Create>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     let (name, user) = (create.name, create.user.as_deref().unwrap_or(caller.name()));
     // A token that creates tokens would outlive its expiry and its revocation.
     if user != caller.name()
@@ -72,7 +72,7 @@ async fn create(
         return Err(invalid("days is 0: expected at least 1, or no value for a token that does not expire"));
     }
     let lifetime = create.days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
-    let secret = node.access.issue(NewToken { name: name.clone(), user, lifetime, is_session: false }).await?;
+    let secret = node.access.issue_token(NewToken { name: name.clone(), user, lifetime, is_session: false }).await?;
     caller.changed(&format!("create token {name}"), &format!("user:{user}"));
     Ok((StatusCode::CREATED, Json(json!({"name": name, "user": user, "token": secret}))))
 }
@@ -81,9 +81,9 @@ async fn delete(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Answer<StatusCode> {
+) -> ApiResult<StatusCode> {
     let image = node.access.image();
-    let found = image.access().tokens().find(|token| token.name == name && manages(&caller, token));
+    let found = image.access().tokens().find(|token| token.name == name && may_manage(&caller, token));
     let token = found
         .ok_or_else(|| not_found(format!("token {name:?} does not exist; `millstream token list` shows yours")))?;
     node.access.ask(DeleteToken { name: name.clone() }).await?;

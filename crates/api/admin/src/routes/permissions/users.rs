@@ -1,14 +1,14 @@
 //! `/v1/users`: passwords and roles.
 
-use super::keep_administrator;
-use crate::about::About;
-use crate::answer::{Answer, Body, Refusal, invalid, not_found};
+use super::prevent_lockout;
 use crate::api::Api;
 use crate::ports::Node;
+use crate::response::{ApiError, ApiResult, JsonBody, invalid, not_found};
+use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Access, Caller, random};
+use millstream_access::{Access, Caller, random_bytes};
 use millstream_metadata::access::{ANONYMOUS, DeleteUser, Role, SetRole, WILDCARD};
 use millstream_metadata::scram::{AlterCredentials, Upsertion};
 use millstream_sasl::{Credential, Scram};
@@ -26,22 +26,26 @@ const PASSWORD_BYTES: RangeInclusive<usize> = 8..=1_024;
 
 pub fn routes() -> Api {
     let row = json!({"name": "ann", "role": null, "has_password": true, "in_options": false});
-    let about = |summary| {
-        About::new(summary)
+    let doc = |summary| {
+        RouteDoc::new(summary)
             .unaudited()
-            .takes::<Change>(json!({"password": "a long secret", "role": "write"}))
-            .shows(row.clone())
+            .request::<Change>(json!({"password": "a long secret", "role": "write"}))
+            .response_like(row.clone())
     };
-    let delete_about = About::new("Delete a user's password, role, sessions and tokens. The ACLs remain.").status(204);
+    let delete_doc = RouteDoc::new("Delete a user's password, role, sessions and tokens. The ACLs remain.").status(204);
     Api::default()
-        .get("/v1/users", list, About::new("List the users that have a password or a role.").shows(json!([row])))
-        .post("/v1/users/{name}", create, about("Create a user for Kafka, HTTP and PostgreSQL.").status(201))
+        .get(
+            "/v1/users",
+            list,
+            RouteDoc::new("List the users that have a password or a role.").response_like(json!([row])),
+        )
+        .post("/v1/users/{name}", create, doc("Create a user for Kafka, HTTP and PostgreSQL.").status(201))
         .patch(
             "/v1/users/{name}",
             alter,
-            about("Change the password or role of a user. A new password ends the user's sessions."),
+            doc("Change the password or role of a user. A new password ends the user's sessions."),
         )
-        .delete("/v1/users/{name}", delete, delete_about)
+        .delete("/v1/users/{name}", delete, delete_doc)
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -62,7 +66,7 @@ fn exists(access: &Access, name: &str) -> bool {
     access.has_password(name) || access.image().access().role(name).is_some()
 }
 
-fn missing(name: &str) -> Refusal {
+fn no_such_user(name: &str) -> ApiError {
     not_found(format!("user {name:?} does not exist; `millstream user list` shows all users"))
 }
 
@@ -78,8 +82,8 @@ async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(change): Body<Change>,
-) -> Answer<(StatusCode, Json<Value>)> {
+    JsonBody(change): JsonBody<Change>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
     let access = &node.access;
     access.require_authorizer()?;
     if exists(access, &name) {
@@ -109,10 +113,10 @@ async fn alter(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(change): Body<Change>,
-) -> Answer<Json<Value>> {
+    JsonBody(change): JsonBody<Change>,
+) -> ApiResult<Json<Value>> {
     if !exists(&node.access, &name) {
-        return Err(missing(&name));
+        return Err(no_such_user(&name));
     }
     apply(&node.access, &caller, &name, change).await?;
     Ok(Json(row(&node.access, &name)))
@@ -122,7 +126,7 @@ async fn delete(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Answer<StatusCode> {
+) -> ApiResult<StatusCode> {
     if name == caller.name() {
         return Err(invalid(format!("user {name:?} can't delete itself; ask another administrator")));
     }
@@ -132,11 +136,11 @@ async fn delete(
         )));
     }
     let existed = node.access.ask(DeleteUser { user: name.clone() }).await?;
-    if existed { Ok(StatusCode::NO_CONTENT) } else { Err(missing(&name)) }
+    if existed { Ok(StatusCode::NO_CONTENT) } else { Err(no_such_user(&name)) }
 }
 
 /// Stores the role before the password, so that a new user never logs in with other rights.
-async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> Answer<()> {
+async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> ApiResult<()> {
     if change.password.is_none() && change.role.is_none() {
         return Err(invalid(format!("the request sets nothing for user {name:?}: expected a password or a role")));
     }
@@ -151,7 +155,7 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
                 "user {name:?} is in sasl.users or sasl.users.file, where no role can mean admin: choose a role"
             )));
         }
-        keep_administrator(access, caller).await?;
+        prevent_lockout(access, caller).await?;
         access.ask(SetRole { user: name.to_owned(), role }).await?;
         caller.changed(&format!("set role {word}"), &format!("user:{name}"));
     }
@@ -165,7 +169,7 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
     Ok(())
 }
 
-fn credentials(user: &str, password: &str) -> Answer<Vec<Upsertion>> {
+fn credentials(user: &str, password: &str) -> ApiResult<Vec<Upsertion>> {
     if [ANONYMOUS, WILDCARD].contains(&user) || user.contains(':') {
         return Err(invalid(format!("user {user:?} can't have a password: the name is reserved or contains a colon")));
     }
@@ -177,7 +181,7 @@ fn credentials(user: &str, password: &str) -> Answer<Vec<Upsertion>> {
         )));
     }
     let one = |scram: Scram| {
-        let (salt, iterations) = (random::<16>()?.to_vec(), Credential::ITERATIONS_MIN);
+        let (salt, iterations) = (random_bytes::<16>()?.to_vec(), Credential::ITERATIONS_MIN);
         let salted_password = scram.salted_password(password, &salt, iterations);
         Ok(Upsertion {
             user: user.to_owned(),

@@ -1,6 +1,6 @@
 //! Converts values between their stored form and JSON with the registered schemas.
 
-use super::content::{RequestContent, Shown, compact};
+use super::content::{RequestContent, ResponseContent, compact};
 use millstream_record::Columns;
 use millstream_schema::{JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire};
 use millstream_task::Error;
@@ -33,66 +33,71 @@ pub struct Decoder {
     decode: Decode,
     lookup: Arc<dyn SchemaLookup>,
     /// Avro schema of the topic, for values without the registry's prefix.
-    own: Option<Arc<JsonForm>>,
+    topic_schema: Option<Arc<JsonForm>>,
     /// Schemas by id; `None` if the id is unknown.
-    known: HashMap<i32, Option<Arc<JsonForm>>>,
+    cache: HashMap<i32, Option<Arc<JsonForm>>>,
 }
 
 impl Decoder {
     pub fn new(topic: &str, decode: Decode, lookup: Arc<dyn SchemaLookup>) -> Self {
         let latest = lookup.latest(&value_subject(topic)).filter(|found| found.schema_type == SchemaType::Avro);
-        let own = latest.and_then(|found| form(&Schema::of(&found, lookup.as_ref()).ok()?));
-        Self { decode, lookup, own, known: HashMap::new() }
+        let topic_schema = latest.and_then(|found| json_form(&Schema::of(&found, lookup.as_ref()).ok()?));
+        Self { decode, lookup, topic_schema, cache: HashMap::new() }
     }
 
     /// Returns the key, value and headers of the record at `index` as a JSON object.
     pub fn record(&mut self, records: &Columns, index: usize) -> Value {
-        let headers: Vec<_> = records.headers.get(index).map(|(name, value)| (name, Shown::Exact(value))).collect();
+        let headers: Vec<_> =
+            records.headers.get(index).map(|(name, value)| (name, ResponseContent::Exact(value))).collect();
         let key = self.key(records.keys.get(index));
         let value = self.value(records.values.get(index));
         json!({"key": key, "value": value, "headers": headers})
     }
 
     /// Decodes a key. Only keys with the registry's prefix have a schema.
-    pub(super) fn key<'a>(&mut self, key: Option<&'a [u8]>) -> Shown<'a> {
-        self.shown(key, None)
+    pub(super) fn key<'a>(&mut self, key: Option<&'a [u8]>) -> ResponseContent<'a> {
+        self.decode_content(key, None)
     }
 
-    pub(super) fn value<'a>(&mut self, value: Option<&'a [u8]>) -> Shown<'a> {
-        self.shown(value, self.own.clone())
+    pub(super) fn value<'a>(&mut self, value: Option<&'a [u8]>) -> ResponseContent<'a> {
+        self.decode_content(value, self.topic_schema.clone())
     }
 
-    fn shown<'a>(&mut self, stored: Option<&'a [u8]>, own: Option<Arc<JsonForm>>) -> Shown<'a> {
-        let (Some(bytes), true) = (stored, self.decode != Decode::None) else { return Shown::Exact(stored) };
+    fn decode_content<'a>(
+        &mut self,
+        stored: Option<&'a [u8]>,
+        topic_schema: Option<Arc<JsonForm>>,
+    ) -> ResponseContent<'a> {
+        let (Some(bytes), true) = (stored, self.decode != Decode::None) else { return ResponseContent::Exact(stored) };
         let framed = wire::split(bytes);
-        let written_by = framed.id.and_then(|id| self.by_id(id));
-        let translated = written_by
+        let writer_schema = framed.id.and_then(|id| self.by_id(id));
+        let decoded = writer_schema
             .and_then(|form| form.decode(framed.payload).ok())
-            .or_else(|| own.as_ref().and_then(|form| form.decode(bytes).ok()));
-        let text = match translated.as_deref().map_or(std::str::from_utf8(bytes), std::str::from_utf8) {
+            .or_else(|| topic_schema.as_ref().and_then(|form| form.decode(bytes).ok()));
+        let text = match decoded.as_deref().map_or(std::str::from_utf8(bytes), std::str::from_utf8) {
             Ok(text) => text.to_owned(),
-            Err(_) => return Shown::Exact(stored),
+            Err(_) => return ResponseContent::Exact(stored),
         };
         if self.decode == Decode::Json && text.trim_start().starts_with(['{', '[']) {
             let line = String::from_utf8(compact(&text)).ok().and_then(|line| RawValue::from_string(line).ok());
             // An object that a client would parse as base64 bytes is returned as a string.
             if let Some(json) = line.filter(|json| matches!(RequestContent::parse(json), Ok(RequestContent::Json(_)))) {
-                return Shown::Json(json);
+                return ResponseContent::Json(json);
             }
         }
-        Shown::Text(text)
+        ResponseContent::Text(text)
     }
 
     fn by_id(&mut self, id: i32) -> Option<Arc<JsonForm>> {
-        if self.known.len() >= SCHEMAS_MAX {
-            self.known.clear();
+        if self.cache.len() >= SCHEMAS_MAX {
+            self.cache.clear();
         }
         let lookup = self.lookup.as_ref();
-        self.known.entry(id).or_insert_with(|| form(&Schema::of(&lookup.by_id(id)?, lookup).ok()?)).clone()
+        self.cache.entry(id).or_insert_with(|| json_form(&Schema::of(&lookup.by_id(id)?, lookup).ok()?)).clone()
     }
 }
 
-fn form(schema: &Schema) -> Option<Arc<JsonForm>> {
+fn json_form(schema: &Schema) -> Option<Arc<JsonForm>> {
     JsonForm::new(schema.clone()).ok().map(Arc::new)
 }
 
@@ -139,8 +144,8 @@ impl Encoder {
     ///
     /// # Errors
     /// The value does not match the schema. The message contains the field and the reason.
-    pub fn value(&self, given: RequestContent) -> Result<RequestContent, String> {
-        let json = match given {
+    pub fn value(&self, content: RequestContent) -> Result<RequestContent, String> {
+        let json = match content {
             RequestContent::Json(json) => json,
             RequestContent::Text(text) if self.encode == Encode::Text && !self.is_encoded(&text) => text,
             other => return Ok(other),

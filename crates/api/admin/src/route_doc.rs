@@ -1,20 +1,20 @@
 //! Descriptions of routes for the OpenAPI document: purpose, parameters, bodies and examples.
 
-use crate::middleware::authorization::{Need, Policy};
+use crate::middleware::authorization::{Permission, Policy};
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa::openapi::schema::{ArrayBuilder, ArrayItems, ObjectBuilder, SchemaType, Type};
 use utoipa::openapi::{HttpMethod, RefOr, Schema};
 
 /// Fields without a fixed schema: their content depends on the deployed function, stream, connector or rule.
-const FREE: [&str; 6] = ["spec", "settings", "status", "history", "event", "target"];
+const UNTYPED_FIELDS: [&str; 6] = ["spec", "settings", "status", "history", "event", "target"];
 
 /// One method of one path.
 pub struct Operation {
     pub method: HttpMethod,
     /// Path with its parameters in braces.
     pub path: String,
-    pub about: About,
+    pub doc: RouteDoc,
 }
 
 /// A request or response body: content type, schema and example.
@@ -28,7 +28,7 @@ pub struct Media {
 
 /// Description of a route.
 #[derive(Clone)]
-pub struct About {
+pub struct RouteDoc {
     /// Summary in one line.
     pub summary: String,
     /// HTTP status of success.
@@ -38,13 +38,13 @@ pub struct About {
     /// Request body.
     pub request: Option<Media>,
     /// Response body.
-    pub answer: Option<Media>,
+    pub response: Option<Media>,
     /// Named schemas that the bodies refer to.
     pub schemas: Vec<(String, RefOr<Schema>)>,
     pub policy: Policy,
 }
 
-impl About {
+impl RouteDoc {
     /// Describes a route without parameters and bodies. The builder methods add them.
     pub fn new(summary: impl Into<String>) -> Self {
         Self {
@@ -52,15 +52,15 @@ impl About {
             status: 200,
             queries: Vec::new(),
             request: None,
-            answer: None,
+            response: None,
             schemas: Vec::new(),
             policy: Policy::ADMIN,
         }
     }
 
     /// Sets the permission that the route needs, which is that of an administrator by default.
-    pub const fn needs(mut self, need: Need) -> Self {
-        self.policy = Policy::of(need);
+    pub const fn needs(mut self, permission: Permission) -> Self {
+        self.policy = Policy::of(permission);
         self
     }
 
@@ -77,74 +77,75 @@ impl About {
     }
 
     /// Adds a query parameter.
-    pub fn query(mut self, name: &'static str, says: &'static str) -> Self {
-        self.queries.push((name, says));
+    pub fn query(mut self, name: &'static str, description: &'static str) -> Self {
+        self.queries.push((name, description));
         self
     }
 
     /// Sets a JSON request body of type `T`.
-    pub fn takes<T: ToSchema>(mut self, example: Value) -> Self {
+    pub fn request<T: ToSchema>(mut self, example: Value) -> Self {
         T::schemas(&mut self.schemas);
         self.request = Some(Media { content_type: "application/json", schema: T::schema(), example });
         self
     }
 
     /// Sets a request body that is not JSON, or JSON without a fixed schema.
-    pub fn takes_any(mut self, content_type: &'static str, example: Value) -> Self {
-        self.request = Some(Media { content_type, schema: any(), example });
+    pub fn untyped_request(mut self, content_type: &'static str, example: Value) -> Self {
+        self.request = Some(Media { content_type, schema: any_schema(), example });
         self
     }
 
     /// Sets a JSON response body of type `T`.
-    pub fn gives<T: ToSchema>(mut self, example: Value) -> Self {
+    pub fn response<T: ToSchema>(mut self, example: Value) -> Self {
         T::schemas(&mut self.schemas);
-        self.answer = Some(Media { content_type: "application/json", schema: T::schema(), example });
+        self.response = Some(Media { content_type: "application/json", schema: T::schema(), example });
         self
     }
 
     /// Sets a JSON response body with the schema of the example. A null in the example allows any value.
-    pub fn shows(mut self, example: Value) -> Self {
-        self.answer = Some(Media { content_type: "application/json", schema: shape(&example), example });
+    pub fn response_like(mut self, example: Value) -> Self {
+        self.response = Some(Media { content_type: "application/json", schema: schema_of_example(&example), example });
         self
     }
 
-    /// Like [`Self::shows`], with the content type of the schema registry.
-    pub fn registry(mut self, example: Value) -> Self {
-        let schema = shape(&example);
-        self.answer = Some(Media { content_type: "application/vnd.schemaregistry.v1+json", schema, example });
+    /// Like [`Self::response_like`], with the content type of the schema registry.
+    pub fn registry_response(mut self, example: Value) -> Self {
+        let schema = schema_of_example(&example);
+        self.response = Some(Media { content_type: "application/vnd.schemaregistry.v1+json", schema, example });
         self
     }
 
     /// Sets a response body of text or lines.
-    pub fn text(mut self, content_type: &'static str, example: &str) -> Self {
+    pub fn text_response(mut self, content_type: &'static str, example: &str) -> Self {
         let schema = ObjectBuilder::new().schema_type(SchemaType::Type(Type::String)).into();
-        self.answer = Some(Media { content_type, schema, example: Value::String(example.to_owned()) });
+        self.response = Some(Media { content_type, schema, example: Value::String(example.to_owned()) });
         self
     }
 }
 
-fn any() -> RefOr<Schema> {
+fn any_schema() -> RefOr<Schema> {
     ObjectBuilder::new().schema_type(SchemaType::AnyValue).into()
 }
 
 /// Derives a schema from an example: all fields of an object are required, and all items of an array are like the
 /// first.
-fn shape(example: &Value) -> RefOr<Schema> {
+fn schema_of_example(example: &Value) -> RefOr<Schema> {
     let scalar = |kind: Type| ObjectBuilder::new().schema_type(SchemaType::Type(kind)).into();
     match example {
-        Value::Null => any(),
+        Value::Null => any_schema(),
         Value::Bool(_) => scalar(Type::Boolean),
         Value::Number(number) if number.is_f64() => scalar(Type::Number),
         Value::Number(_) => scalar(Type::Integer),
         Value::String(_) => scalar(Type::String),
         Value::Array(items) => {
-            let item = ArrayItems::RefOrSchema(Box::new(items.first().map_or_else(any, shape)));
+            let item = ArrayItems::RefOrSchema(Box::new(items.first().map_or_else(any_schema, schema_of_example)));
             ArrayBuilder::new().items(item).into()
         }
         Value::Object(fields) => {
             let object = ObjectBuilder::new().schema_type(SchemaType::Type(Type::Object));
             let with = |object: ObjectBuilder, (name, value): (&String, &Value)| {
-                let schema = if FREE.contains(&name.as_str()) { any() } else { shape(value) };
+                let schema =
+                    if UNTYPED_FIELDS.contains(&name.as_str()) { any_schema() } else { schema_of_example(value) };
                 object.property(name, schema).required(name)
             };
             fields.iter().fold(object, with).into()

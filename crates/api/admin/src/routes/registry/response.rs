@@ -1,6 +1,6 @@
 //! Response and error format of the schema registry: `{"error_code": 40401, "message": ...}`.
 
-use crate::answer::status;
+use crate::response::status;
 use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -12,9 +12,9 @@ use serde_json::json;
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 /// JSON with the registry's content type.
-pub struct Registry<T>(pub T);
+pub struct RegistryJson<T>(pub T);
 
-impl<T: serde::Serialize> IntoResponse for Registry<T> {
+impl<T: serde::Serialize> IntoResponse for RegistryJson<T> {
     /// `Json` sets its own content type, so this replaces it afterwards.
     fn into_response(self) -> Response {
         let mut response = Json(self.0).into_response();
@@ -24,16 +24,16 @@ impl<T: serde::Serialize> IntoResponse for Registry<T> {
 }
 
 /// Result of a registry route handler.
-pub type Answer<T> = Result<Registry<T>, Refusal>;
+pub type RegistryResult<T> = Result<RegistryJson<T>, RegistryError>;
 
 /// An error of the registry. The first three digits of its code are the HTTP status.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct RegistryError {
     code: u32,
     message: String,
 }
 
-impl Refusal {
+impl RegistryError {
     /// Creates an error with a `code` of the registry.
     pub fn new(code: u32, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
@@ -45,23 +45,23 @@ impl Refusal {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for RegistryError {
     fn into_response(self) -> Response {
         let digits = if self.code >= 1000 { self.code / 100 } else { self.code };
         let status = u16::try_from(digits).ok().and_then(|digits| StatusCode::from_u16(digits).ok());
-        let mut response = Registry(json!({"error_code": self.code, "message": self.message})).into_response();
+        let mut response = RegistryJson(json!({"error_code": self.code, "message": self.message})).into_response();
         *response.status_mut() = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         response
     }
 }
 
-impl From<MetadataError> for Refusal {
+impl From<MetadataError> for RegistryError {
     fn from(error: MetadataError) -> Self {
         Self::new(code(&error), error.to_string())
     }
 }
 
-impl From<SchemasError> for Refusal {
+impl From<SchemasError> for RegistryError {
     fn from(error: SchemasError) -> Self {
         match error {
             SchemasError::Metadata(error) => error.into(),

@@ -11,19 +11,19 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 /// Result of a route handler.
-pub type Answer<T> = Result<T, Refusal>;
+pub type ApiResult<T> = Result<T, ApiError>;
 
 /// An error as a response: `{"error": {"kind": ..., "message": ...}}`.
 #[derive(Debug)]
-pub struct Refusal(pub Error);
+pub struct ApiError(pub Error);
 
-impl From<Error> for Refusal {
+impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let body = json!({"error": {"kind": self.0.kind, "message": self.0.message}});
         (status(self.0.kind), Json(body)).into_response()
@@ -47,27 +47,27 @@ pub const fn status(kind: ErrorKind) -> StatusCode {
 }
 
 /// Response to a request that is rejected before it reaches its route, in the error format of the path's API.
-pub fn refuse(path: &str, error: Error) -> Response {
+pub fn error_response(path: &str, error: Error) -> Response {
     if crate::openapi::is_registry(path) {
-        return crate::routes::registry::refuse(error);
+        return crate::routes::registry::error_response(error);
     }
-    Refusal(error).into_response()
+    ApiError(error).into_response()
 }
 
 /// Creates an error for an invalid request.
 #[must_use]
-pub fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal(Error::new(ErrorKind::Invalid, message))
+pub fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError(Error::new(ErrorKind::Invalid, message))
 }
 
 /// Creates an error for something that does not exist.
 #[must_use]
-pub fn not_found(message: impl Into<String>) -> Refusal {
-    Refusal(Error::new(ErrorKind::NotFound, message))
+pub fn not_found(message: impl Into<String>) -> ApiError {
+    ApiError(Error::new(ErrorKind::NotFound, message))
 }
 
 /// Handles requests for unknown paths.
-pub async fn no_such_path(uri: Uri) -> Refusal {
+pub async fn no_such_path(uri: Uri) -> ApiError {
     not_found(format!(
         "{} does not exist; the API is under /v1, the schema registry under /subjects and /schemas",
         uri.path()
@@ -75,12 +75,12 @@ pub async fn no_such_path(uri: Uri) -> Refusal {
 }
 
 /// Extractor for a JSON body. Unlike `Json`, it returns errors in the format of this API.
-pub struct Body<T>(pub T);
+pub struct JsonBody<T>(pub T);
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
-    type Rejection = Refusal;
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, Refusal> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         match Json::<T>::from_request(request, state).await {
             Ok(Json(body)) => Ok(Self(body)),
             Err(JsonRejection::MissingJsonContentType(_)) => {
