@@ -119,10 +119,10 @@ def run(args):
         ours, theirs, machine = samples(millstream, args), samples(kafka, args), measure.machine()
     names = [*(f"{row}: CPU s/GiB" for row in ROWS), f"failover of {args.partitions:,} partitions: s"]
     lines = [f"Taken {datetime.date.today()} on {machine['cores']} cores of {machine['cpu']}; records per row: {args.records:,}, passes: {args.passes}.",
-             "", "| row | Apache Kafka | Millstream | ratio | goal | |", "|---|---:|---:|---:|---:|---|"]
-    for name, own, other, goal in zip(names, ours, theirs, (3.5, 1.8, 2.0), strict=True):
+             "", "| row | Apache Kafka | Millstream | ratio |", "|---|---:|---:|---:|"]
+    for name, own, other in zip(names, ours, theirs, strict=True):
         median = statistics.median(own)
-        lines.append(f"| {name} | {cell(other)} | {cell(own)} | {median / statistics.median(other):.2f} | {goal} | {'met' if median <= goal else 'missed'} |")
+        lines.append(f"| {name} | {cell(other)} | {cell(own)} | {median / statistics.median(other):.2f} |")
     table = "\n".join(lines) + "\n"
     print(table)
     if args.write:
