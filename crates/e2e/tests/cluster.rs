@@ -6,8 +6,7 @@ mod hosts;
 mod recovery;
 
 use crate::crash::driver::{Driver, Sent};
-use crate::tour::network;
-use crate::tour::readme;
+use crate::tour::{markdown, network};
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_program, run_script};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -52,11 +51,11 @@ fn exactly(bootstrap: &str, topic: &str, sent: &Sent, passes: impl Fn(&u64) -> b
     });
 }
 
-/// Runs the lines of the README in one shell.
+/// Runs the first block of the page on three nodes in one shell.
 #[test]
-fn the_readmes_records_survive_the_first_node() {
-    let readme = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md")).unwrap();
-    let block = readme::blocks(&readme).into_iter().find(|block| block.text.contains("--data-dir c")).unwrap();
+fn documented_cluster_survives_its_first_node() {
+    let page = markdown::read("docs/operating/cluster.md");
+    let block = markdown::blocks(&page).into_iter().find(|block| block.text.contains("--data-dir c")).unwrap();
     assert!(block.text.lines().count() <= 10);
     let folder = tempfile::tempdir().unwrap();
     let network = network::Network::with_free(&[9092, 9093, 9080, 9192, 9180, 9292, 9280]);

@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Number of partitions, all with the same number of records.
 const PARTITIONS: u64 = 2;
 
-/// Returns the MirrorMaker settings from README.md with the addresses of this test and a shorter refresh interval.
+/// Returns the MirrorMaker settings of the example with the addresses of this test and a shorter refresh interval.
 fn settings(kafka: &Kafka, node: &Node) -> String {
     let example = include_str!("../../../examples/from-kafka/mirror.properties");
     let addressed = example.replace("kafka:9092", &kafka.bootstrap).replace("127.0.0.1:9092", &node.kafka);

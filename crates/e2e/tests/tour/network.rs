@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 /// Program that activates the loopback device (SIOCSIFFLAGS: up and running), prints a line, and holds the namespace
 /// until its standard input is closed.
-const HOLD: &str = "import fcntl, socket, struct, sys\n\
+const HOLDER_SCRIPT: &str = "import fcntl, socket, struct, sys\n\
     fcntl.ioctl(socket.socket(), 0x8914, struct.pack('16sH14s', b'lo', 0x41, b''))\n\
     print('up', flush=True)\n\
     sys.stdin.read()\n";
@@ -44,11 +44,16 @@ impl Network {
         let mut command = Command::new("unshare");
         command.arg("--net").args(user.then_some("--map-root-user"));
         let python = clients_folder().join("python/bin/python");
-        command.arg(python).args(["-c", HOLD]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+            .arg(python)
+            .args(["-c", HOLDER_SCRIPT])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut holder = command.spawn().ok()?;
-        let mut said = String::new();
-        BufReader::new(holder.stdout.take()?).read_line(&mut said).ok()?;
-        if said != "up\n" {
+        let mut line = String::new();
+        BufReader::new(holder.stdout.take()?).read_line(&mut line).ok()?;
+        if line != "up\n" {
             holder.wait().ok()?;
             return None;
         }
@@ -86,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_is_taken_on_the_machine_is_free_in_a_network_of_its_own() {
+    fn port_in_use_on_the_host_is_free_in_a_namespace() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let Some(network) = Network::own(false).or_else(|| Network::own(true)) else {

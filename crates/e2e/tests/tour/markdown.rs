@@ -1,5 +1,6 @@
 //! Extracts the fenced blocks of a Markdown document, and the shell commands of a block.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A fenced block.
@@ -13,19 +14,31 @@ pub struct Block {
     pub line: usize,
 }
 
-/// Returns the fenced blocks of a Markdown text in order.
+/// Returns the root of the repository.
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// Returns the text of a page, given its path in the repository.
+pub fn read(page: &str) -> String {
+    std::fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"))
+}
+
+/// Returns the fenced blocks of a Markdown text in order. Blocks in lists lose the indentation of their fence.
 #[must_use]
 pub fn blocks(markdown: &str) -> Vec<Block> {
     let mut found = Vec::new();
     let mut open: Option<Block> = None;
+    let mut indentation = 0;
     for (at, line) in markdown.lines().enumerate() {
-        match (&mut open, line.strip_prefix("```")) {
+        match (&mut open, line.trim_start().strip_prefix("```")) {
             (None, Some(language)) => {
+                indentation = line.len() - line.trim_start().len();
                 open = Some(Block { language: language.trim().to_owned(), text: String::new(), line: at + 1 });
             }
             (Some(_), Some(_)) => found.extend(open.take()),
             (Some(block), None) => {
-                block.text.push_str(line);
+                block.text.push_str(line.get(indentation..).unwrap_or_default());
                 block.text.push('\n');
             }
             (None, None) => {}
@@ -44,7 +57,7 @@ pub fn commands(block: &Block) -> Vec<String> {
     for line in block.text.lines() {
         partial.push_str(line);
         partial.push('\n');
-        if !line.ends_with('\\') && whole(&partial) {
+        if !line.ends_with('\\') && is_complete(&partial) {
             found.push(std::mem::take(&mut partial).trim().to_owned());
         }
     }
@@ -54,9 +67,9 @@ pub fn commands(block: &Block) -> Vec<String> {
 }
 
 /// Returns whether bash parses `text` as complete commands. It prints a warning for an open here-document.
-fn whole(text: &str) -> bool {
-    let read = Command::new("bash").args(["-n", "-c", text]).output().expect("bash can be run");
-    read.status.success() && read.stderr.is_empty()
+fn is_complete(text: &str) -> bool {
+    let parsed = Command::new("bash").args(["-n", "-c", text]).output().expect("bash can be run");
+    parsed.status.success() && parsed.stderr.is_empty()
 }
 
 #[cfg(test)]
@@ -71,7 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn a_command_ends_where_bash_says_so() {
+    fn block_in_a_list_loses_its_indentation() {
+        let found = blocks("1. step\n\n   ```sh\n   a \\\n       b\n\n   ```\n");
+        assert_eq!(found, [Block { language: "sh".into(), text: "a \\\n    b\n\n".into(), line: 3 }]);
+    }
+
+    #[test]
+    fn commands_are_split_as_bash_parses_them() {
         let text = "cat > f <<'EOF'\nit's\n\nEOF\na 'b\nc' |\nd \\\n  e\nlast # comment\n";
         let block = Block { language: "sh".into(), text: text.into(), line: 1 };
         assert_eq!(commands(&block), ["cat > f <<'EOF'\nit's\n\nEOF", "a 'b\nc' |\nd \\\n  e", "last # comment"]);
