@@ -30,5 +30,5 @@ pub const REFUSED: &[(&str, &str)] = &[
 const TELEMETRY: &str = "advertised once a client metrics subscription exists (`kafka-client-metrics`), while Kafka needs a plugin that receives the metrics; the node exports them at `/metrics` and rejects data that is not OTLP";
 
 /// APIs that Kafka does not advertise by default.
-pub const NOT_TOLD_BY_KAFKA: &[(&str, &str)] =
+pub const NOT_ADVERTISED_BY_KAFKA: &[(&str, &str)] =
     &[("GetTelemetrySubscriptions", TELEMETRY), ("PushTelemetry", TELEMETRY)];
