@@ -4,7 +4,9 @@ use crate::position::Position;
 use crate::settings::Settings;
 use crate::tracker::{Step, Tracker};
 use async_trait::async_trait;
-use millstream_connect::{About, Error, OperatorError, Source, SourceBatch, SourceContext, SourceWorker};
+use millstream_connect::{
+    About, Connector, Error, LocalPath, OperatorError, Source, SourceBatch, SourceContext, SourceWorker,
+};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use std::time::Duration;
 /// Source connector that reads a file into a topic.
 pub struct FileSource;
 
-impl Source for FileSource {
+impl Connector for FileSource {
     type Settings = Settings;
 
     fn about(&self) -> About {
@@ -21,13 +23,21 @@ impl Source for FileSource {
             version: env!("CARGO_PKG_VERSION"),
             summary: "Reads a file on the node into a topic: CSV rows as JSON objects, JSON lines, or plain lines; plain, gzip or zstd. After a restart it continues at the next record. It can follow a growing file, also through log rotation.",
             one_topic: true,
+            needs_admin: true,
+            secret_fields: &[],
         }
+    }
+
+    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
+        vec![LocalPath { field: "path", path: settings.path.clone() }]
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         settings.check()
     }
+}
 
+impl Source for FileSource {
     fn worker(&self, settings: &Arc<Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
         let position = context.position.clone().map(serde_json::from_value::<Position>).transpose().map_err(|error| {
             let message = format!("the stored position of connector {:?} is not a position in a file ({error}): reset it to read the file from its start", context.connector);

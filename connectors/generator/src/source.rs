@@ -4,7 +4,8 @@ use crate::event;
 use crate::settings::Settings;
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Error, Lag, OperatorError, Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
+    About, Connector, Error, Lag, LocalPath, OperatorError, Source, SourceBatch, SourceContext, SourceOutput,
+    SourceWorker,
 };
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Source connector that generates events.
 pub struct GeneratorSource;
 
-impl Source for GeneratorSource {
+impl Connector for GeneratorSource {
     type Settings = Settings;
 
     fn about(&self) -> About {
@@ -28,13 +29,21 @@ impl Source for GeneratorSource {
             version: env!("CARGO_PKG_VERSION"),
             summary: "Generates JSON events at a fixed rate: sequences, numbers, choices, UUIDs, times. The seed determines every value, and a restart continues with the next event.",
             one_topic: true,
+            needs_admin: false,
+            secret_fields: &[],
         }
+    }
+
+    fn local_paths(&self, _: &Settings) -> Vec<LocalPath> {
+        Vec::new()
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         settings.check()
     }
+}
 
+impl Source for GeneratorSource {
     fn worker(&self, settings: &Arc<Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
         let next = match &context.position {
             None => 0,

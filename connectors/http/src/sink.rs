@@ -4,7 +4,8 @@ use crate::post::{Origin, Post, Progress, Verdict, judge, posts, request_records
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, Sink, SinkContext, whole_words,
+    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome, Report, Sink,
+    SinkContext, whole_words,
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
@@ -25,7 +26,7 @@ const SENT_BEFORE_MAX: u32 = 2;
 /// Sink connector that posts batches to a URL.
 pub struct HttpSink;
 
-impl Sink for HttpSink {
+impl Connector for HttpSink {
     type Settings = SinkSettings;
 
     fn about(&self) -> About {
@@ -34,13 +35,21 @@ impl Sink for HttpSink {
             version: env!("CARGO_PKG_VERSION"),
             summary: "Sends records to a URL as a JSON array, JSON lines or one by one, in order, at least once. The error policy decides about records that the receiver rejects; temporary failures are retried.",
             one_topic: false,
+            needs_admin: true,
+            secret_fields: &[],
         }
+    }
+
+    fn local_paths(&self, _: &SinkSettings) -> Vec<LocalPath> {
+        Vec::new()
     }
 
     fn check(&self, settings: &SinkSettings) -> Result<(), Error> {
         settings.check()
     }
+}
 
+impl Sink for HttpSink {
     fn worker(&self, settings: &Arc<SinkSettings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
         let client = Client::builder()
             .timeout(Duration::from_millis(settings.timeout_ms))

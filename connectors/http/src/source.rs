@@ -4,7 +4,8 @@ use crate::endpoint::{Done, Endpoint, Posted};
 use crate::settings::SourceSettings;
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Error, OperatorError, Refused, Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
+    About, Connector, Error, LocalPath, OperatorError, Refused, Source, SourceBatch, SourceContext, SourceOutput,
+    SourceWorker,
 };
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Source connector that accepts posted events.
 pub struct HttpSource;
 
-impl Source for HttpSource {
+impl Connector for HttpSource {
     type Settings = SourceSettings;
 
     fn about(&self) -> About {
@@ -27,9 +28,17 @@ impl Source for HttpSource {
             version: env!("CARGO_PKG_VERSION"),
             summary: "Listens for `POST /{topic}` with a JSON event, an array of them, JSON lines or raw bytes, and responds when they are in the log.",
             one_topic: false,
+            needs_admin: true,
+            secret_fields: &["bearer_token"],
         }
     }
 
+    fn local_paths(&self, _: &SourceSettings) -> Vec<LocalPath> {
+        Vec::new()
+    }
+}
+
+impl Source for HttpSource {
     fn claim(&self, settings: &SourceSettings) -> Option<String> {
         let port = settings.listen.port();
         (port != 0).then(|| format!("port {port}"))

@@ -1,7 +1,7 @@
 //! The object-store sink connector, and its worker, which collects the records of one partition into objects.
 
 use crate::content::Content;
-use crate::destination::Destination;
+use crate::destination::{Destination, Location};
 use crate::encoding::Encoding;
 use crate::name::Range;
 use crate::object::Open;
@@ -9,7 +9,9 @@ use crate::settings::{Format, Settings};
 use crate::template::Template;
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_connect::{About, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Sink, SinkContext};
+use millstream_connect::{
+    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome, Sink, SinkContext,
+};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, value_subject};
 use millstream_types::{ErrorKind, Offset};
@@ -32,7 +34,7 @@ impl ObjectStoreSink {
     }
 }
 
-impl Sink for ObjectStoreSink {
+impl Connector for ObjectStoreSink {
     type Settings = Settings;
 
     fn about(&self) -> About {
@@ -41,13 +43,24 @@ impl Sink for ObjectStoreSink {
             version: env!("CARGO_PKG_VERSION"),
             summary: "Writes records as Parquet or JSON-lines objects under partitioned paths, to S3 or to a folder. The names of objects contain the offsets, and no record is written twice.",
             one_topic: false,
+            needs_admin: true,
+            secret_fields: &["secret_access_key", "session_token"],
+        }
+    }
+
+    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
+        match Location::parse(&settings.url) {
+            Ok(Location::Folder(path)) => vec![LocalPath { field: "url", path }],
+            Ok(Location::S3 { .. }) | Err(_) => Vec::new(),
         }
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         settings.check()
     }
+}
 
+impl Sink for ObjectStoreSink {
     fn worker(&self, settings: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
         let template = Template::parse(&settings.path)
             .map_err(|expected| Error::outside(ErrorKind::Invalid, format!("settings.path: expected {expected}")))?;

@@ -13,6 +13,7 @@ interface Schema {
   type?: string | string[]
   description?: string
   default?: unknown
+  writeOnly?: boolean
   enum?: string[]
   const?: string
   oneOf?: Schema[]
@@ -27,6 +28,7 @@ interface Schema {
 interface ConnectorType {
   name: string
   direction: string
+  needs_admin: boolean
   description: string
 }
 
@@ -39,7 +41,6 @@ function resolve(schema: Schema, root: Schema): Schema {
 
 const choices = (schema: Schema): string[] | undefined => schema.enum ?? (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
 const typeOf = (schema: Schema) => (Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type)
-const SECRET = /secret|token|password/
 const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/
 
 function Field({ name, schema, required, value, change }: { name: string; schema: Schema; required: boolean; value: unknown; change: (value: unknown) => void }) {
@@ -61,7 +62,7 @@ function Field({ name, schema, required, value, change }: { name: string; schema
     case 'object':
       return <Json {...shared} value={value} change={change} />
     default:
-      return SECRET.test(name) ? (
+      return schema.writeOnly ? (
         <PasswordInput {...shared} placeholder="${env:MILLSTREAM_SECRET_…}" value={String(given)} onChange={(event) => change(event.currentTarget.value || undefined)} />
       ) : (
         <TextInput {...shared} placeholder={placeholder} value={String(given)} onChange={(event) => change(event.currentTarget.value || undefined)} />
@@ -115,7 +116,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   return (
     <form onSubmit={(event) => { event.preventDefault(); void submit(false) }}>
       <Stack>
-        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); setSettings({}) }} data={(types.data ?? []).filter((one) => user.is_admin || one.name === 'generator').map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
+        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); setSettings({}) }} data={(types.data ?? []).filter((one) => user.is_admin || !one.needs_admin).map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
         {types.error && <Problem title="The types cannot be loaded" error={types.error} />}
         {type && (
           <>

@@ -5,6 +5,7 @@ use crate::passwords::{Passwords, stored_salt};
 use crate::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use millstream_connect::ConnectorTypes;
 use millstream_metadata::access::{ANONYMOUS, Authorizer, CreateToken, Outcome, Role, Token};
 use millstream_metadata::{Command, Image};
 use millstream_quorum::Handle as Quorum;
@@ -33,6 +34,8 @@ pub struct AccessConfig {
     pub runtime: Runtime,
     pub quorum: Quorum,
     pub authorizer: Authorizer,
+    /// Connector types, which report the resources that a connector uses.
+    pub connector_types: Arc<ConnectorTypes>,
     /// Verifier of JWTs (`sasl.oauthbearer.*`).
     pub jwts: Option<Arc<dyn Verifier>>,
     /// Set if the node's options require a login, even without users in the metadata.

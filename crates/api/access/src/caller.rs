@@ -120,7 +120,7 @@ impl Caller {
     #[must_use]
     pub fn sees(&self, deployment: &Deployment) -> bool {
         let mut specs = deployment.history.iter().map(|(_, spec)| spec).chain([&deployment.spec]);
-        specs.all(|spec| Footprint::of(&deployment.key, spec).to_see().into_iter().all(|right| self.may(right)))
+        specs.all(|spec| self.footprint(&deployment.key, spec).to_see().into_iter().all(|right| self.may(right)))
     }
 
     /// Checks the rights to change or delete a stored deployment. The caller must also be allowed to read the inputs of
@@ -130,7 +130,7 @@ impl Caller {
     /// `Unauthorized`. It names a topic only if the caller may see the deployment.
     pub fn require_stored(&self, stored: &Deployment) -> Result<(), Error> {
         let mut checked = self.require_deployment(&stored.key, &stored.spec);
-        for topic in stored.history.iter().flat_map(|(_, spec)| Footprint::of(&stored.key, spec).reads) {
+        for topic in stored.history.iter().flat_map(|(_, spec)| self.footprint(&stored.key, spec).reads) {
             checked = checked.and_then(|()| self.require(Right::Read(&topic)));
         }
         if checked.is_ok() || self.sees(stored) {
@@ -146,7 +146,7 @@ impl Caller {
     /// # Errors
     /// `Unauthorized`, with the first missing right.
     pub fn require_deployment(&self, key: &DeploymentKey, spec: &Value) -> Result<(), Error> {
-        let footprint = Footprint::of(key, spec);
+        let footprint = self.footprint(key, spec);
         self.to_run(&footprint).into_iter().try_for_each(|right| {
             self.require(right).map_err(|error| {
                 let needs = match right {
@@ -190,7 +190,7 @@ impl Caller {
     }
 
     pub fn may_change(&self, deployment: &Deployment) -> bool {
-        self.to_run(&Footprint::of(&deployment.key, &deployment.spec)).into_iter().all(|right| self.may(right))
+        self.to_run(&self.footprint(&deployment.key, &deployment.spec)).into_iter().all(|right| self.may(right))
     }
 
     /// Returns whether the caller has the operation on at least one topic.
@@ -210,6 +210,10 @@ impl Caller {
 
     pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
         self.permissions().audit(outcome, action, resource);
+    }
+
+    fn footprint(&self, key: &DeploymentKey, spec: &Value) -> Footprint {
+        Footprint::of(key, spec, &self.access.config.connector_types)
     }
 
     fn to_run<'a>(&self, footprint: &'a Footprint) -> Vec<Right<'a>> {

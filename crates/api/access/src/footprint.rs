@@ -3,7 +3,8 @@
 
 use crate::Right;
 use millstream_bus::{RuleSpec, Target};
-use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy, secret};
+use millstream_connect::{ConnectorTypes, Resources};
+use millstream_task::{DeploymentKey, DeploymentKind, ErrorPolicy};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,10 +19,10 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    pub fn of(key: &DeploymentKey, spec: &Value) -> Self {
+    pub fn of(key: &DeploymentKey, spec: &Value, connector_types: &ConnectorTypes) -> Self {
         let mut footprint = match key.kind {
             DeploymentKind::Function | DeploymentKind::Stream => Self::of_operator(spec),
-            DeploymentKind::Connector => Self::of_connector(spec),
+            DeploymentKind::Connector => Self::of_connector(spec, connector_types),
             DeploymentKind::Rule => Self::of_rule(spec),
         };
         footprint.writes.extend(dead_letters(key, spec));
@@ -53,15 +54,9 @@ impl Footprint {
         Self { is_contained: !reads.is_empty(), reads, writes, ..Self::default() }
     }
 
-    fn of_connector(spec: &Value) -> Self {
-        let topics = names(spec, &["topics"]);
-        match spec["type"].as_str() {
-            Some("generator") => {
-                Self { writes: topics, is_contained: !secret::is_named_in(&spec.to_string()), ..Self::default() }
-            }
-            Some("http-sink" | "object-store") => Self { reads: topics, ..Self::default() },
-            _ => Self { writes: topics, ..Self::default() },
-        }
+    fn of_connector(spec: &Value, types: &ConnectorTypes) -> Self {
+        let Resources { reads, writes, needs_admin } = types.resources(spec);
+        Self { reads, writes, is_contained: !needs_admin, ..Self::default() }
     }
 
     fn of_rule(spec: &Value) -> Self {
@@ -95,10 +90,17 @@ mod tests {
     use super::*;
     use DeploymentKind::{Connector, Function, Rule, Stream};
     use Right::{Admin, ChangeGroup, Create, Read, Write};
+    use millstream_connect::About;
+    use millstream_connect::testing::FakeSource;
     use serde_json::json;
+
+    fn source(name: &'static str, needs_admin: bool) -> FakeSource {
+        FakeSource(About { name, version: "", summary: "", one_topic: true, needs_admin, secret_fields: &[] })
+    }
 
     #[test]
     fn every_topic_and_every_way_out_needs_a_right() {
+        let types = ConnectorTypes::default().with_source(source("generator", false)).with_source(source("file", true));
         let rule = |target| json!({"input": {"bus": "b"}, "pattern": {}, "target": target, "dead_letter_topic": "d"});
         let generator = |settings| json!({"type": "generator", "topics": ["b"], "settings": settings});
         let dead_letters = json!({"input": "a", "output": "b", "on_error": {"dead-letter": null}});
@@ -114,7 +116,7 @@ mod tests {
             (Connector, generator(json!({"key": "${env:MILLSTREAM_SECRET_A}"})), vec![Admin, Write("b")]),
             (Connector, json!({"type": "file", "topics": ["b"]}), vec![Admin, Write("b")]),
         ] {
-            let footprint = Footprint::of(&DeploymentKey { kind, name: "x".into() }, &spec);
+            let footprint = Footprint::of(&DeploymentKey { kind, name: "x".into() }, &spec, &types);
             assert_eq!(footprint.to_run(|topic| topic != "new"), expected, "{spec}");
         }
     }

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
+use millstream_connect::ConnectorTypes;
 use millstream_operations::{
-    Buses, Cluster, Components, Condition, ConnectorTypes, Format, Groups, Measures, QueryAnswer, Records, Schemas,
-    Tiering,
+    Buses, Cluster, Components, Condition, Format, Groups, Measures, QueryAnswer, Records, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -38,7 +38,7 @@ pub struct Node {
     pub lookup: Arc<dyn SchemaLookup>,
     /// Functions, streams, connectors and rules.
     pub host: Host,
-    pub connector_types: Arc<dyn ConnectorTypes>,
+    pub connector_types: Arc<ConnectorTypes>,
     /// Event buses and rule tests.
     pub buses: Arc<dyn Buses>,
     /// Tiered storage.

@@ -1,17 +1,9 @@
-//! Ports to the parts that deployments use: connector types, event buses and Wasm components.
+//! Ports to the parts that deployments use: event buses and Wasm components.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::{Columns, Outcome};
 use millstream_task::{Deployment, Error};
-
-/// Connector types of this binary.
-pub trait ConnectorTypes: Send + Sync + 'static {
-    /// Lists the name, direction, version and description of each type.
-    fn list(&self) -> serde_json::Value;
-    /// JSON Schema of the settings of a connector type.
-    fn settings_schema(&self, name: &str) -> Option<serde_json::Value>;
-}
 
 #[async_trait]
 pub trait Buses: Send + Sync + 'static {

@@ -18,7 +18,7 @@ pub use cluster::{
     AlterTopic, BrokerRow, Cluster, Measures, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
     UncleanElection,
 };
-pub use deployments::{Buses, Components, ConnectorTypes, DryRun};
+pub use deployments::{Buses, Components, DryRun};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use position::TopicPosition;
 pub use query::{Condition, Format, LeftOut, Matches, QueryAnswer};

@@ -42,7 +42,7 @@ impl Rules {
     /// Resolves the secrets of an endpoint.
     fn resolved(&self, rule: &str, http: &Http) -> Result<(Http, Secrets), TaskError> {
         let named = serde_json::to_value(http).map_err(|error| unreadable(rule, &error))?;
-        let (resolved, secrets) = secret::resolve(&named, &self.environment)?;
+        let (resolved, secrets) = secret::resolve(&named, &[], &self.environment)?;
         let http: Http = serde_json::from_value(resolved).map_err(|error| unreadable(rule, &error))?;
         http.check(rule).map_err(|error| TaskError::new(error.kind(), secrets.hide_in(&error.to_string())))?;
         Ok((http, secrets))

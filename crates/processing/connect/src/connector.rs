@@ -8,9 +8,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Direction of a connector.
+/// Direction of a connector. It follows from the trait that its type implements: [`Source`] or [`Sink`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
@@ -31,7 +32,7 @@ impl Direction {
     }
 }
 
-/// Short description of a connector type.
+/// Properties of a connector type that do not depend on its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct About {
     /// Name of the type in specs.
@@ -42,9 +43,24 @@ pub struct About {
     pub summary: &'static str,
     /// Set if the connector supports exactly one topic.
     pub one_topic: bool,
+    /// Set if the connector reaches anything besides its topics, such as files or the network. Only administrators can
+    /// deploy such a connector.
+    pub needs_admin: bool,
+    /// Top-level settings whose texts are secret. The API shows them as `***`, and messages never contain them. Do not
+    /// list URLs and `headers`: their secret parts are always masked.
+    pub secret_fields: &'static [&'static str],
 }
 
-/// A connector type as returned by the API.
+/// A file or folder on the node that a connector reads or writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalPath {
+    /// Setting that names the path, for error messages. Dots separate nested fields: `tls.ca_file`.
+    pub field: &'static str,
+    /// The file, or a folder that contains all files that the connector uses.
+    pub path: PathBuf,
+}
+
+/// Description of a registered connector type.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ConnectorType {
     /// Name of the type in specs.
@@ -55,7 +71,9 @@ pub struct ConnectorType {
     pub direction: Direction,
     /// Summary in one or two sentences.
     pub summary: String,
-    /// JSON Schema of the settings, with a description of each.
+    /// Set if only administrators can deploy the type.
+    pub needs_admin: bool,
+    /// JSON Schema of the settings, with a description of each. Secret ones are `writeOnly`.
     pub settings: Value,
 }
 
@@ -91,13 +109,18 @@ pub struct SinkContext {
     pub policy: ErrorPolicy,
 }
 
-/// A connector type that writes external records to the log.
-pub trait Source: Send + Sync + 'static {
+/// The part that sources and sinks have in common: a type's description of itself. The rest of the node knows nothing
+/// else about a type.
+pub trait Connector: Send + Sync + 'static {
     /// Settings of the connector. They use serde with `deny_unknown_fields`, and every field is documented.
     type Settings: DeserializeOwned + JsonSchema + Send + Sync + 'static;
 
-    /// Returns the description of the type.
+    /// Returns the properties of the type.
     fn about(&self) -> About;
+
+    /// Returns every file and folder on the node that a connector with these settings uses, without I/O. The host
+    /// refuses to deploy or start the connector unless all of them are below `connector.folders`.
+    fn local_paths(&self, settings: &Self::Settings) -> Vec<LocalPath>;
 
     /// Validates what the JSON Schema of the settings cannot express, without I/O.
     ///
@@ -107,7 +130,10 @@ pub trait Source: Send + Sync + 'static {
         let _ = settings;
         Ok(())
     }
+}
 
+/// A connector type that writes external records to the topics of its spec.
+pub trait Source: Connector {
     /// Names a resource of the node that no other connector can have, such as "port 8090".
     fn claim(&self, settings: &Self::Settings) -> Option<String> {
         let _ = settings;
@@ -127,23 +153,8 @@ pub trait Source: Send + Sync + 'static {
     fn worker(&self, settings: &Arc<Self::Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error>;
 }
 
-/// A connector type that delivers records to an external system. Each partition of its topics has one task.
-pub trait Sink: Send + Sync + 'static {
-    /// Settings of the connector. They use serde with `deny_unknown_fields`, and every field is documented.
-    type Settings: DeserializeOwned + JsonSchema + Send + Sync + 'static;
-
-    /// Returns the description of the type.
-    fn about(&self) -> About;
-
-    /// Validates what the JSON Schema of the settings cannot express, without I/O.
-    ///
-    /// # Errors
-    /// All invalid fields, as [`Error::Spec`].
-    fn check(&self, settings: &Self::Settings) -> Result<(), Error> {
-        let _ = settings;
-        Ok(())
-    }
-
+/// A connector type that delivers the topics of its spec to an external system. Each partition has one task.
+pub trait Sink: Connector {
     /// Creates the operator of one partition, which has no outputs.
     ///
     /// # Errors

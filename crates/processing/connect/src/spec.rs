@@ -4,6 +4,7 @@ use millstream_task::{ErrorPolicy, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::sync::LazyLock;
 
 /// Spec of a connector deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -39,6 +40,19 @@ const fn one() -> i32 {
 }
 
 impl Spec {
+    /// Returns the JSON Schema of a spec, without the settings of its type.
+    #[must_use]
+    pub fn schema() -> &'static Value {
+        static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
+            let mut schema = schemars::schema_for!(Spec).to_value();
+            // `errors` is the former name of `on_error`, and stored specs have it.
+            schema["properties"]["errors"] = schema["properties"]["on_error"].clone();
+            schema["properties"]["errors"]["deprecated"] = Value::Bool(true);
+            schema
+        });
+        &SCHEMA
+    }
+
     /// Returns the dead-letter topic if the error policy needs one.
     #[must_use]
     pub fn dead_letters(&self, connector: &str) -> Option<String> {

@@ -2,23 +2,23 @@
 
 #![cfg(test)]
 
+#[path = "connectors/description.rs"]
+mod description;
+
 use async_trait::async_trait;
+use millstream_connect::testing::{TestNode, until};
 use millstream_connect::{
-    About, Connectors, Error, Operator, OperatorError, Outcome, Sink, SinkContext, Source, SourceBatch, SourceContext,
-    SourceOutput, SourceWorker,
+    About, Connector, ConnectorTypes, Error, LocalPath, Operator, OperatorError, Outcome, Resources, Sink, SinkContext,
+    Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
 };
 use millstream_record::Columns;
-use millstream_runtime::{Runtime, SimDisk};
-use millstream_task::memory::{MemoryDeployments, MemoryTopics};
-use millstream_task::{Config, DeploymentKey, DeploymentKind, Host, Ports, State};
-use millstream_telemetry::Metrics;
+use millstream_task::{DeploymentKey, DeploymentKind, State};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Settings of both test types.
 #[derive(Deserialize, JsonSchema)]
@@ -50,13 +50,26 @@ struct Echo;
 
 struct EchoWorker(Arc<Settings>);
 
-impl Source for Echo {
+impl Connector for Echo {
     type Settings = Settings;
 
     fn about(&self) -> About {
-        About { name: "echo", version: "1.0.0", summary: "Says its text.", one_topic: true }
+        About {
+            name: "echo",
+            version: "1.0.0",
+            summary: "Says its text.",
+            one_topic: true,
+            needs_admin: false,
+            secret_fields: &[],
+        }
     }
 
+    fn local_paths(&self, _: &Settings) -> Vec<LocalPath> {
+        Vec::new()
+    }
+}
+
+impl Source for Echo {
     fn worker(&self, settings: &Arc<Settings>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
         Ok(Box::new(EchoWorker(settings.clone())))
     }
@@ -81,13 +94,26 @@ struct RecordingSink(Arc<Mutex<Vec<String>>>);
 
 struct RecordingWorker(RecordingSink, String);
 
-impl Sink for RecordingSink {
+impl Connector for RecordingSink {
     type Settings = Settings;
 
     fn about(&self) -> About {
-        About { name: "ear", version: "1.0.0", summary: "Hears values.", one_topic: false }
+        About {
+            name: "ear",
+            version: "1.0.0",
+            summary: "Hears values.",
+            one_topic: false,
+            needs_admin: true,
+            secret_fields: &[],
+        }
     }
 
+    fn local_paths(&self, _: &Settings) -> Vec<LocalPath> {
+        Vec::new()
+    }
+}
+
+impl Sink for RecordingSink {
     fn worker(&self, _: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
         Ok(Box::new(RecordingWorker(self.clone(), format!("{}-{}", context.topic, context.partition))))
     }
@@ -105,20 +131,16 @@ impl Operator for RecordingWorker {
     }
 }
 
-fn connectors(ear: &RecordingSink) -> Connectors {
-    let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
-    let environment = |name: &str| (name == "MILLSTREAM_SECRET_WORD").then(|| "hush".to_owned());
-    Connectors::new(runtime, Arc::new(MemoryTopics::new()), Arc::new(environment))
-        .with_source(Echo)
-        .with_sink(ear.clone())
+fn connectors(ear: &RecordingSink) -> ConnectorTypes {
+    ConnectorTypes::default().with_source(Echo).with_sink(ear.clone())
 }
 
-fn complaint(spec: Value) -> String {
+fn error_message(spec: Value) -> String {
     connectors(&RecordingSink::default()).check(&spec).unwrap_err().to_string()
 }
 
-#[tokio::test]
-async fn every_wrong_field_is_named_with_its_value_and_what_was_expected() {
+#[test]
+fn every_wrong_field_is_named_with_its_value_and_what_was_expected() {
     let cases = [
         (
             json!({"type": "echo", "topics": ["t"], "settings": {"count": "many"}}),
@@ -152,40 +174,45 @@ async fn every_wrong_field_is_named_with_its_value_and_what_was_expected() {
         ),
     ];
     for (spec, expected) in cases {
-        assert_eq!(complaint(spec.clone()), expected, "{spec}");
+        assert_eq!(error_message(spec.clone()), expected, "{spec}");
     }
 }
 
-#[tokio::test]
-async fn types_are_listed_with_the_schema_and_docs_of_their_settings() {
-    let types = connectors(&RecordingSink::default()).types();
+#[test]
+fn types_are_listed_with_the_schema_and_docs_of_their_settings() {
+    let types = connectors(&RecordingSink::default()).list();
     assert_eq!(types.iter().map(|known| known.name.as_str()).collect::<Vec<_>>(), ["ear", "echo"]);
     assert_eq!(types[1].settings.pointer("/properties/count/description"), Some(&json!("How many.")));
     assert_eq!(types[1].settings.pointer("/additionalProperties"), Some(&json!(false)));
 }
 
+#[test]
+fn resources_follow_from_the_type() {
+    let types = connectors(&RecordingSink::default());
+    let source = |needs_admin| Resources { reads: vec![], writes: vec!["t".to_owned()], needs_admin };
+    let sink = Resources { reads: vec!["t".to_owned()], writes: vec![], needs_admin: true };
+    for (kind, text, expected) in [
+        ("echo", "", source(false)),
+        ("echo", "${env:MILLSTREAM_SECRET_WORD}", source(true)),
+        ("unknown", "", source(true)),
+        ("ear", "", sink),
+    ] {
+        let spec = json!({"type": kind, "topics": ["t"], "settings": {"text": text}});
+        assert_eq!(types.resources(&spec), expected, "{spec}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_source_and_a_sink_run_in_the_task_host() {
-    let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
-    let (topics, ear) = (Arc::new(MemoryTopics::new()), RecordingSink::default());
-    let environment = |name: &str| (name == "MILLSTREAM_SECRET_WORD").then(|| "hush".to_owned());
-    let kinds = Connectors::new(runtime.clone(), topics.clone(), Arc::new(environment))
-        .with_source(Echo)
-        .with_sink(ear.clone());
-    let ports = Ports { runtime, topics, store: Arc::new(MemoryDeployments::new()), metrics: Metrics::new() };
-    let host = Host::new(ports, Config::default());
-    host.register(Arc::new(kinds));
-    host.start();
+    let ear = RecordingSink::default();
+    let mut node = TestNode::simulated(connectors(&ear));
+    node.environment.insert("MILLSTREAM_SECRET_WORD", "hush");
+    let host = node.start();
     let key = |name: &str| DeploymentKey { kind: DeploymentKind::Connector, name: name.into() };
     let settings = json!({"count": 2, "text": "say ${env:MILLSTREAM_SECRET_WORD}"});
     host.deploy(key("in"), json!({"type": "echo", "topics": ["t"], "settings": settings})).await.unwrap();
     host.deploy(key("out"), json!({"type": "ear", "topics": ["t"], "settings": {"count": 1}})).await.unwrap();
-    for _ in 0..60_000 {
-        if ear.0.lock().len() == 2 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    until("the sink has both records", || ear.0.lock().len() == 2).await;
     assert_eq!(*ear.0.lock(), ["t-0: say hush", "t-0: say hush"]);
     assert_eq!(host.status_one(&key("in")).unwrap().state, State::Finished);
     assert!(!serde_json::to_string(&host.deployments()).unwrap().contains("hush"), "a secret is not stored");

@@ -121,7 +121,7 @@ fn config(spec: &FunctionSpec, function: &str, log: Arc<dyn millstream_wasm::Log
         settings: spec.settings.to_string(),
         outputs: spec.outputs.len(),
         limits: spec.limits(),
-        log: Arc::new(Masked { sink: log, secrets: secret::written_in(&spec.settings) }),
+        log: Arc::new(Masked { sink: log, secrets: secret::written_in(&spec.settings, &[]) }),
     }
 }
 
@@ -153,7 +153,7 @@ fn operator(
     let topic = named.unwrap_or_else(|| partition.topic.to_string());
     let validator = validator(ports, spec, function, &topic)?;
     let log = ports.logs.sink(function, &topic, partition.partition);
-    let guest = (compiled.instance(config(spec, function, log))?, secret::written_in(&spec.settings));
+    let guest = (compiled.instance(config(spec, function, log))?, secret::written_in(&spec.settings, &[]));
     Ok(FunctionOperator::new(function, guest, validator, &ports.metrics))
 }
 
@@ -164,7 +164,7 @@ impl Kind for Functions {
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
-        let secrets = secret::written_in(&deployment.spec["settings"]);
+        let secrets = secret::written_in(&deployment.spec["settings"], &[]);
         let masked = |error: Error| millstream_task::Error::new(error.kind(), secrets.hide_in(&error.to_string()));
         self.check(deployment).await.map_err(masked)
     }

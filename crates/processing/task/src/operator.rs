@@ -177,6 +177,13 @@ pub trait Kind: Send + Sync + 'static {
         None
     }
 
+    /// Returns the names of the settings in `spec` whose values are secret, in addition to those that
+    /// [`secret`](crate::secret) recognizes by itself.
+    fn secret_fields(&self, spec: &serde_json::Value) -> &'static [&'static str] {
+        let _ = spec;
+        &[]
+    }
+
     /// Prepares a stored deployment, for example by compiling it and looking up topics. It is never called while a
     /// client request waits.
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, Error>;

@@ -2,6 +2,9 @@
 //!
 //! `${env:MILLSTREAM_SECRET_NAME}` in settings or in a rule's target refers to an environment variable of the node, so
 //! that the secret is never stored. A secret written directly into a spec is stored with it and shown as `***`.
+//!
+//! Secret are the settings that a kind declares ([`Kind::secret_fields`](crate::Kind::secret_fields), called `declared`
+//! here), fields with names such as `password` or `token`, HTTP headers, and the credentials, query and path of URLs.
 
 mod hidden;
 mod url;
@@ -49,19 +52,19 @@ impl Secrets {
 ///
 /// # Errors
 /// `Invalid` for a variable without [`SECRET_PREFIX`], `NotFound` for an unset one.
-pub fn resolve(settings: &Value, environment: &Environment) -> Result<(Value, Secrets), Error> {
+pub fn resolve(settings: &Value, declared: &[&str], environment: &Environment) -> Result<(Value, Secrets), Error> {
     let mut secrets = Secrets::default();
     let resolved = resolve_value(settings, environment, &mut secrets)?;
-    hidden::collect("", &resolved, &mut secrets);
+    hidden::collect(&resolved, declared, &mut secrets);
     secrets.texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     Ok((resolved, secrets))
 }
 
 /// Returns the secrets that are written directly into settings, for masking them in errors of their validation.
 #[must_use]
-pub fn written_in(settings: &Value) -> Secrets {
+pub fn written_in(settings: &Value, declared: &[&str]) -> Secrets {
     let mut secrets = Secrets::default();
-    hidden::collect("", settings, &mut secrets);
+    hidden::collect(settings, declared, &mut secrets);
     secrets.texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     secrets
 }
@@ -139,12 +142,12 @@ mod tests {
         let settings =
             json!({"headers": {"x": "Bearer ${env:MILLSTREAM_SECRET_A}!"}, "list": ["${env:MILLSTREAM_SECRET_A}", 1]});
         let expected = json!({"headers": {"x": "Bearer from-outside!"}, "list": ["from-outside", 1]});
-        assert_eq!(resolve(&settings, &environment()).unwrap().0, expected);
+        assert_eq!(resolve(&settings, &[], &environment()).unwrap().0, expected);
     }
 
     #[test]
     fn only_variables_meant_for_deployments_can_be_read() {
-        let error = |settings: Value| resolve(&settings, &environment()).map(|_| ()).unwrap_err();
+        let error = |settings: Value| resolve(&settings, &[], &environment()).map(|_| ()).unwrap_err();
         let forbidden = error(json!("${env:AWS_SECRET_ACCESS_KEY}"));
         assert_eq!(forbidden.kind, ErrorKind::Invalid);
         assert!(forbidden.message.contains("\"AWS_SECRET_ACCESS_KEY\""), "{forbidden}");
@@ -156,14 +159,14 @@ mod tests {
     #[test]
     fn other_text_stays() {
         for text in ["plain", "${other}", "${env:unclosed", ""] {
-            assert_eq!(resolve(&json!(text), &environment()).unwrap().0, json!(text));
+            assert_eq!(resolve(&json!(text), &[], &environment()).unwrap().0, json!(text));
         }
     }
 
     #[test]
     fn secrets_of_a_url_are_masked_as_the_receiver_gets_them() {
         let urls = json!(["http://me:p%40ss@example.com/?key=a%2Fb%2Fc", "http://token@example.com/?b=c d"]);
-        let (_, secrets) = resolve(&urls, &environment()).unwrap();
+        let (_, secrets) = resolve(&urls, &[], &environment()).unwrap();
         assert_eq!(
             secrets.hide_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c c%20d"),
             "Basic *** Basic *** *** *** ***"
@@ -174,7 +177,7 @@ mod tests {
     fn messages_have_no_secret() {
         let target = json!({"url": "https://me:word@example.com/${env:MILLSTREAM_SECRET_A}?token=abcd1234&v=1",
             "headers": {"Authorization": "Bearer hush", "accept": "text/plain"}});
-        let (_, secrets) = resolve(&target, &environment()).unwrap();
+        let (_, secrets) = resolve(&target, &[], &environment()).unwrap();
         let message = "POST https://me:word@example.com/from-outside?token=abcd1234&v=1 answered 401: no \"hush\", text/plain; abcd1234, Basic bWU6d29yZA==";
         assert_eq!(
             secrets.hide_in(message),

@@ -10,6 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
+use millstream_connect::ConnectorType;
 use millstream_task::{DeploymentKey, DeploymentKind};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -22,7 +23,7 @@ pub fn routes() -> Api {
     named["name"] = json!("people");
     named["replace"] = json!(true);
     let types_doc = RouteDoc::new("List the connector types.").needs(Permission::Login);
-    let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic."});
+    let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic.", "needs_admin": true});
     let schema = json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
     let settings_doc = RouteDoc::new("Get the JSON Schema of a connector type's settings.").needs(Permission::Login);
     let create_doc = RouteDoc::new("Create a connector, or change its settings.")
@@ -57,11 +58,15 @@ struct Connector {
 }
 
 async fn types(State(node): State<Arc<Node>>) -> Json<Value> {
-    Json(node.connector_types.list())
+    let row = |kind: ConnectorType| {
+        json!({"name": kind.name, "direction": kind.direction, "version": kind.version, "description": kind.summary,
+            "needs_admin": kind.needs_admin})
+    };
+    Json(node.connector_types.list().into_iter().map(row).collect())
 }
 
 async fn settings(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<Json<Value>> {
-    let schema = node.connector_types.settings_schema(&name);
+    let schema = node.connector_types.describe(&name).map(|kind| kind.settings);
     schema.map(Json).ok_or_else(|| {
         not_found(format!("connector type {name:?} does not exist; `millstream connector types` lists them"))
     })

@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
 use millstream_operations::TopicPosition;
-use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError, secret};
+use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError};
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -216,7 +216,7 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
     let stored = node.host.deployment(key).filter(|stored| caller.sees(stored));
     let (status, stored) = node.host.status_one(key).zip(stored).ok_or_else(missing)?;
     let mut described = row(&status);
-    described["spec"] = secret::hide(&stored.spec);
+    described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
     described["last_error"] = json!(
         status
             .last_error
@@ -231,7 +231,7 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
         stored
             .history
             .iter()
-            .map(|(generation, spec)| json!({"generation": generation, "spec": secret::hide(spec)}))
+            .map(|(generation, spec)| json!({"generation": generation, "spec": node.host.masked_spec(key.kind, spec)}))
             .collect::<Vec<_>>()
     );
     Ok(Json(described))

@@ -3,6 +3,7 @@
 use crate::adapters::bearer_tokens::BearerTokens;
 use crate::adapters::controller::{QuorumController, follow};
 use crate::adapters::known_cluster::KnownCluster;
+use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{Links, cluster_ports, local_members, witness_store};
@@ -12,6 +13,7 @@ use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig};
+use millstream_connect::ConnectorTypes;
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
 use millstream_coordinator::{
     Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts, Service as CoordinatorService,
@@ -46,6 +48,7 @@ pub struct Core {
     /// Tiered storage.
     pub cold: Cold,
     pub authorizer: Authorizer,
+    pub connector_types: Arc<ConnectorTypes>,
     /// Validates bearer tokens, if the node has an identity provider.
     pub tokens: Option<Arc<dyn Verifier>>,
     audit: Option<Arc<Audit>>,
@@ -111,7 +114,8 @@ impl Core {
         runtime.tasks.spawn_until_stopped("coordinator follows the partitions", following);
         runtime.tasks.spawn_until_stopped("disk faults", watch_disks(quorum.clone(), partitions.clone()));
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
-        let core = Self { quorum, partitions, coordinator, cold, authorizer, tokens, audit: None };
+        let connector_types = Arc::new(crate::kinds::connectors::types(Arc::new(QuorumSchemas(quorum.clone()))));
+        let core = Self { quorum, partitions, coordinator, cold, authorizer, connector_types, tokens, audit: None };
         Ok(core.with_audit(runtime, settings, links))
     }
 
@@ -173,6 +177,7 @@ impl Core {
             runtime: runtime.clone(),
             quorum: self.quorum.clone(),
             authorizer: self.authorizer.clone(),
+            connector_types: self.connector_types.clone(),
             jwts: self.tokens.clone(),
             requires_login: settings.http_security.authenticates(),
             session_lifetime: settings.http_security.session_lifetime,

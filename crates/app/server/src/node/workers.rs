@@ -12,7 +12,7 @@ use crate::kinds;
 use crate::{Error, Settings};
 use millstream_access::Access;
 use millstream_admin::{Home, Node as Api, Oidc};
-use millstream_connect::{Connectors, Environment};
+use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
 use millstream_peer::Identity;
 use millstream_runtime::Runtime;
 use millstream_task::{Config as TaskConfig, DeploymentStore, Host, Ports, Topics};
@@ -37,15 +37,14 @@ pub struct Parts {
 }
 
 impl Parts {
-    fn register_connectors(&self, host: &Host, connectors: Connectors) -> Arc<Connectors> {
-        let connectors = Arc::new(connectors);
-        host.register(Arc::new(kinds::connectors::Confined {
-            connectors: connectors.clone(),
-            access: self.access.clone(),
-            environment: self.environment.clone(),
+    fn connector_host(&self, runtime: &Runtime, topics: Arc<dyn Topics>) -> ConnectorHost {
+        let access = self.access.clone();
+        let folders = AllowedFolders {
             folders: self.settings.http_security.connector_folders.clone(),
-        }));
-        connectors
+            has_users: Arc::new(move || access.needs_login()),
+        };
+        let types = self.core.connector_types.clone();
+        ConnectorHost { runtime: runtime.clone(), topics, types, environment: self.environment.clone(), folders }
     }
 
     #[cfg(feature = "sql")]
@@ -74,8 +73,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let ports =
         Ports { runtime: runtime.clone(), topics: topics.clone(), store: store.clone(), metrics: metrics.clone() };
     let host = Host::new(ports, config);
-    let registry = kinds::connectors::registry(runtime.clone(), topics.clone(), schemas.clone(), environment.clone());
-    let connectors = parts.register_connectors(&host, registry);
+    host.register(Arc::new(parts.connector_host(runtime, topics.clone())));
     let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, environment.clone()));
     let queries = runtime.tasks.child();
     let cluster = Arc::new(QuorumCluster::new(log.clone(), host.clone(), settings, peers.clone())?);
@@ -90,7 +88,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     #[cfg(feature = "sql")]
     let sql = {
         let (cluster, groups, cold) = (cluster.clone(), groups.clone(), core.cold.clone());
-        let (log, connectors, running) = (log.clone(), connectors.clone(), Arc::default());
+        let (log, connectors, running) = (log.clone(), core.connector_types.clone(), Arc::default());
         let system =
             kinds::sql::System { cluster, groups, host: host.clone(), log, cold, connectors, queries: running };
         let (topics, schemas, metrics, queries) = (topics.clone(), schemas.clone(), metrics.clone(), queries.clone());
@@ -112,7 +110,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         lookup: schemas.clone(),
         schemas,
         host: host.clone(),
-        connector_types: Arc::new(kinds::connectors::Types(connectors)),
+        connector_types: core.connector_types.clone(),
         buses,
         tier: core.cold.clone().into_port(log),
         components,

@@ -246,7 +246,7 @@ async fn no_answer_and_no_dead_letter_has_a_secret() {
     };
     let spec = |target: Value| json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target, "dead_letter_topic": "dead"});
     let key = harness.rule(spec(target("hush-token", "Bearer hush-word"))).await.unwrap();
-    let shown = secret::hide(&harness.host.deployment(&key).unwrap().spec);
+    let shown = secret::hide(&harness.host.deployment(&key).unwrap().spec, &[]);
     assert_eq!(shown, spec(target("***", "***")));
     put(&harness.buses, &[event("1", json!(1))]).await.unwrap();
     until("the dead letter", || causes(&harness).len() == 1).await;

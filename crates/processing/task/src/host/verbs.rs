@@ -12,6 +12,12 @@ use serde_json::Value;
 use std::sync::Arc;
 
 impl Host {
+    /// Returns a spec with `***` in place of each secret.
+    #[must_use]
+    pub fn masked_spec(&self, kind: DeploymentKind, spec: &Value) -> Value {
+        secret::hide(spec, self.secret_fields(kind, spec))
+    }
+
     /// Validates a spec like [`Self::deploy`] without storing it.
     ///
     /// # Errors
@@ -19,7 +25,7 @@ impl Host {
     pub async fn validate(&self, key: &DeploymentKey, spec: Value) -> Result<(), Error> {
         verbs::check_name(key)?;
         let current = self.deployment(key);
-        let spec = secret::restore(spec, current.as_ref().map(|current| &current.spec))?;
+        let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
         let next = verbs::deploy(current.as_ref(), key.clone(), spec);
         self.check(&next).await
     }
@@ -32,7 +38,7 @@ impl Host {
     pub async fn deploy(&self, key: DeploymentKey, spec: Value) -> Result<Deployment, Error> {
         verbs::check_name(&key)?;
         let current = self.deployment(&key);
-        let spec = secret::restore(spec, current.as_ref().map(|current| &current.spec))?;
+        let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
         let next = verbs::deploy(current.as_ref(), key, spec);
         self.check(&next).await?;
         self.put(next).await
@@ -175,6 +181,15 @@ impl Host {
         drop(slot);
         self.inner.kick.notify_one();
         deleted
+    }
+
+    fn secret_fields(&self, kind: DeploymentKind, spec: &Value) -> &'static [&'static str] {
+        self.inner.kinds.lock().get(&kind).map_or(&[], |kind| kind.secret_fields(spec))
+    }
+
+    fn restore_secrets(&self, kind: DeploymentKind, spec: Value, stored: Option<&Deployment>) -> Result<Value, Error> {
+        let declared = self.secret_fields(kind, &spec);
+        secret::restore(spec, stored.map(|stored| &stored.spec), declared)
     }
 
     /// Validates a generation, and refuses it if it needs a resource of another deployment. Otherwise either of them

@@ -27,10 +27,14 @@ const COMPONENT: &str = "component";
 
 /// Returns a spec with `***` in place of each secret.
 #[must_use]
-pub fn hide(spec: &Value) -> Value {
+pub fn hide(spec: &Value, declared: &[&str]) -> Value {
     let Value::Object(fields) = spec else { return spec.clone() };
     let field = |(name, value): (&String, &Value)| {
-        let shown = if PLACES.contains(&name.as_str()) { hide_field(name, value) } else { value.clone() };
+        let shown = if PLACES.contains(&name.as_str()) {
+            hide_value(name, value, Within::Spec(declared))
+        } else {
+            value.clone()
+        };
         (name.clone(), shown)
     };
     Value::Object(fields.iter().map(field).collect())
@@ -39,7 +43,7 @@ pub fn hide(spec: &Value) -> Value {
 /// Returns a field's value with `***` in place of each secret.
 #[must_use]
 pub fn hide_field(name: &str, value: &Value) -> Value {
-    hide_value(name, value, Within::Other)
+    hide_value(name, value, Within::Other(&[]))
 }
 
 fn hide_value(name: &str, value: &Value, within: Within) -> Value {
@@ -57,34 +61,42 @@ fn hide_value(name: &str, value: &Value, within: Within) -> Value {
 
 /// The object that a field belongs to.
 #[derive(Clone, Copy)]
-enum Within {
+enum Within<'a> {
+    /// The spec itself, with the names of the settings that are declared as secret.
+    Spec(&'a [&'a str]),
     Headers,
     /// An object below a secret name, such as `credentials`. All of its texts are secret.
     Secret,
-    Other,
+    /// Any other object, with the names of its fields that are declared as secret.
+    Other(&'a [&'a str]),
 }
 
-impl Within {
+impl Within<'_> {
     /// Returns the place of the fields of the object `name`.
     fn inside(self, name: &str) -> Self {
-        if is_secret(name, self) {
+        if let Self::Spec(declared) = self {
+            Self::Other(declared)
+        } else if is_secret(name, self) {
             Self::Secret
         } else if name.eq_ignore_ascii_case(HEADERS) {
             Self::Headers
         } else {
-            Self::Other
+            Self::Other(&[])
         }
     }
 }
 
 fn is_secret(name: &str, within: Within) -> bool {
-    let name = name.to_ascii_lowercase();
     match within {
-        Within::Headers => return !PUBLIC_HEADERS.contains(&name.as_str()),
-        Within::Secret => return true,
-        Within::Other => {}
+        Within::Spec(_) => false,
+        Within::Headers => !PUBLIC_HEADERS.contains(&name.to_ascii_lowercase().as_str()),
+        Within::Secret => true,
+        Within::Other(declared) => declared.contains(&name) || has_secret_name(name),
     }
-    let letters: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
+}
+
+fn has_secret_name(name: &str) -> bool {
+    let letters: String = name.to_ascii_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
     SECRET_NAMES.iter().any(|secret| letters.contains(secret))
 }
 
@@ -107,9 +119,9 @@ fn without_scheme(text: &str) -> String {
     }
 }
 
-/// Collects the secrets of a value after its variables were replaced.
-pub(super) fn collect(name: &str, value: &Value, secrets: &mut Secrets) {
-    collect_value(name, value, Within::Other, secrets);
+/// Collects the secrets of settings after their variables were replaced.
+pub(super) fn collect(settings: &Value, declared: &[&str], secrets: &mut Secrets) {
+    collect_value("", settings, Within::Spec(declared), secrets);
 }
 
 fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secrets) {
@@ -148,14 +160,17 @@ fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secret
 ///
 /// # Errors
 /// `Invalid` for a `***` without a stored secret, or with a secret for another address.
-pub fn restore(spec: Value, stored: Option<&Value>) -> Result<Value, Error> {
+pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result<Value, Error> {
     let Value::Object(fields) = spec else { return Ok(spec) };
     // A function's code receives its secrets, and other code could log them.
     let stored = stored.filter(|stored| stored.get(COMPONENT) == fields.get(COMPONENT));
     let field = |(name, value): (String, Value)| {
         let stored = stored.and_then(|stored| stored.get(&name));
-        let value =
-            if PLACES.contains(&name.as_str()) { restore_value(&name, value, stored, Within::Other)? } else { value };
+        let value = if PLACES.contains(&name.as_str()) {
+            restore_value(&name, value, stored, Within::Spec(declared))?
+        } else {
+            value
+        };
         Ok((name, value))
     };
     fields.into_iter().map(field).collect::<Result<Map<_, _>, _>>().map(Value::Object)
@@ -235,35 +250,45 @@ mod tests {
 
     #[test]
     fn secrets_are_hidden_and_all_else_is_shown() {
-        assert_eq!(hide(&rule(URL, "Bearer hush")), rule("https://***@example.com/***?token=***&v=***", "***"));
+        assert_eq!(hide(&rule(URL, "Bearer hush"), &[]), rule("https://***@example.com/***?token=***&v=***", "***"));
         let named = rule("https://example.com/${env:MILLSTREAM_SECRET_A}", "Bearer ${env:MILLSTREAM_SECRET_B}");
-        assert_eq!(hide(&named), named);
-        assert_eq!(hide(&rule("hooks.example.com/T0/x7", "")), rule("hooks.example.com/***", ""));
+        assert_eq!(hide(&named, &[]), named);
+        assert_eq!(hide(&rule("hooks.example.com/T0/x7", ""), &[]), rule("hooks.example.com/***", ""));
         let connector = json!({"type": "object-store", "settings": {"secret_access_key": "x", "access_key_id": "id", "bearer_token": "y",
             "auth": {"api-key": "z"}, "key": "name", "session_token": null, "path": "/a?b=c"}});
         let shown = json!({"type": "object-store", "settings": {"secret_access_key": "***", "access_key_id": "id", "bearer_token": "***",
             "auth": {"api-key": "***"}, "key": "name", "session_token": null, "path": "/a?b=c"}});
-        assert_eq!(hide(&connector), shown);
+        assert_eq!(hide(&connector, &[]), shown);
     }
 
     #[test]
     fn a_spec_that_comes_back_as_it_was_shown_keeps_its_secrets() {
         let stored = rule(URL, "Bearer hush");
-        assert_eq!(restore(hide(&stored), Some(&stored)), Ok(stored.clone()));
+        assert_eq!(restore(hide(&stored, &[]), Some(&stored), &[]), Ok(stored.clone()));
         // Other changes are allowed: the path, a header and a secret.
         let changed = rule("https://***@example.com/out?v=2&token=***", "Bearer new");
         let expected = rule("https://me:word@example.com/out?v=2&token=abc", "Bearer new");
-        assert_eq!(restore(changed, Some(&stored)), Ok(expected));
+        assert_eq!(restore(changed, Some(&stored), &[]), Ok(expected));
     }
 
     #[test]
     fn everything_below_a_secret_name_is_hidden_and_restored_only_for_the_same_component() {
         let spec = |component: &str, eu: &str| json!({"component": component, "settings": {"tokens": {"by_region": {"eu": eu}}, "region": "eu"}});
         let stored = spec("a1", "hush");
-        assert_eq!(hide(&stored), spec("a1", "***"));
-        assert_eq!(super::super::written_in(&stored["settings"]).hide_in("eu: hush"), "eu: ***");
-        assert_eq!(restore(spec("a1", "***"), Some(&stored)), Ok(stored.clone()));
-        assert!(restore(spec("b2", "***"), Some(&stored)).is_err());
+        assert_eq!(hide(&stored, &[]), spec("a1", "***"));
+        assert_eq!(super::super::written_in(&stored["settings"], &[]).hide_in("eu: hush"), "eu: ***");
+        assert_eq!(restore(spec("a1", "***"), Some(&stored), &[]), Ok(stored.clone()));
+        assert!(restore(spec("b2", "***"), Some(&stored), &[]).is_err());
+    }
+
+    #[test]
+    fn declared_fields_are_secret_whatever_their_name() {
+        let spec = |pin: &str| json!({"settings": {"pin": pin, "other": {"pin": "shown"}}});
+        let stored = spec("hush");
+        assert_eq!(hide(&stored, &[]), stored);
+        assert_eq!(hide(&stored, &["pin"]), spec("***"));
+        assert_eq!(super::super::written_in(&stored["settings"], &["pin"]).hide_in("hush, shown"), "***, shown");
+        assert_eq!(restore(spec("***"), Some(&stored), &["pin"]), Ok(stored.clone()));
     }
 
     #[test]
@@ -275,9 +300,9 @@ mod tests {
             ("https://example.com/in?password=***", "x", "target.http.url"),
             ("https://example.net/in?token=***", "x", "target.http.url"),
         ] {
-            let error = restore(rule(url, authorization), Some(&stored)).unwrap_err();
+            let error = restore(rule(url, authorization), Some(&stored), &[]).unwrap_err();
             assert!(error.message.starts_with(&format!("{field} is ***")), "{error}");
         }
-        assert!(restore(hide(&stored), None).is_err());
+        assert!(restore(hide(&stored, &[]), None, &[]).is_err());
     }
 }

@@ -9,14 +9,14 @@ use crate::kinds::sql::saved_views::QuorumViews;
 use crate::kinds::sql::segments;
 use crate::kinds::tier::Cold;
 use async_trait::async_trait;
-use millstream_connect::Connectors;
+use millstream_connect::ConnectorTypes;
 use millstream_operations::{BrokerRow, Cluster, Groups};
 use millstream_schema::{SchemaLookup, value_subject};
 use millstream_sql::system_rows::{
     ConnectorRow, FunctionRow, GroupRow, NodeRow, PartitionRow, ReplicaRow, RuleRow, SegmentRow, StreamRow, TopicRow,
 };
 use millstream_sql::{SystemTable, SystemTables};
-use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error, Host, secret};
+use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error, Host};
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub struct System {
     pub log: LogTopics,
     /// Source of the remote segments.
     pub cold: Cold,
-    pub connectors: Arc<Connectors>,
+    pub connectors: Arc<ConnectorTypes>,
     pub queries: Arc<Queries>,
 }
 
@@ -187,7 +187,10 @@ impl System {
 
     #[expect(clippy::too_many_lines, reason = "a table with one row type per kind")]
     fn deployment(&self, status: DeploymentStatus) -> Row {
-        let spec = self.host.deployment(&status.key).map_or(Value::Null, |stored| secret::hide(&stored.spec));
+        let spec = self
+            .host
+            .deployment(&status.key)
+            .map_or(Value::Null, |stored| self.host.masked_spec(stored.key.kind, &stored.spec));
         let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
         let DeploymentStatus { generation, state, inputs, outputs, .. } = status;
         let Counts { records_in, records_out, records_failed: failures, .. } = status.counts;
@@ -227,12 +230,8 @@ impl System {
             }
             DeploymentKind::Connector => {
                 let r#type = text("/type");
-                let known = self
-                    .connectors
-                    .types()
-                    .into_iter()
-                    .find(|one| r#type.as_ref().is_some_and(|name| *name == one.name));
-                let direction = known.map(|connector| connector.direction.word().to_owned());
+                let direction = r#type.as_ref().and_then(|name| self.connectors.direction(name));
+                let direction = direction.map(|direction| direction.word().to_owned());
                 ConnectorRow {
                     name,
                     r#type,

@@ -1,0 +1,168 @@
+//! Test harness for connector types: a task host with the connector host, over in-memory topics and deployments.
+//!
+//! A [`TestNode`] keeps its topics and deployments when its host stops, so a second [`TestNode::start`] is a restart.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a failure here is a failure of the test")]
+
+use crate::{
+    About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Source, SourceContext,
+    SourceWorker,
+};
+use millstream_record::Columns;
+use millstream_runtime::{Runtime, SimDisk};
+use millstream_task::memory::{MemoryDeployments, MemoryTopics};
+use millstream_task::{Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics};
+use millstream_telemetry::Metrics;
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The topic that [`TestNode`] writes and reads.
+pub const TOPIC: &str = "t";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const POLLS_MAX: u32 = 6_000;
+
+/// A node that runs connectors. Changes of its fields apply from the next start.
+pub struct TestNode {
+    /// The node's log.
+    pub topics: Arc<MemoryTopics>,
+    /// Options of the task host.
+    pub config: Config,
+    /// The node's environment variables.
+    pub environment: BTreeMap<&'static str, &'static str>,
+    /// `connector.folders`.
+    pub folders: Vec<PathBuf>,
+    /// Set if the node has users.
+    pub has_users: bool,
+    types: Arc<ConnectorTypes>,
+    store: Arc<MemoryDeployments>,
+    runtime: fn() -> Runtime,
+}
+
+impl TestNode {
+    /// Creates a node with the real clock and disk.
+    #[must_use]
+    pub fn new(types: ConnectorTypes) -> Self {
+        Self {
+            topics: Arc::new(MemoryTopics::new()),
+            config: Config::default(),
+            environment: BTreeMap::new(),
+            folders: Vec::new(),
+            has_users: false,
+            types: Arc::new(types),
+            store: Arc::new(MemoryDeployments::new()),
+            runtime: Runtime::real,
+        }
+    }
+
+    /// Creates a node with a simulated clock and disk, for tests with `start_paused = true`.
+    #[must_use]
+    pub fn simulated(types: ConnectorTypes) -> Self {
+        Self { runtime: || Runtime::simulated(1, Arc::new(SimDisk::new())), ..Self::new(types) }
+    }
+
+    /// Starts a task host, which runs the stored connectors.
+    #[must_use]
+    pub fn start(&self) -> Host {
+        let runtime = (self.runtime)();
+        let variables = self.environment.clone();
+        let has_users = self.has_users;
+        let connectors = ConnectorHost {
+            runtime: runtime.clone(),
+            topics: self.topics.clone(),
+            types: self.types.clone(),
+            environment: Arc::new(move |name| variables.get(name).map(|value| (*value).to_owned())),
+            folders: AllowedFolders { folders: self.folders.clone(), has_users: Arc::new(move || has_users) },
+        };
+        let ports = Ports { runtime, topics: self.topics.clone(), store: self.store.clone(), metrics: Metrics::new() };
+        let host = Host::new(ports, self.config.clone());
+        host.register(Arc::new(connectors));
+        host.start();
+        host
+    }
+
+    /// Appends one batch of timestamps and values, all with the key `k`, to [`TOPIC`]. Creates the topic if it is missing.
+    pub async fn produce(&self, records: &[(i64, &[u8])]) {
+        let topic = match self.topics.topic(TOPIC) {
+            Some(topic) => topic,
+            None => self.topics.create(TOPIC, 1, &BTreeMap::new()).await.unwrap(),
+        };
+        let mut columns = Columns::default();
+        records.iter().for_each(|(time, value)| columns.push(*time, Some(b"k"), Some(value), []));
+        self.topics.append(TopicPartition::new(topic.id, PartitionIndex(0)), &columns).await.unwrap();
+    }
+
+    /// Returns the values in partition 0 of [`TOPIC`] as text.
+    #[must_use]
+    pub fn values(&self) -> Vec<String> {
+        self.values_of(TOPIC)
+    }
+
+    /// Returns the values in partition 0 of a topic as text.
+    #[must_use]
+    pub fn values_of(&self, topic: &str) -> Vec<String> {
+        let records = self.topics.records(topic, 0);
+        records.values.iter().map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap()).collect()
+    }
+
+    /// Returns the offset that the connector [`key`] has committed for partition 0 of [`TOPIC`].
+    #[must_use]
+    pub fn committed(&self) -> Option<i64> {
+        self.topics.committed_offset(&key().group(), TOPIC, 0).map(|offset| offset.0)
+    }
+}
+
+/// A source type that only describes itself, for tests of code that uses descriptions. It accepts any settings and
+/// cannot run.
+pub struct FakeSource(pub About);
+
+impl Connector for FakeSource {
+    type Settings = Value;
+
+    fn about(&self) -> About {
+        self.0
+    }
+
+    fn local_paths(&self, _: &Value) -> Vec<LocalPath> {
+        Vec::new()
+    }
+}
+
+impl Source for FakeSource {
+    fn worker(&self, _: &Arc<Value>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
+        Err(Error::outside(ErrorKind::Invalid, "a fake source cannot run"))
+    }
+}
+
+/// Returns the key of the connector under test. Its name is `c`.
+#[must_use]
+pub fn key() -> DeploymentKey {
+    DeploymentKey { kind: DeploymentKind::Connector, name: "c".into() }
+}
+
+/// Returns the JSON object `base` with the fields of `overrides`.
+#[must_use]
+pub fn merged(mut base: Value, overrides: Value) -> Value {
+    base.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
+    base
+}
+
+/// Waits for a condition, and fails the test after 30 seconds.
+pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
+    for _ in 0..POLLS_MAX {
+        if condition() {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    panic!("timed out after {:?}: {description}", POLL_INTERVAL * POLLS_MAX);
+}
+
+/// Waits until the connector [`key`] has a state, and returns its status.
+pub async fn until_state(host: &Host, state: State) -> DeploymentStatus {
+    until(state.word(), || host.status_one(&key()).unwrap().state == state).await;
+    host.status_one(&key()).unwrap()
+}

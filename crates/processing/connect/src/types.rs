@@ -1,0 +1,137 @@
+//! Registry of connector types. It answers all questions about a spec that need no I/O.
+
+mod erased;
+
+pub(crate) use erased::{ErasedType, SinkFactory, SourceFactory, WorkerFactory};
+
+use crate::problem;
+use crate::{ConnectorType, Direction, Error, Problem, Sink, Source, Spec};
+use erased::Registered;
+use millstream_task::secret::{self, Secrets};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Connector types of a node.
+#[derive(Clone, Default)]
+pub struct ConnectorTypes {
+    types: BTreeMap<&'static str, Arc<dyn ErasedType>>,
+}
+
+/// Resources that a connector uses, from which its user's required rights follow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resources {
+    /// Input topics.
+    pub reads: Vec<String>,
+    /// Output topics, without the dead-letter topic.
+    pub writes: Vec<String>,
+    /// Set if the connector can reach the node's files, network or secrets.
+    pub needs_admin: bool,
+}
+
+impl ConnectorTypes {
+    /// Adds a source type.
+    ///
+    /// # Panics
+    /// One of the type's `secret_fields` is not among its settings.
+    #[must_use]
+    pub fn with_source<S: Source>(mut self, source: S) -> Self {
+        self.types.insert(source.about().name, Arc::new(Registered::source(source)));
+        self
+    }
+
+    /// Adds a sink type.
+    ///
+    /// # Panics
+    /// One of the type's `secret_fields` is not among its settings.
+    #[must_use]
+    pub fn with_sink<S: Sink>(mut self, sink: S) -> Self {
+        self.types.insert(sink.about().name, Arc::new(Registered::sink(sink)));
+        self
+    }
+
+    /// Describes all types, sorted by name.
+    #[must_use]
+    pub fn list(&self) -> Vec<ConnectorType> {
+        self.types.values().map(|known| known.describe()).collect()
+    }
+
+    /// Describes one type, or returns `None` if it does not exist.
+    #[must_use]
+    pub fn describe(&self, name: &str) -> Option<ConnectorType> {
+        self.types.get(name).map(|known| known.describe())
+    }
+
+    /// Returns the direction of a type, or `None` if it does not exist.
+    #[must_use]
+    pub fn direction(&self, name: &str) -> Option<Direction> {
+        self.types.get(name).map(|known| known.direction())
+    }
+
+    /// Returns the resources of a spec, which need not be valid. A spec of an unknown type cannot run; it counts as a
+    /// source that needs an administrator.
+    #[must_use]
+    pub fn resources(&self, spec: &Value) -> Resources {
+        let topics = &spec["topics"];
+        let topics = topics.as_array().map_or(std::slice::from_ref(topics), Vec::as_slice);
+        let topics =
+            topics.iter().filter_map(Value::as_str).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        let known = self.type_of(spec);
+        let needs_admin = known.is_none_or(|known| known.about().needs_admin) || secret::is_named_in(&spec.to_string());
+        match known.map(ErasedType::direction) {
+            Some(Direction::Sink) => Resources { reads: topics, writes: Vec::new(), needs_admin },
+            Some(Direction::Source) | None => Resources { reads: Vec::new(), writes: topics, needs_admin },
+        }
+    }
+
+    /// Validates a spec as far as possible without contacting the external system.
+    ///
+    /// # Errors
+    /// All invalid fields.
+    pub fn check(&self, spec: &Value) -> Result<Spec, Error> {
+        self.parse(spec).map_err(|error| error.without(&self.secrets_in(spec)))
+    }
+
+    pub(crate) fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
+        self.type_of(spec).map_or(&[], |known| known.about().secret_fields)
+    }
+
+    /// Returns the secrets that are written directly into a spec.
+    pub(crate) fn secrets_in(&self, spec: &Value) -> Secrets {
+        secret::written_in(&spec["settings"], self.secret_fields(spec))
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<&dyn ErasedType, Error> {
+        self.types.get(name).map(Arc::as_ref).ok_or_else(|| {
+            let known: Vec<&str> = self.types.keys().copied().collect();
+            Error::UnknownType { name: name.to_owned(), known: known.join(", ") }
+        })
+    }
+
+    fn type_of(&self, spec: &Value) -> Option<&dyn ErasedType> {
+        self.types.get(spec["type"].as_str()?).map(Arc::as_ref)
+    }
+
+    fn parse(&self, spec: &Value) -> Result<Spec, Error> {
+        let known = spec["type"].as_str().map(|name| self.get(name)).transpose()?;
+        let parse = |value: &Value| serde_json::from_value::<Spec>(value.clone()).err().map(|error| error.to_string());
+        let mut problems = problem::check("", Spec::schema(), spec, parse);
+        let settings = spec.get("settings").cloned().unwrap_or_else(|| Value::Object(serde_json::Map::new()));
+        problems
+            .extend(known.filter(|_| settings.is_object()).map(|known| known.problems(&settings)).unwrap_or_default());
+        if !problems.is_empty() {
+            return Err(Error::Spec(problems));
+        }
+        let parsed: Spec = serde_json::from_value(spec.clone()).map_err(|error| {
+            Error::Spec(vec![Problem { field: "spec".to_owned(), value: None, expected: error.to_string() }])
+        })?;
+        let known = self.get(&parsed.kind)?;
+        let about = known.about();
+        if about.one_topic && parsed.topics.len() != 1 {
+            let name = about.name.to_owned();
+            return Err(Error::OneTopic { name, direction: known.direction(), count: parsed.topics.len() });
+        }
+        known.check(&settings)?;
+        Ok(parsed)
+    }
+}

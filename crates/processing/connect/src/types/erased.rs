@@ -1,0 +1,137 @@
+//! Connector types with their settings as JSON, so that one registry can hold all of them.
+
+use crate::problem;
+use crate::{
+    About, Connector, ConnectorType, Direction, Error, LocalPath, Problem, Sink, SinkContext, Source, SourceContext,
+};
+use millstream_task::{Operator, SourceWorker};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::sync::Arc;
+
+pub(crate) type SourceFactory = Box<dyn Fn(SourceContext) -> Result<Box<dyn SourceWorker>, Error> + Send + Sync>;
+pub(crate) type SinkFactory = Box<dyn Fn(SinkContext) -> Result<Box<dyn Operator>, Error> + Send + Sync>;
+
+/// Creates the workers of a type for given settings.
+pub(crate) enum WorkerFactory {
+    Source { tasks: Vec<String>, create: SourceFactory },
+    Sink(SinkFactory),
+}
+
+/// A connector type whose settings are JSON.
+pub(crate) trait ErasedType: Send + Sync {
+    fn about(&self) -> About;
+    fn direction(&self) -> Direction;
+    fn describe(&self) -> ConnectorType;
+    fn problems(&self, settings: &Value) -> Vec<Problem>;
+    fn check(&self, settings: &Value) -> Result<(), Error>;
+    fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error>;
+    fn claim(&self, settings: &Value) -> Option<String>;
+    fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error>;
+}
+
+/// A connector type with the parts that depend on its direction.
+pub(super) struct Registered<C: Connector> {
+    connector: Arc<C>,
+    schema: Value,
+    direction: Direction,
+    claim: fn(&C, &C::Settings) -> Option<String>,
+    worker_factory: fn(Arc<C>, Arc<C::Settings>) -> WorkerFactory,
+}
+
+impl<S: Source> Registered<S> {
+    pub fn source(source: S) -> Self {
+        Self {
+            schema: settings_schema(&source),
+            connector: Arc::new(source),
+            direction: Direction::Source,
+            claim: S::claim,
+            worker_factory: |source, settings| WorkerFactory::Source {
+                tasks: source.tasks(&settings),
+                create: Box::new(move |context| source.worker(&settings, context)),
+            },
+        }
+    }
+}
+
+impl<S: Sink> Registered<S> {
+    pub fn sink(sink: S) -> Self {
+        Self {
+            schema: settings_schema(&sink),
+            connector: Arc::new(sink),
+            direction: Direction::Sink,
+            claim: |_, _| None,
+            worker_factory: |sink, settings| {
+                WorkerFactory::Sink(Box::new(move |context| sink.worker(&settings, context)))
+            },
+        }
+    }
+}
+
+impl<C: Connector> ErasedType for Registered<C> {
+    fn about(&self) -> About {
+        self.connector.about()
+    }
+
+    fn direction(&self) -> Direction {
+        self.direction
+    }
+
+    fn describe(&self) -> ConnectorType {
+        let about = self.about();
+        ConnectorType {
+            name: about.name.to_owned(),
+            version: about.version.to_owned(),
+            direction: self.direction,
+            summary: about.summary.to_owned(),
+            needs_admin: about.needs_admin,
+            settings: self.schema.clone(),
+        }
+    }
+
+    fn problems(&self, settings: &Value) -> Vec<Problem> {
+        problem::check("settings", &self.schema, settings, parse_error::<C::Settings>)
+    }
+
+    fn check(&self, settings: &Value) -> Result<(), Error> {
+        self.connector.check(&parse(settings)?)
+    }
+
+    fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error> {
+        Ok(self.connector.local_paths(&parse(settings)?))
+    }
+
+    fn claim(&self, settings: &Value) -> Option<String> {
+        (self.claim)(&self.connector, &parse(settings).ok()?)
+    }
+
+    fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error> {
+        Ok((self.worker_factory)(self.connector.clone(), Arc::new(parse(settings)?)))
+    }
+}
+
+fn settings_schema<C: Connector>(connector: &C) -> Value {
+    let mut schema = schemars::SchemaGenerator::default().into_root_schema_for::<C::Settings>().to_value();
+    let About { name, secret_fields, .. } = connector.about();
+    for field in secret_fields {
+        let property = &mut schema["properties"][field];
+        // A misspelled name would leave the real setting unmasked.
+        assert!(property.is_object(), "connector type {name:?} has no setting {field:?}");
+        property["writeOnly"] = Value::Bool(true);
+    }
+    schema
+}
+
+fn parse<T: DeserializeOwned>(settings: &Value) -> Result<T, Error> {
+    serde_json::from_value(settings.clone()).map_err(|error| {
+        Error::Spec(vec![Problem {
+            field: "settings".to_owned(),
+            value: None,
+            expected: format!("settings that fit ({error})"),
+        }])
+    })
+}
+
+fn parse_error<T: DeserializeOwned>(settings: &Value) -> Option<String> {
+    serde_json::from_value::<T>(settings.clone()).err().map(|error| error.to_string())
+}
