@@ -11,7 +11,8 @@ mod text;
 
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
-use harness::{Node, key, read, spec, state, until};
+use harness::{Node, read, spec};
+use millstream_connect::testing::{key, until, until_state};
 use millstream_record::Columns;
 use millstream_task::State;
 use serde_json::{Value, json};
@@ -99,7 +100,7 @@ async fn broken_rows_become_dead_letters_that_name_their_line() {
     let host = node.start();
     let settings = json!({"types": {"b": "integer"}, "row_bytes_max": 2000});
     host.deploy(key(), spec(&path, settings, json!({"errors": "dead-letter"}))).await.unwrap();
-    let status = state(&host, State::Finished).await;
+    let status = until_state(&host, State::Finished).await;
     assert_eq!(node.values(), [r#"{"a":1,"b":2}"#, r#"{"a":6,"b":7}"#, r#"{"a":10,"b":11}"#]);
     let letters = node.topics.records("c-dead-letters", 0);
     let places: Vec<_> = (0..letters.len()).map(|at| header(&letters, at, "millstream.source.place")).collect();
@@ -122,14 +123,14 @@ async fn under_fail_reading_stops_before_the_broken_line_and_goes_on_there_when_
     let path = node.write("f.jsonl", b"{\"a\":1}\n{oops\n{\"a\":3}\n");
     let host = node.start();
     host.deploy(key(), spec(&path, json!({"format": "json-lines"}), json!({}))).await.unwrap();
-    let error = state(&host, State::Failed).await.error.unwrap();
+    let error = until_state(&host, State::Failed).await.error.unwrap();
     assert!(error.message.contains(&format!("line 2 of {}: it is not JSON", path.display())), "{}", error.message);
     assert_eq!(node.values(), ["{\"a\":1}"]);
     // Most editors write a new file and rename it.
     let corrected = node.write("f.new", b"{\"a\":1}\n{\"a\":2}\n{\"a\":3}\n");
     std::fs::rename(corrected, &path).unwrap();
     host.resume(&key()).await.unwrap();
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert_eq!(node.values(), ["{\"a\":1}", "{\"a\":2}", "{\"a\":3}"]);
     assert!(host.stop().await);
 }
@@ -163,7 +164,7 @@ async fn a_restart_in_the_middle_of_a_file_loses_and_repeats_no_row() {
             assert!(host.stop().await);
             host = node.start();
         }
-        let status = state(&host, State::Finished).await;
+        let status = until_state(&host, State::Finished).await;
         assert_eq!(numbers(&node.values(), "n"), (0..200_000).collect::<Vec<_>>(), "{name}");
         assert_eq!(status.tasks[0].position.as_ref().unwrap()["offset"], json!(content.len()));
         assert!(host.stop().await);
@@ -201,12 +202,12 @@ async fn a_file_that_is_not_there_is_waited_for_and_a_folder_is_refused() {
     let host = node.start();
     let path = node.folder.path().join("f.csv");
     host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
-    assert!(state(&host, State::Retrying).await.error.unwrap().message.contains("does not exist on this node"));
+    assert!(until_state(&host, State::Retrying).await.error.unwrap().message.contains("does not exist on this node"));
     node.write("f.csv", b"a\n1\n");
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert_eq!(node.values(), [r#"{"a":1}"#]);
     host.deploy(key(), spec(node.folder.path(), json!({}), json!({}))).await.unwrap();
-    assert!(state(&host, State::Failed).await.error.unwrap().message.contains("it is not a regular file"));
+    assert!(until_state(&host, State::Failed).await.error.unwrap().message.contains("it is not a regular file"));
     assert!(host.stop().await);
 }
 
@@ -228,7 +229,7 @@ async fn settings_that_can_not_work_are_refused_with_their_names() {
     }
     let path = node.write("f.csv", b"a\n1\n");
     host.deploy(key(), spec(&path, json!({"key": "b"}), json!({}))).await.unwrap();
-    let message = state(&host, State::Failed).await.error.unwrap().message;
+    let message = until_state(&host, State::Failed).await.error.unwrap().message;
     assert!(message.contains("settings.key names the column \"b\", but"), "{message}");
 }
 
@@ -238,6 +239,6 @@ async fn a_wrong_compression_setting_is_reported() {
     let path = node.write("f.csv.gz", b"not gzip at all");
     let host = node.start();
     host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
-    let message = state(&host, State::Failed).await.error.unwrap().message;
+    let message = until_state(&host, State::Failed).await.error.unwrap().message;
     assert!(message.contains("is broken or not compressed as Gzip"), "{message}");
 }

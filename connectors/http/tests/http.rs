@@ -9,55 +9,56 @@ use axum::extract::State as Shared;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use millstream_connect::Connectors;
+use millstream_connect::ConnectorTypes;
+use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
-use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_task::memory::{MemoryDeployments, MemoryTopics, Operation};
-use millstream_task::{Config, DeploymentKey, DeploymentKind, Host, Ports, ResetTo, State, Topics};
-use millstream_telemetry::Metrics;
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_task::memory::Operation;
+use millstream_task::{DeploymentKey, Host, ResetTo, State};
+use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use reqwest::Client;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+/// A running node.
 struct Node {
-    topics: Arc<MemoryTopics>,
-    runtime: Runtime,
+    node: TestNode,
     host: Host,
+    /// Runs the receivers.
+    runtime: Runtime,
+}
+
+impl Deref for Node {
+    type Target = TestNode;
+
+    fn deref(&self) -> &TestNode {
+        &self.node
+    }
 }
 
 impl Node {
     fn new() -> Self {
-        let (topics, runtime) = (Arc::new(MemoryTopics::new()), Runtime::real());
-        let environment = |name: &str| (name == "MILLSTREAM_SECRET_TOKEN").then(|| "t0ken".to_owned());
-        let kinds = Connectors::new(runtime.clone(), topics.clone(), Arc::new(environment))
-            .with_source(HttpSource)
-            .with_sink(HttpSink);
-        let ports = Ports {
-            runtime: runtime.clone(),
-            topics: topics.clone(),
-            store: Arc::new(MemoryDeployments::new()),
-            metrics: Metrics::new(),
-        };
-        let host = Host::new(ports, Config { retry_max: Duration::from_millis(50), ..Config::default() });
-        host.register(Arc::new(kinds));
-        host.start();
-        Self { topics, runtime, host }
+        let mut node = TestNode::new(ConnectorTypes::default().with_source(HttpSource).with_sink(HttpSink));
+        node.environment.insert("MILLSTREAM_SECRET_TOKEN", "t0ken");
+        node.config.retry_max = Duration::from_millis(50);
+        Self { host: node.start(), node, runtime: Runtime::real() }
     }
 
     /// Deploys a source and waits until it listens.
     async fn listen(&self, settings: Value) -> SocketAddr {
         let address = free_port().await;
-        let mut all = json!({ "listen": address });
-        all.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
-        self.host.deploy(key(), json!({"type": "http-source", "topics": ["t", "u"], "settings": all})).await.unwrap();
+        let settings = merged(json!({ "listen": address }), settings);
+        self.host
+            .deploy(key(), json!({"type": "http-source", "topics": ["t", "u"], "settings": settings}))
+            .await
+            .unwrap();
         for _ in 0..2_000 {
             if TcpStream::connect(address).await.is_ok() {
                 return address;
@@ -66,32 +67,10 @@ impl Node {
         }
         panic!("{:?}", self.host.status());
     }
-
-    fn values(&self, topic: &str) -> Vec<String> {
-        texts(&self.topics.records(topic, 0))
-    }
-}
-
-fn texts(records: &Columns) -> Vec<String> {
-    records.values.iter().map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap()).collect()
-}
-
-fn key() -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Connector, name: "h".into() }
 }
 
 async fn free_port() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
-}
-
-async fn until(what: &str, mut so: impl FnMut() -> bool) {
-    for _ in 0..6_000 {
-        if so() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("timed out after 30 s: {what}");
 }
 
 async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) -> (u16, Value) {
@@ -105,12 +84,12 @@ async fn acknowledged_events_are_in_the_log() {
     let node = Node::new();
     let address = node.listen(json!({"key": "id"})).await;
     assert_eq!(send(address, "t", "application/json", "{\"id\": \"a\"}").await, (200, json!({"appended": 1})));
-    assert_eq!(node.values("t"), ["{\"id\": \"a\"}"]);
+    assert_eq!(node.values(), ["{\"id\": \"a\"}"]);
     assert_eq!(node.topics.records("t", 0).keys.get(0), Some(&b"a"[..]));
     assert_eq!(send(address, "u", "application/json", "[1, 2]").await, (200, json!({"appended": 2})));
     assert_eq!(send(address, "u", "application/x-ndjson", "3\n4\n").await, (200, json!({"appended": 2})));
     assert_eq!(send(address, "u", "text/plain", "five").await, (200, json!({"appended": 1})));
-    assert_eq!(node.values("u"), ["1", "2", "3", "4", "five"]);
+    assert_eq!(node.values_of("u"), ["1", "2", "3", "4", "five"]);
     assert!(node.host.stop().await);
     assert!(TcpStream::connect(address).await.is_err(), "the port is released");
 }
@@ -129,10 +108,10 @@ async fn many_requests_at_once_are_each_answered_for_their_own_events() {
     });
     let answers = futures::future::join_all(requests).await;
     assert!(answers.iter().all(|answer| *answer == json!({"appended": 2})), "{answers:?}");
-    let mut values = node.values("t");
+    let mut values = node.values();
     values.sort();
     values.dedup();
-    assert_eq!((node.values("t").len(), values.len()), (100, 50));
+    assert_eq!((node.values().len(), values.len()), (100, 50));
 }
 
 #[tokio::test]
@@ -166,7 +145,7 @@ async fn requests_that_can_not_be_taken_are_told_why() {
     assert!(status == 400 && message.contains("the body is not JSON"), "{message}");
     let (status, message) = post("t", format!("\"{}\"", "x".repeat(200))).await;
     assert!(status == 413 && message.contains("larger than 100 bytes"), "{message}");
-    assert_eq!(node.values("t").len(), 1);
+    assert_eq!(node.values().len(), 1);
 }
 
 #[tokio::test]
@@ -229,11 +208,11 @@ async fn a_port_that_is_taken_is_tried_again() {
     let address = holder.local_addr().unwrap();
     let spec = json!({"type": "http-source", "topics": ["t"], "settings": {"listen": address}});
     node.host.deploy(key(), spec).await.unwrap();
-    until("it says so", || node.host.status_one(&key()).unwrap().state == State::Retrying).await;
+    until_state(&node.host, State::Retrying).await;
     let message = node.host.status_one(&key()).unwrap().error.unwrap().message;
     assert!(message.starts_with(&format!("could not listen on {address}")), "{message}");
     drop(holder);
-    until("it runs", || node.host.status_one(&key()).unwrap().state == State::Running).await;
+    until_state(&node.host, State::Running).await;
 }
 
 /// An HTTP receiver with scripted responses that records its requests.
@@ -303,24 +282,14 @@ fn judge(receiver: &Receiver, headers: &HeaderMap, body: &[u8]) -> (StatusCode, 
     (StatusCode::OK, "")
 }
 
-async fn produce(topics: &MemoryTopics, values: &[&str]) {
-    let topic = match topics.topic("t") {
-        Some(topic) => topic,
-        None => topics.create("t", 1, &BTreeMap::new()).await.unwrap(),
-    };
-    let mut records = Columns::default();
-    values.iter().for_each(|value| records.push(1, Some(b"k"), Some(value.as_bytes()), []));
-    topics.append(TopicPartition::new(topic.id, PartitionIndex(0)), &records).await.unwrap();
-}
-
-fn committed(node: &Node) -> Option<i64> {
-    node.topics.committed_offset("millstream-connector-h", "t", 0).map(|offset| offset.0)
+async fn produce(node: &Node, values: &[&str]) {
+    let records: Vec<_> = values.iter().map(|value| (1, value.as_bytes())).collect();
+    node.produce(&records).await;
 }
 
 async fn sink(node: &Node, url: &str, settings: Value, errors: &str) {
-    let mut all = json!({ "url": url });
-    all.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
-    let spec = json!({"type": "http-sink", "topics": ["t"], "errors": errors, "settings": all});
+    let settings = merged(json!({ "url": url }), settings);
+    let spec = json!({"type": "http-sink", "topics": ["t"], "errors": errors, "settings": settings});
     node.host.deploy(key(), spec).await.unwrap();
 }
 
@@ -328,9 +297,9 @@ async fn sink(node: &Node, url: &str, settings: Value, errors: &str) {
 async fn batches_arrive_in_order_each_with_the_name_of_its_records() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
-    produce(&node.topics, &["1", "2", "3", "4", "5"]).await;
+    produce(&node, &["1", "2", "3", "4", "5"]).await;
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("all is committed", || committed(&node) == Some(5)).await;
+    until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
     let keys: Vec<String> = receiver.taken.lock().iter().map(|(key, _)| key.clone()).collect();
     let expected = ["t-0-0-1-", "t-0-2-3-", "t-0-4-4-"];
@@ -341,10 +310,10 @@ async fn batches_arrive_in_order_each_with_the_name_of_its_records() {
 async fn only_unaccepted_requests_are_retried() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
-    produce(&node.topics, &["1", "2", "3"]).await;
+    produce(&node, &["1", "2", "3"]).await;
     receiver.next.lock().extend([503, 429, 500]);
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("all is committed", || committed(&node) == Some(3)).await;
+    until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3]"]);
     let status = node.host.status_one(&key()).unwrap();
     assert!(status.last_error.unwrap().message.contains("500 Internal Server Error: told to"));
@@ -356,12 +325,12 @@ async fn the_record_that_the_receiver_refuses_is_found_and_becomes_a_dead_letter
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     *receiver.unwanted.lock() = Some("bad".to_owned());
-    produce(&node.topics, &["1", "2", "\"bad\"", "4", "not json", "5"]).await;
+    produce(&node, &["1", "2", "\"bad\"", "4", "not json", "5"]).await;
     sink(&node, &url, json!({}), "dead-letter").await;
-    until("all is committed", || committed(&node) == Some(6)).await;
+    until("all is committed", || node.committed() == Some(6)).await;
     assert_eq!(numbers(&receiver), [1, 2, 4, 5]);
-    let letters = node.topics.records("h-dead-letters", 0);
-    assert_eq!(texts(&letters), ["\"bad\"", "not json"]);
+    let letters = node.topics.records("c-dead-letters", 0);
+    assert_eq!(node.values_of("c-dead-letters"), ["\"bad\"", "not json"]);
     let cause = letters.headers.get(0).find(|(name, _)| *name == "millstream.error").unwrap().1.unwrap();
     assert_eq!(cause, b"the receiver responded with 422 Unprocessable Entity: I don't want it");
 }
@@ -376,9 +345,9 @@ async fn a_receiver_that_is_slow_and_answers_409_to_a_repeated_key_gets_nothing_
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     *receiver.slow.lock() = true;
-    produce(&node.topics, &["1", "2", "3", "4", "5"]).await;
+    produce(&node, &["1", "2", "3", "4", "5"]).await;
     sink(&node, &url, json!({"batch_max": 2, "timeout_ms": 100}), "fail").await;
-    until("all is committed", || committed(&node) == Some(5)).await;
+    until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
     assert!(*receiver.requests.lock() >= 6, "every request was retried");
     assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
@@ -390,13 +359,13 @@ async fn requests_that_the_receiver_has_from_an_earlier_run_are_no_failures() {
     let url = receiver.start(&node.runtime).await;
     *receiver.strict.lock() = true;
     let values: Vec<String> = (0..50).map(|number| number.to_string()).collect();
-    produce(&node.topics, &values.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    produce(&node, &values.iter().map(String::as_str).collect::<Vec<_>>()).await;
     sink(&node, &url, json!({"batch_max": 1, "timeout_ms": 100}), "dead-letter").await;
-    until("all is committed", || committed(&node) == Some(50)).await;
+    until("all is committed", || node.committed() == Some(50)).await;
     // Like after a crash, the sink repeats what it has sent.
     node.host.reset(&key(), ResetTo::Earliest).await.unwrap();
-    produce(&node.topics, &["50"]).await;
-    until("all is committed", || committed(&node) == Some(51)).await;
+    produce(&node, &["50"]).await;
+    until("all is committed", || node.committed() == Some(51)).await;
     assert_eq!(numbers(&receiver), (0..51).collect::<Vec<_>>());
     let notices = node.host.status_one(&key()).unwrap().tasks.remove(0).notices;
     assert!(notices[0].message.contains("got status 409 and counts as delivered"), "{notices:?}");
@@ -408,7 +377,7 @@ async fn no_message_has_a_secret_that_the_receiver_repeats() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     receiver.next.lock().extend([404]);
-    produce(&node.topics, &["1"]).await;
+    produce(&node, &["1"]).await;
     sink(&node, &url, json!({"headers": {"authorization": "told to"}}), "fail").await;
     let error = || node.host.status_one(&key()).and_then(|status| status.error);
     until("it stops", || error().is_some()).await;
@@ -420,16 +389,16 @@ async fn no_message_has_a_secret_that_the_receiver_repeats() {
 async fn a_conflict_that_no_earlier_try_explains_is_a_failure_and_no_reason_to_split() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
-    produce(&node.topics, &["1", "2", "3"]).await;
+    produce(&node, &["1", "2", "3"]).await;
     sink(&node, &url, json!({"timeout_ms": 50}), "dead-letter").await;
-    until("the receiver took a request", || committed(&node) == Some(3)).await;
+    until("the receiver took a request", || node.committed() == Some(3)).await;
     receiver.next.lock().extend([409; 1000]);
-    produce(&node.topics, &["4", "5"]).await;
-    until("all is committed", || committed(&node) == Some(5)).await;
+    produce(&node, &["4", "5"]).await;
+    until("all is committed", || node.committed() == Some(5)).await;
     receiver.next.lock().clear();
-    produce(&node.topics, &["6"]).await;
-    until("all is committed", || committed(&node) == Some(6)).await;
-    assert_eq!(texts(&node.topics.records("h-dead-letters", 0)), ["4", "5"]);
+    produce(&node, &["6"]).await;
+    until("all is committed", || node.committed() == Some(6)).await;
+    assert_eq!(node.values_of("c-dead-letters"), ["4", "5"]);
     assert_eq!(numbers(&receiver), [1, 2, 3, 6]);
 }
 
@@ -439,12 +408,12 @@ async fn nothing_after_a_refused_record_is_sent_when_the_sink_stops_there() {
         let (node, receiver) = (Node::new(), Receiver::default());
         let url = receiver.start(&node.runtime).await;
         *receiver.unwanted.lock() = Some("7".to_owned());
-        produce(&node.topics, &["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]).await;
+        produce(&node, &["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]).await;
         sink(&node, &url, settings, "fail").await;
-        until("it stops", || node.host.status_one(&key()).unwrap().state == State::Failed).await;
+        until_state(&node.host, State::Failed).await;
         *receiver.unwanted.lock() = None;
         node.host.resume(&key()).await.unwrap();
-        until("all is committed", || committed(&node) == Some(10)).await;
+        until("all is committed", || node.committed() == Some(10)).await;
         let sent = receiver.bodies().concat().replace(|letter: char| !letter.is_ascii_digit(), "");
         assert_eq!(sent, "0123456789");
     }
@@ -454,7 +423,7 @@ async fn nothing_after_a_refused_record_is_sent_when_the_sink_stops_there() {
 async fn retry_after_is_respected() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
-    produce(&node.topics, &["1"]).await;
+    produce(&node, &["1"]).await;
     receiver.next.lock().push_back(503);
     *receiver.retry_after.lock() = Some("600".to_owned());
     sink(&node, &url, json!({}), "fail").await;
@@ -462,7 +431,7 @@ async fn retry_after_is_respected() {
     until("the status says so", || message().contains("accepts the next request in")).await;
     assert_eq!(*receiver.requests.lock(), 1);
     node.host.pause(&key()).await.unwrap();
-    until("it can be stopped meanwhile", || node.host.status_one(&key()).unwrap().state == State::Paused).await;
+    until_state(&node.host, State::Paused).await;
 }
 
 #[tokio::test]
@@ -470,9 +439,9 @@ async fn single_requests_carry_values_as_they_are() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     *receiver.unwanted.lock() = Some("bad".to_owned());
-    produce(&node.topics, &["a b", "bad", "c"]).await;
+    produce(&node, &["a b", "bad", "c"]).await;
     sink(&node, &url, json!({"format": "single", "content_type": "text/plain"}), "skip").await;
-    until("all is committed", || committed(&node) == Some(3)).await;
+    until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["a b", "c"]);
     assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 1);
 }
@@ -481,10 +450,10 @@ async fn single_requests_carry_values_as_they_are() {
 async fn an_address_that_is_wrong_stops_the_sink_and_one_that_is_away_does_not() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
-    produce(&node.topics, &["1"]).await;
+    produce(&node, &["1"]).await;
     receiver.next.lock().push_back(401);
     sink(&node, &url, json!({}), "skip").await;
-    until("it stops", || node.host.status_one(&key()).unwrap().state == State::Failed).await;
+    until_state(&node.host, State::Failed).await;
     assert_eq!(node.host.status_one(&key()).unwrap().error.unwrap().kind, ErrorKind::Unauthorized);
     let nobody = free_port().await;
     sink(
@@ -494,7 +463,7 @@ async fn an_address_that_is_wrong_stops_the_sink_and_one_that_is_away_does_not()
         "skip",
     )
     .await;
-    until("it tries again", || node.host.status_one(&key()).unwrap().state == State::Retrying).await;
+    until_state(&node.host, State::Retrying).await;
     let message = node.host.status_one(&key()).unwrap().error.unwrap().message;
     assert!(message.contains("Connection refused") && !message.contains("t0ken"), "{message}");
     let error = node
@@ -517,14 +486,14 @@ async fn a_restart_in_the_middle_of_a_batch_sends_nothing_again() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
     *receiver.capacity.lock() = Some(2);
-    produce(&node.topics, &["1", "2", "3", "4", "5"]).await;
+    produce(&node, &["1", "2", "3", "4", "5"]).await;
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("the accepted requests are committed", || committed(&node) == Some(4)).await;
+    until("the accepted requests are committed", || node.committed() == Some(4)).await;
     node.host.pause(&key()).await.unwrap();
-    until("it is paused", || node.host.status_one(&key()).unwrap().state == State::Paused).await;
+    until_state(&node.host, State::Paused).await;
     *receiver.capacity.lock() = None;
     node.host.resume(&key()).await.unwrap();
-    until("all is committed", || committed(&node) == Some(5)).await;
+    until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
 }
 
@@ -538,7 +507,7 @@ async fn long_numbers_keep_their_digits_in_keys_and_envelopes() {
     assert_eq!(node.topics.records("t", 0).keys.get(0), Some(&b"123456789012345678901234567890"[..]));
     node.host.delete(&key()).await.unwrap();
     sink(&node, &receiver.start(&node.runtime).await, json!({"envelope": true}), "fail").await;
-    until("it is sent", || committed(&node) == Some(1)).await;
+    until("it is sent", || node.committed() == Some(1)).await;
     let body = receiver.bodies().remove(0);
     assert!(body.contains(event), "{body}");
     assert_eq!(serde_json::from_str::<Value>(&body).unwrap()[0]["topic"], "t");
@@ -561,9 +530,9 @@ async fn a_source_can_not_have_the_port_of_another_one() {
 async fn a_topic_that_is_named_twice_is_sent_once() {
     let (node, receiver) = (Node::new(), Receiver::default());
     let url = receiver.start(&node.runtime).await;
-    produce(&node.topics, &["1"]).await;
+    produce(&node, &["1"]).await;
     let spec = json!({"type": "http-sink", "topics": ["t", "t"], "settings": {"url": url}});
     node.host.deploy(key(), spec).await.unwrap();
-    until("all is committed", || committed(&node) == Some(1)).await;
+    until("all is committed", || node.committed() == Some(1)).await;
     assert_eq!((node.host.status_one(&key()).unwrap().tasks.len(), receiver.bodies().len()), (1, 1));
 }

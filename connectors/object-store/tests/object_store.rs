@@ -6,19 +6,18 @@
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{Int64Type, SchemaRef};
-use millstream_connect::Connectors;
+use millstream_connect::ConnectorTypes;
+use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_object_store::ObjectStoreSink;
-use millstream_record::Columns;
-use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType};
-use millstream_task::memory::{MemoryDeployments, MemoryTopics, Operation};
-use millstream_task::{Config, DeploymentKey, DeploymentKind, Host, Ports, State, Topics};
-use millstream_telemetry::Metrics;
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_task::memory::Operation;
+use millstream_task::{Host, State, Topics};
+use millstream_types::ErrorKind;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,40 +27,31 @@ const NEW_YEAR: i64 = 1_357_034_400_000;
 const DAY: i64 = 86_400_000;
 
 struct Node {
-    topics: Arc<MemoryTopics>,
-    store: Arc<MemoryDeployments>,
+    node: TestNode,
     schemas: Arc<MemorySchemas>,
     folder: TempDir,
 }
 
+impl Deref for Node {
+    type Target = TestNode;
+
+    fn deref(&self) -> &TestNode {
+        &self.node
+    }
+}
+
 impl Node {
     async fn new() -> Self {
-        let topics = Arc::new(MemoryTopics::new());
-        topics.create("t", 1, &BTreeMap::new()).await.unwrap();
-        Self {
-            topics,
-            store: Arc::new(MemoryDeployments::new()),
-            schemas: Arc::new(MemorySchemas::new()),
-            folder: TempDir::new().unwrap(),
-        }
+        let schemas = Arc::new(MemorySchemas::new());
+        let mut node = TestNode::new(ConnectorTypes::default().with_sink(ObjectStoreSink::new(schemas.clone())));
+        node.config.retry_max = Duration::from_millis(100);
+        node.topics.create("t", 1, &BTreeMap::new()).await.unwrap();
+        Self { node, schemas, folder: TempDir::new().unwrap() }
     }
 
-    fn start(&self) -> Host {
-        let runtime = Runtime::real();
-        let sink = ObjectStoreSink::new(self.schemas.clone());
-        let kinds = Connectors::new(runtime.clone(), self.topics.clone(), Arc::new(|_| None)).with_sink(sink);
-        let ports = Ports { runtime, topics: self.topics.clone(), store: self.store.clone(), metrics: Metrics::new() };
-        let host = Host::new(ports, Config { retry_max: Duration::from_millis(100), ..Config::default() });
-        host.register(Arc::new(kinds));
-        host.start();
-        host
-    }
-
-    async fn produce(&self, records: &[(i64, &[u8])]) {
-        let id = self.topics.topic("t").unwrap().id;
-        let mut columns = Columns::default();
-        records.iter().for_each(|(time, value)| columns.push(*time, Some(b"k"), Some(value), []));
-        self.topics.append(TopicPartition::new(id, PartitionIndex(0)), &columns).await.unwrap();
+    /// Returns the committed offset, which is 0 before the first commit.
+    fn committed(&self) -> i64 {
+        self.node.committed().unwrap_or(0)
     }
 
     /// Appends the numbers from `from` to `to`, ten per batch.
@@ -71,10 +61,6 @@ impl Node {
             let records: Vec<(i64, &[u8])> = batch.iter().map(|value| (NEW_YEAR, value.as_bytes())).collect();
             self.produce(&records).await;
         }
-    }
-
-    fn committed(&self) -> i64 {
-        self.topics.committed_offset("millstream-connector-o", "t", 0).map_or(0, |offset| offset.0)
     }
 
     /// Lists all objects in the folder by path.
@@ -108,29 +94,13 @@ impl Node {
     }
 
     fn spec(&self, settings: Value, errors: &str) -> Value {
-        let mut all = json!({"url": format!("file://{}", self.folder.path().display()), "roll_ms": 100});
-        all.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
-        json!({"type": "object-store", "topics": ["t"], "errors": errors, "settings": all})
+        let defaults = json!({"url": format!("file://{}", self.folder.path().display()), "roll_ms": 100});
+        json!({"type": "object-store", "topics": ["t"], "errors": errors, "settings": merged(defaults, settings)})
     }
 }
 
-fn key() -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Connector, name: "o".into() }
-}
-
-async fn until(what: &str, mut so: impl FnMut() -> bool) {
-    for _ in 0..6_000 {
-        if so() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("timed out after 30 s: {what}");
-}
-
-async fn state(host: &Host, wanted: State) -> String {
-    until(&format!("{wanted:?}"), || host.status_one(&key()).unwrap().state == wanted).await;
-    host.status_one(&key()).unwrap().error.map(|error| error.message).unwrap_or_default()
+async fn error_in_state(host: &Host, state: State) -> String {
+    until_state(host, state).await.error.map(|error| error.message).unwrap_or_default()
 }
 
 fn name(first: i64, last: i64) -> String {
@@ -185,10 +155,7 @@ async fn after_a_crash_between_object_and_commit_no_record_is_in_two_objects() {
         let host = node.start();
         if round == 0 {
             host.deploy(key(), node.spec(json!({"roll_records": 20}), "fail")).await.unwrap();
-            until("its start is committed", || {
-                node.topics.committed_offset("millstream-connector-o", "t", 0).is_some()
-            })
-            .await;
+            until("its start is committed", || node.node.committed().is_some()).await;
         }
         node.topics.fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
         let expected = written as i64;
@@ -223,7 +190,7 @@ async fn a_registered_schema_gives_the_columns_and_what_does_not_fit_is_a_dead_l
     assert_eq!(batch["_offset"].as_primitive::<Int64Type>().values(), &[0, 3]);
     assert_eq!(batch["n"].as_primitive::<Int64Type>().values(), &[1, 4]);
     assert!(batch["s"].is_null(1));
-    let letters = node.topics.records("o-dead-letters", 0);
+    let letters = node.topics.records("c-dead-letters", 0);
     assert_eq!(letters.values.iter().flatten().collect::<Vec<_>>(), [&b"{\"n\": \"two\"}"[..], b"oops"]);
     assert!(host.stop().await);
 }
@@ -238,13 +205,13 @@ async fn dead_letters_are_not_lost_with_a_crash_after_their_object() {
     let host = node.start();
     host.deploy(key(), node.spec(json!({"roll_records": 2}), "dead-letter")).await.unwrap();
     until("the object is there", || node.objects() == [name(0, 1)]).await;
-    state(&host, State::Retrying).await;
+    until_state(&host, State::Retrying).await;
     assert!(host.stop().await);
-    assert_eq!((node.committed(), node.topics.records("o-dead-letters", 0).len()), (0, 0));
+    assert_eq!((node.committed(), node.topics.records("c-dead-letters", 0).len()), (0, 0));
     node.topics.clear_faults();
     let host = node.start();
     until("all is committed", || node.committed() == 2).await;
-    assert_eq!(node.topics.records("o-dead-letters", 0).values.get(0), Some(&b"\xff"[..]));
+    assert_eq!(node.topics.records("c-dead-letters", 0).values.get(0), Some(&b"\xff"[..]));
     assert_eq!(node.offsets(), [1]);
     assert!(host.stop().await);
 }
@@ -255,7 +222,7 @@ async fn under_fail_a_record_that_does_not_fit_stops_the_sink_before_it() {
     node.produce(&[(NEW_YEAR, b"a"), (NEW_YEAR, b"\xff"), (NEW_YEAR, b"b")]).await;
     let host = node.start();
     host.deploy(key(), node.spec(json!({}), "fail")).await.unwrap();
-    let message = state(&host, State::Failed).await;
+    let message = error_in_state(&host, State::Failed).await;
     assert!(message.contains("offset 1 of t-0 can't be processed: its value is not UTF-8"), "{message}");
     assert_eq!((node.objects(), node.committed()), (vec![], 0));
     host.deploy(key(), node.spec(json!({"text": false}), "fail")).await.unwrap();
@@ -294,7 +261,7 @@ async fn a_topic_that_was_created_again_is_not_taken_for_the_old_one() {
         node.topics.create("t", 1, &BTreeMap::new()).await.unwrap();
         node.produce(&[(NEW_YEAR, b"1"), (NEW_YEAR, b"3")]).await;
         host.deploy(key(), node.spec(settings, "fail")).await.unwrap();
-        let message = state(&host, State::Failed).await;
+        let message = error_in_state(&host, State::Failed).await;
         assert!(message.contains("already exists with other records than those of topic \"t\""), "{message}");
         assert!(host.stop().await);
     }
@@ -309,7 +276,7 @@ async fn a_store_that_is_away_is_tried_again_and_loses_nothing() {
     let host = node.start();
     let url = json!({"url": format!("file://{}", blocked.display()), "roll_records": 20});
     host.deploy(key(), node.spec(url, "fail")).await.unwrap();
-    let message = state(&host, State::Retrying).await;
+    let message = error_in_state(&host, State::Retrying).await;
     assert!(message.contains("could not use the folder"), "{message}");
     std::fs::remove_file(&blocked).unwrap();
     until("all is committed", || node.committed() == 50).await;

@@ -1,8 +1,9 @@
 //! Files that are renamed, copied, compressed, truncated or replaced, while the node runs and while it is stopped.
 
-use crate::harness::{Node, key, spec, state, until};
+use crate::harness::{Node, spec};
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
+use millstream_connect::testing::{key, until, until_state};
 use millstream_record::Columns;
 use millstream_task::{Host, SOURCE_POSITIONS_TOPIC, State, Topics};
 use millstream_types::{PartitionIndex, TopicPartition};
@@ -176,17 +177,17 @@ async fn a_file_that_was_replaced_by_one_with_the_same_long_header_is_read_from_
     let path = node.write("f.csv", rows(0..5).as_bytes());
     let host = node.start();
     host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert!(host.stop().await);
     std::fs::write(&path, rows(5..15)).unwrap();
     let host = node.start();
     until("all rows are there", || node.values().len() >= 15).await;
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert_eq!(crate::numbers(&node.values(), "column_0"), (0..15).collect::<Vec<_>>());
     assert!(host.stop().await);
     std::fs::remove_file(&path).unwrap();
     let host = node.start();
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert!(host.stop().await);
 }
 
@@ -203,7 +204,7 @@ async fn reading_resumes_from_positions_of_older_versions() {
     node.topics.append(TopicPartition::new(topic.id, PartitionIndex(0)), &records).await.unwrap();
     let host = node.start();
     host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({}))).await.unwrap();
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert_eq!(node.values(), ["b", "c"]);
     assert!(host.stop().await);
 }
@@ -237,10 +238,10 @@ async fn a_line_that_the_topic_refuses_doubles_no_other_line() {
     node.topics.set_append_bytes_max(2_000);
     let host = node.start();
     host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({"errors": "fail"}))).await.unwrap();
-    state(&host, State::Failed).await;
+    until_state(&host, State::Failed).await;
     node.topics.set_append_bytes_max(4_000);
     host.resume(&key()).await.unwrap();
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert_eq!(node.values(), ["a", &long, "b"]);
     assert!(host.stop().await);
 }

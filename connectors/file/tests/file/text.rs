@@ -1,6 +1,7 @@
 //! Line ends, byte order marks, holes and encodings that occur in practice.
 
-use crate::harness::{Node, key, read, spec, state};
+use crate::harness::{Node, read, spec};
+use millstream_connect::testing::{key, until_state};
 use millstream_task::State;
 use serde_json::{Value, json};
 
@@ -42,7 +43,7 @@ async fn failures_name_their_line_whatever_ends_it() {
         let path = node.write("f.csv", content.as_bytes());
         let host = node.start();
         host.deploy(key(), spec(&path, json!({}), json!({"errors": "dead-letter"}))).await.unwrap();
-        state(&host, State::Finished).await;
+        until_state(&host, State::Finished).await;
         let letters = node.topics.records("c-dead-letters", 0);
         let places: Vec<_> =
             (0..letters.len()).map(|at| crate::header(&letters, at, "millstream.source.place")).collect();
@@ -72,7 +73,7 @@ async fn text_that_would_be_read_wrong_is_refused_in_words() {
         let path = node.write("f.csv", &content);
         let host = node.start();
         host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
-        let message = state(&host, State::Failed).await.error.unwrap().message;
+        let message = until_state(&host, State::Failed).await.error.unwrap().message;
         assert!(message.contains(expected), "{message}");
         assert!(host.stop().await);
     }
@@ -87,7 +88,7 @@ async fn a_stray_quote_does_not_swallow_rows_and_dead_letters_are_whole() {
     let path = node.write("f.csv", content.as_bytes());
     let host = node.start();
     host.deploy(key(), spec(&path, json!({}), json!({"errors": "dead-letter"}))).await.unwrap();
-    state(&host, State::Finished).await;
+    until_state(&host, State::Finished).await;
     assert_eq!(node.values(), [r#"{"id":5,"name":"a \"b\""}"#, r#"{"id":7,"name":"5\" nail"}"#]);
     let letters = node.topics.records("c-dead-letters", 0);
     let raw: Vec<&[u8]> = letters.values.iter().flatten().collect();
