@@ -43,7 +43,7 @@ pub enum Command {
     Rule(commands::rule::Rule),
     /// Schemas: register, list, show, check, delete.
     Schema(commands::schema::Schema),
-    /// The cluster: status, init, join-token, remove, confirm-disk, mark-restored, accept-copy, accept-loss.
+    /// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss.
     Cluster(commands::cluster::Cluster),
     /// Cold storage: status, offload, recover.
     Tier(commands::tier::Tier),

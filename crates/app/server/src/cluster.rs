@@ -6,10 +6,8 @@ mod forwarding;
 mod home;
 mod joining;
 mod links;
-pub mod local_members;
 mod ports;
 mod services;
-mod witness_store;
 
 pub use credentials::{new_token, read_token};
 pub use forming::init_cluster;
@@ -17,4 +15,3 @@ pub use forwarding::{HomeFinder, cluster_address};
 pub use home::{HomeNode, Workers};
 pub use links::Links;
 pub use ports::cluster_ports;
-pub use witness_store::witness_store;

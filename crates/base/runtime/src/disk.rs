@@ -95,12 +95,6 @@ pub trait Disk: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns a number that changes when the file system of `path` is mounted again. It may also change in a new mount
-    /// namespace. `None` if the file system has no such number, or if its content can be replaced while it stays mounted.
-    async fn mount_id(&self, _path: &Path) -> Option<u64> {
-        None
-    }
-
     /// Reads a whole small file.
     async fn read(&self, path: &Path) -> io::Result<Bytes> {
         let file = self.open(path, OpenMode::Read).await?;

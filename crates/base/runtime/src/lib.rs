@@ -7,14 +7,12 @@ mod clock;
 mod compute;
 mod disk;
 mod folder_lock;
-mod mount_id;
 mod random;
 mod real_disk;
 mod reserve;
 mod sim_disk;
 mod tasks;
 mod turns;
-mod witness;
 
 pub use clock::{Clock, SimClock, SystemClock};
 pub use compute::Compute;
@@ -28,7 +26,6 @@ pub use reserve::{
 pub use sim_disk::{Fault, SimDisk};
 pub use tasks::{Shutdown, Tasks};
 pub use turns::take_short_turns;
-pub use witness::{FolderState, Witness, WitnessStore};
 
 use std::sync::Arc;
 

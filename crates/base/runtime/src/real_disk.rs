@@ -174,11 +174,6 @@ impl Disk for RealDisk {
         Ok(Some(nanos.unwrap_or(file.ino())))
     }
 
-    async fn mount_id(&self, path: &Path) -> Option<u64> {
-        let path = path.to_owned();
-        blocking(move || Ok(crate::mount_id::mount_id(&path))).await.ok()?
-    }
-
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         let path = path.to_owned();
         blocking(move || {

@@ -187,10 +187,6 @@ impl Disk for SimDisk {
         Ok(self.nature.check_there(path).is_ok() && self.tree.lock().get(path).is_some())
     }
 
-    async fn mount_id(&self, _path: &Path) -> Option<u64> {
-        Some(self.copies)
-    }
-
     async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
         self.nature.check_there(path)?;
         self.tree.lock().get(path).map(|_| Some(self.copies)).ok_or_else(|| not_found(path))

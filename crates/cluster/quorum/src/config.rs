@@ -3,7 +3,6 @@
 use crate::EarlyCalls;
 use crate::network::{NoPeers, Peers};
 use millstream_metadata::Listener;
-use millstream_runtime::WitnessStore;
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,8 +23,6 @@ pub enum Unfence {
 pub struct Config {
     /// Data folder of the node. The quorum uses the folder `metadata` in it.
     pub data_dir: PathBuf,
-    /// Further data folders of the node, which get witnesses too.
-    pub other_dirs: Vec<PathBuf>,
     /// Kafka's `node.id`.
     pub node_id: BrokerId,
     /// Addresses at which clients reach the broker.
@@ -40,15 +37,11 @@ pub struct Config {
     pub directory: Option<DirectoryId>,
     /// Boot id of the machine. After a power failure it has changed, and the newest writes may be missing.
     pub boot_id: Option<String>,
-    /// Memory of the machine, which confirms the disk after a restart of the process.
-    pub witness_store: Option<WitnessStore>,
-    /// Set if a disk counts as confirmed unless its witness contradicts it. A restored snapshot can then lose committed entries.
-    pub trusts_disk: bool,
     /// Addresses of cluster listeners. The node contacts them to find the controller while it knows no controller.
     pub seeds: Vec<String>,
     /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster adds it.
     pub form: bool,
-    /// Set if the cluster listener has a fixed address, or this machine has the folder of another member.
+    /// Set if the cluster listener has a fixed address.
     pub may_have_members: bool,
     /// Calls that have arrived while the quorum starts.
     pub early_calls: EarlyCalls,
@@ -77,15 +70,12 @@ impl Config {
     pub fn new(data_dir: PathBuf, node_id: BrokerId, listeners: Vec<Listener>) -> Self {
         Self {
             data_dir,
-            other_dirs: Vec::new(),
             node_id,
             listeners,
             rack: None,
             cluster_id: None,
             directory: None,
             boot_id: None,
-            witness_store: None,
-            trusts_disk: false,
             seeds: Vec::new(),
             form: true,
             may_have_members: false,

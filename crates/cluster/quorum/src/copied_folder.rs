@@ -12,12 +12,11 @@
 use crate::error::DiskContext;
 use crate::hard_state::{self, Copied, HardState, Stored};
 use crate::log_store::LogStore;
-use crate::restored_folder::{Answers, Past, Recalled};
+use crate::restored_folder::{Answers, Past};
 use crate::service::FOLDER;
 use crate::{Config, Error, identity, wire};
 use bytes::Bytes;
 use millstream_runtime::{Disk, Runtime};
-use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,31 +37,18 @@ const REPORT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct EarlyCalls {
     has_member_called: Arc<AtomicBool>,
-    /// Answer to starting members while this node waits on a copy.
-    recalled: Arc<Mutex<Option<Bytes>>>,
 }
 
 impl EarlyCalls {
     /// Notes a call if its sender regards this node as a member.
     pub fn note(&self, api: u16) {
         if wire::is_between_members(api) {
-            self.note_member();
+            self.has_member_called.store(true, Ordering::Release);
         }
     }
 
-    pub(crate) fn note_member(&self) {
-        self.has_member_called.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn has_member_called(&self) -> bool {
+    fn has_member_called(&self) -> bool {
         self.has_member_called.load(Ordering::Acquire)
-    }
-
-    /// Returns the answer to a call, if the node waits on a copy. Rebooted members would otherwise wait for this node while
-    /// it waits for their controller.
-    #[must_use]
-    pub fn answer(&self, api: u16) -> Option<Bytes> {
-        self.recalled.lock().clone().filter(|_| api == wire::RECALL)
     }
 }
 
@@ -211,8 +197,6 @@ impl FolderCheck<'_> {
                     continue;
                 }
             };
-            let recalled = Recalled::while_waiting(past.own);
-            *self.config.early_calls.recalled.lock() = wire::to_json(&recalled).ok();
             if evidence.answers.has_forgotten {
                 self.store(Stored::note_outdated).await?;
             }
@@ -229,7 +213,6 @@ impl FolderCheck<'_> {
 
     /// Forgets that the folder is a copy, and that an operator has accepted it.
     pub(crate) async fn finish(&self) -> Result<(), Error> {
-        self.config.early_calls.recalled.lock().take();
         self.store(|stored| stored.copied = None).await?;
         if self.is_accepted().await? {
             let (disk, dir) = (&*self.runtime.disk, self.config.data_dir.join(FOLDER));
@@ -284,7 +267,7 @@ impl FolderCheck<'_> {
         .await
     }
 
-    pub(crate) async fn is_accepted(&self) -> Result<bool, Error> {
+    async fn is_accepted(&self) -> Result<bool, Error> {
         let path = self.config.data_dir.join(FOLDER).join(ACCEPTED);
         self.runtime.disk.exists(&path).await.while_at("look for", &path)
     }

@@ -1,7 +1,6 @@
 //! Progress of the quorum's members, which only the controller knows. Other nodes ask it.
 
 use crate::network::cluster_address;
-use crate::unconfirmed_disk::Support;
 use crate::{DiskHealth, Handle, QuorumState, wire};
 use bytes::Bytes;
 use millstream_peer::Error as CallError;
@@ -46,8 +45,6 @@ pub struct QuorumDescription {
 /// Problems that a running node reports of itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHealth {
-    /// Set while the node supports no majority, and waits for more voters or for [`crate::confirm_disk`].
-    pub is_unconfirmed: bool,
     pub disks: DiskHealth,
 }
 
@@ -150,7 +147,7 @@ impl Handle {
     }
 
     pub(crate) fn describe_here(&self) -> QuorumDescription {
-        let (state, is_unconfirmed) = (self.state(), self.support() == Support::Nobody);
+        let state = self.state();
         let own = MemberProgress { node: self.node_id(), log_end: state.log_end, silence: Duration::ZERO };
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -164,7 +161,7 @@ impl Handle {
             members: std::iter::once(own).chain(others).collect(),
             state,
             broker_epoch: self.broker_epoch(),
-            health: NodeHealth { is_unconfirmed, disks: self.disk_health() },
+            health: NodeHealth { disks: self.disk_health() },
         }
     }
 }

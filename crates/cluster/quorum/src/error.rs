@@ -49,12 +49,6 @@ pub enum Error {
         "node {node} was removed from its cluster, or a copy of its data folder has taken its id, so it stops. If a removed node is started again, it joins without its replicas"
     )]
     Removed { node: BrokerId },
-    /// A member that has started later than this node remembers a newer state of it. The quorum must be opened again.
-    #[error("the data folder {path} is an old copy, because another node remembers a later state of this one", path = path.display())]
-    Outdated { path: PathBuf },
-    /// A confirmation of a disk counts only while its node waits for one.
-    #[error("no node waits for a confirmation of the data folder {path}; name the first data folder of a running node whose log asks for this command", path = path.display())]
-    NotWaiting { path: PathBuf },
     /// No address leads to a cluster that this node may join.
     #[error("can't join the cluster: {reason}")]
     NotJoined { reason: String },
@@ -99,12 +93,11 @@ impl Error {
             | Self::Beyond { .. }
             | Self::MetadataMissing { .. }
             | Self::OldCopy { .. }
-            | Self::Outdated { .. }
             | Self::Forked { .. } => ErrorKind::Corrupt,
             Self::NewerFormat { .. } | Self::WrongFolder { .. } | Self::NoClusterId { .. } | Self::NotJoined { .. } => {
                 ErrorKind::Invalid
             }
-            Self::FolderInUse { .. } | Self::NotWaiting { .. } | Self::Removed { .. } => ErrorKind::Conflict,
+            Self::FolderInUse { .. } | Self::Removed { .. } => ErrorKind::Conflict,
             Self::NotLeader { .. } => ErrorKind::NotLeader,
             Self::Unknown | Self::NoMajority { .. } => ErrorKind::Timeout,
         }

@@ -10,8 +10,6 @@ use crate::raft_types::{ReplicaId, TypeConfig};
 use crate::restored_folder::{Past, forked};
 use crate::sessions::Sessions;
 use crate::state_machine::{Published, StateMachine};
-use crate::unconfirmed_disk::Witnesses;
-use crate::vote_guard::VoteGuard;
 use crate::withdrawal::DiskCheck;
 use crate::{Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
@@ -79,9 +77,6 @@ pub(crate) struct Shared {
     pub forked: watch::Sender<bool>,
     /// State of the disk at the start.
     pub past: Past,
-    pub witnesses: Witnesses,
-    /// Set until a restarted member has registered.
-    pub vote_guard: Mutex<Option<VoteGuard>>,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     /// Set while this broker wants to lead partitions.
     pub is_active: watch::Sender<bool>,

@@ -9,10 +9,10 @@ use crate::error::DiskContext;
 use crate::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
 use bytes::Bytes;
-use millstream_runtime::{Disk, OpenMode, Witness};
+use millstream_runtime::{Disk, OpenMode};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
@@ -34,9 +34,6 @@ pub(crate) struct Stored {
     /// Boot id of the machine at the last start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
-    /// Set from the first start after a reboot until the node has registered.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_rebooted: bool,
     /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from the cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
@@ -46,9 +43,6 @@ pub(crate) struct Stored {
     /// Set from the first start after a power failure until the controller knows of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_writes: bool,
-    /// Set from a start with lost writes on an unconfirmed disk until the node may lead.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_unconfirmed_logs: bool,
     /// [`Disk::birth`] of the file that this state was written to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     birth: Option<u64>,
@@ -97,8 +91,6 @@ pub(crate) struct HardState {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     stored: Mutex<Stored>,
-    /// Witness of the data folder.
-    pub witness: OnceLock<Arc<Witness>>,
 }
 
 impl HardState {
@@ -109,7 +101,7 @@ impl HardState {
             // Every later write stores this, because the new file will not look like a copy.
             stored.copied.get_or_insert(Copied::Unconfirmed);
         }
-        Ok(Self { disk, path, stored: Mutex::new(stored), witness: OnceLock::new() })
+        Ok(Self { disk, path, stored: Mutex::new(stored) })
     }
 
     pub(crate) async fn get(&self) -> Stored {
@@ -124,16 +116,8 @@ impl HardState {
         if next != *stored {
             self.write(&mut next).await?;
             *stored = next;
-            self.advance_witness().await;
         }
         Ok(())
-    }
-
-    /// Counts a write to this file or to the log.
-    pub(crate) async fn advance_witness(&self) {
-        if let Some(witness) = self.witness.get() {
-            witness.advance().await;
-        }
     }
 
     /// Replaces the file by one that contains its own birth time.
@@ -169,11 +153,9 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
             clean_end: None,
             registering: None,
             boot: None,
-            has_rebooted: false,
             diverged: false,
             forked: false,
             lost_writes: false,
-            has_unconfirmed_logs: false,
             birth: None,
             copied: None,
             has_served_as_copy: false,
@@ -211,6 +193,12 @@ mod tests {
     fn a_newer_version_is_refused_in_words() {
         let error = parse(Path::new("quorum-state"), &with_crc(r#"{"version":2,"vote":null,"shape":1}"#)).unwrap_err();
         assert!(matches!(error, Error::NewerFormat { found: 2, supported: 1, .. }), "{error}");
+    }
+
+    #[test]
+    fn fields_of_earlier_versions_are_ignored() {
+        let json = r#"{"version":1,"has_rebooted":true,"has_unconfirmed_logs":true,"lost_writes":true}"#;
+        assert!(parse(Path::new("f"), &with_crc(json)).unwrap().lost_writes);
     }
 
     #[test]

@@ -3,13 +3,11 @@
 use crate::Handle;
 use crate::forward::Forwarded;
 use crate::heartbeat::BrokerHeartbeat;
-use crate::raft_types::{Snapshot, TypeConfig, Vote, position};
+use crate::raft_types::{Snapshot, TypeConfig, Vote};
 use crate::wire::{self, Part, decode_append, decode_part, from_json, to_json};
 use bytes::{Bytes, BytesMut};
 use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;
-
-const RESTARTED: &str = "this node has restarted, and compares the members' logs first";
 
 /// Receiving side of [`crate::Peers`].
 #[derive(Clone)]
@@ -36,15 +34,12 @@ impl Inbound {
         match api {
             wire::APPEND => {
                 let request = decode_append(&body)?;
-                self.check_leader(request.vote).await?;
+                self.check(request.vote).await?;
                 self.0.check_history(&request).await.map_err(|error| error.to_string())?;
                 answer(raft.append_entries(request).await)
             }
             wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
             wire::PRE_VOTE => answer(raft.pre_vote(self.vote_request(&body).await?).await),
-            wire::TRANSFER if !self.0.support().covers(self.0.shared().log.last_position()) => {
-                Err(RESTARTED.to_owned())
-            }
             wire::TRANSFER => answer(raft.handle_transfer_leader(from_json(&body)?).await),
             wire::SNAPSHOT => self.snapshot_part(&body).await,
             wire::FORWARD => {
@@ -85,29 +80,16 @@ impl Inbound {
         self.0.check_caller(vote.leader_id.voted_for.node).await.map_err(|error| error.to_string())
     }
 
-    async fn check_leader(&self, vote: Vote) -> Result<(), String> {
-        if let Some(guard) = &mut *self.0.shared().vote_guard.lock() {
-            if !guard.support.covers_leader(vote.leader_id.term) {
-                return Err(RESTARTED.to_owned());
-            }
-            guard.has_heard_leader = true;
-        }
-        self.check(vote).await
-    }
-
     async fn vote_request(&self, body: &Bytes) -> Result<VoteRequest<TypeConfig>, String> {
         let request: VoteRequest<TypeConfig> = from_json(body)?;
         self.check(request.vote).await?;
-        let (shared, last) = (self.0.shared(), request.last_log_id.as_ref().map(position));
-        let (candidate, now) = (request.vote.leader_id.voted_for, shared.runtime.clock.elapsed());
-        let is_allowed = shared.vote_guard.lock().as_mut().is_none_or(|guard| guard.allows(candidate, last, now));
-        if is_allowed { Ok(request) } else { Err(RESTARTED.to_owned()) }
+        Ok(request)
     }
 
     /// Keeps a part of a snapshot, and installs the snapshot when it is complete.
     async fn snapshot_part(&self, body: &Bytes) -> Result<Bytes, String> {
         let (part, content) = decode_part(body)?;
-        self.check_leader(part.vote).await?;
+        self.check(part.vote).await?;
         let Some(snapshot) = self.collect(&part, &content)? else {
             return answer(Ok::<_, String>(None::<SnapshotResponse<TypeConfig>>));
         };

@@ -36,7 +36,6 @@ mod log_store;
 mod log_writer;
 mod members;
 mod network;
-mod only_voter;
 mod patient_disk;
 mod raft_types;
 mod registration;
@@ -50,8 +49,6 @@ mod snapshot_file;
 mod state_machine;
 #[cfg(test)]
 mod tests;
-mod unconfirmed_disk;
-mod vote_guard;
 mod wire;
 mod withdrawal;
 
@@ -68,5 +65,4 @@ pub use remote_peers::RemotePeers;
 pub use repair::{ClosedMetadata, FoundTopic};
 pub use salvage::MetadataDamage;
 pub use service::Service;
-pub use unconfirmed_disk::confirm_disk;
 pub use withdrawal::DiskHealth;

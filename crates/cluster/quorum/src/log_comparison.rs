@@ -18,26 +18,20 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 impl Handle {
     /// Unfences the registered broker. It first waits up to 30 seconds until all running replicas, including its own, have
-    /// reported their logs of the partitions that it would lead. In a cluster it also waits for a missing majority, and on an
-    /// unconfirmed disk for absent replicas.
+    /// reported their logs of the partitions that it would lead. In a cluster it also waits for a missing majority.
     ///
     /// # Errors
     /// As [`Handle::heartbeat`].
     pub async fn unfence_after_start(&self) -> Result<(), Error> {
         loop {
             self.wait_for_log_reports().await;
-            self.wait_for_absent_replicas().await;
             match self.heartbeat(false).await {
                 Err(error @ (Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown))
                     if self.state().voters.len() > 1 =>
                 {
                     tracing::info!(%error, "waiting for the cluster's controller; a majority of the voters must run");
                 }
-                Err(error) => return Err(error),
-                Ok(_) => {
-                    self.confirm_logs().await;
-                    return Ok(());
-                }
+                outcome => return outcome.map(drop),
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::error::DiskContext;
 use crate::hard_state::HardState;
 use crate::log_recovery::{Recovered, Segment, recover};
 use crate::log_writer::{Command, QUEUE_LEN, Writer, create_segment};
-use crate::raft_types::{Entry, LogId, LogPosition, TypeConfig, Vote, position};
+use crate::raft_types::{Entry, LogId, ReplicaId, TypeConfig, Vote};
 use millstream_metadata::Record;
 use millstream_runtime::{Runtime, Tasks};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -92,7 +92,8 @@ impl LogStore {
 
     /// Last stored entry, or the last purged one.
     pub(crate) fn last_index(&self) -> Option<u64> {
-        self.reader().last_position().map(|(_, index)| index)
+        let log = self.log.lock();
+        log.entries.keys().next_back().copied().or(log.purged.map(|id| id.index))
     }
 
     /// Reader of the stored entries.
@@ -126,10 +127,12 @@ impl LogReader {
         self.0.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
-    /// Last stored entry, or the last purged one.
-    pub(crate) fn last_position(&self) -> Option<LogPosition> {
-        let log = self.0.lock();
-        log.entries.values().next_back().map(|entry| &entry.log_id).or(log.purged.as_ref()).map(position)
+    /// Voters of the last membership entry, or `None` if the log has no such entry.
+    pub(crate) fn last_voters(&self) -> Option<Vec<ReplicaId>> {
+        self.0.lock().entries.values().rev().find_map(|entry| match &entry.payload {
+            EntryPayload::Membership(members) => Some(members.voter_ids().collect()),
+            EntryPayload::Blank | EntryPayload::Normal(_) => None,
+        })
     }
 
     /// Returns whether this log has a committed entry with the index of `id` and another term.
@@ -140,8 +143,7 @@ impl LogReader {
             .get(&id.index)
             .map(|entry| &entry.log_id)
             .or(log.purged.as_ref().filter(|own| own.index == id.index));
-        log.committed.is_some_and(|committed| id.index <= committed.index)
-            && own.is_some_and(|own| position(own) != position(id))
+        log.committed.is_some_and(|committed| id.index <= committed.index) && own.is_some_and(|own| own != id)
     }
 
     /// Calls `visit` with every stored record, in the order of the log.

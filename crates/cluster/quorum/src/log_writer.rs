@@ -167,7 +167,6 @@ impl Writer {
         }
         self.active.append(&[frame]).await?;
         self.active.sync().await?;
-        self.hard.advance_witness().await;
         Ok(())
     }
 

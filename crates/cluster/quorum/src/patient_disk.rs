@@ -137,10 +137,6 @@ impl Disk for PatientDisk {
         self.disk.birth(path).await
     }
 
-    async fn mount_id(&self, path: &Path) -> Option<u64> {
-        self.disk.mount_id(path).await
-    }
-
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.disk.space(path).await
     }

@@ -122,13 +122,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = DeterministicRng<Tokio>,
 );
 
-/// Term and index of a log entry. The order of these pairs is Raft's order of logs.
-pub(crate) type LogPosition = (u64, u64);
-
-pub(crate) const fn position(id: &LogId) -> LogPosition {
-    (id.leader_id.term, id.index)
-}
-
 /// Runtime of the Raft library with seeded random numbers.
 pub(crate) type RaftRuntime = DeterministicRng<Tokio>;
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;

@@ -3,11 +3,10 @@
 use crate::error::DiskContext;
 use crate::network::listener_address;
 use crate::raft_types::{Peer, ReplicaId};
-use crate::unconfirmed_disk::Support;
 use crate::{Error, Handle, Unfence};
 use millstream_metadata::{Error as Refusal, brokers};
 use millstream_types::BrokerId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Builder;
 
@@ -23,7 +22,7 @@ impl Handle {
     /// earlier: an older image would not know all replicas of this node.
     ///
     /// # Errors
-    /// The registration is refused, the quorum has stopped, or [`Error::Outdated`]. A missing controller is no error: the node waits for it.
+    /// The registration is refused, or the quorum has stopped. A missing controller is no error: the node waits for it.
     pub async fn enter(&self) -> Result<(), Error> {
         let shared = self.shared();
         let fatal = |error: &dyn std::fmt::Display| Error::Stopped { reason: error.to_string() };
@@ -34,11 +33,8 @@ impl Handle {
             let members = BTreeMap::from([(id, Peer { address })]);
             shared.raft.initialize(members).await.map_err(|error| fatal(&error))?;
         }
-        let (voters, learners) = self.stored_members().await?;
-        let is_alone = voters == [id];
+        let is_alone = self.stored_voters().await? == [id];
         if is_alone {
-            self.check_only_voter(&learners).await?;
-            self.release_votes();
             // No other node can win the election, so there is no reason to wait for the timeout. A new cluster has
             // already started its election. A second one would outdate the vote of the first, which the library logs as
             // a warning.
@@ -49,14 +45,9 @@ impl Handle {
             let stored = self.ask(brokers::FormCluster { cluster_id }).await?;
             crate::service::check_cluster(&shared.config.data_dir, &shared.identity, Some(stored))?;
         }
-        let is_guarded = shared.vote_guard.lock().is_some();
-        tokio::select! {
-            biased;
-            registered = self.register(!is_alone) => registered?,
-            error = self.guard_votes(&voters), if is_guarded => return Err(error),
-        }
-        self.release_votes();
-        self.note_caught_up().await?;
+        self.register(!is_alone).await?;
+        // The controller knows of the lost writes now.
+        shared.hard.update(|stored| stored.lost_writes = false).await.while_at("write", &shared.config.data_dir)?;
         if shared.config.unfence == Unfence::AtStart {
             self.heartbeat(false).await?;
         }
@@ -64,13 +55,13 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns the voters and the learners according to the log. The Raft library's metrics may not show them yet.
-    async fn stored_members(&self) -> Result<(Vec<ReplicaId>, BTreeSet<BrokerId>), Error> {
-        let members = self.shared().raft.with_raft_state(|state| {
-            let members = state.membership_state.effective().membership();
-            (members.voter_ids().collect(), members.learner_ids().map(|id| id.node).collect())
-        });
-        members.await.map_err(|error| Error::Stopped { reason: error.to_string() })
+    /// Returns the voters according to the log. The Raft library's metrics may not show them yet.
+    async fn stored_voters(&self) -> Result<Vec<ReplicaId>, Error> {
+        let voters = self
+            .shared()
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().membership().voter_ids().collect());
+        voters.await.map_err(|error| Error::Stopped { reason: error.to_string() })
     }
 
     /// Registers the broker. With `waits`, a missing controller is no error.
@@ -130,10 +121,6 @@ impl Handle {
     }
 
     fn report_waiting(&self) {
-        if self.support() == Support::Nobody {
-            // `unconfirmed_disk.rs` reports the reason.
-            return;
-        }
         let state = self.state();
         let (asked, voters) = (self.other_addresses().join(", "), join(&state.voters));
         match state.leader.filter(|leader| *leader != self.node_id()) {

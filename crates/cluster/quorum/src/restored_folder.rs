@@ -4,19 +4,17 @@
 //! disk, the folder is old, even if it is a snapshot of the whole disk that does not look like a copy. `copied_folder.rs`
 //! decides what follows.
 //!
-//! `vote_guard.rs` repeats the questions for members that start later. A node on a snapshot from before the others joined
-//! knows no member to ask, unless it is started with `--join`. That node stops when a member calls it.
+//! Only running members answer. Without their answers the node trusts its disk, as in Kafka and etcd. A node on a snapshot from
+//! before the others joined knows no member to ask, unless it is started with `--join`. That node stops when a member calls it.
 
 use crate::error::DiskContext;
 use crate::log_store::{LogReader, LogStore};
 use crate::network::{Peers, cluster_address, listener_address};
-use crate::raft_types::{LogPosition, ReplicaId, TypeConfig};
-use crate::vote_guard::Round;
+use crate::raft_types::{ReplicaId, TypeConfig};
+use crate::state_machine::StateMachine;
 use crate::{Config, Error, Handle, wire};
-use bytes::Bytes;
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
-use millstream_peer::Error as CallError;
 use millstream_runtime::{Disk, EntryKind};
 use millstream_types::{BrokerEpoch, BrokerId, DirectoryId, FolderIdentity};
 use openraft::async_runtime::WatchReceiver;
@@ -57,36 +55,15 @@ pub(crate) struct Recalled {
     /// Set if the asking node is the only eligible leader of a partition that has other replicas.
     #[serde(default)]
     is_last_in_sync: bool,
-    /// The answering member.
+    /// Index of the last entry that the answering member has applied.
     #[serde(default)]
-    member: Option<ReplicaId>,
-    /// Set if the answering member leads, even without a majority.
-    #[serde(default)]
-    is_leader: bool,
-    /// Last log entry of the answering member.
-    #[serde(default)]
-    last_entry: Option<LogPosition>,
-    /// The answering member, if it waits on a copy of its data folder and takes no part in elections.
-    #[serde(default)]
-    waiting: Option<ReplicaId>,
+    applied: Option<u64>,
     /// Voters according to the answering member.
     #[serde(default)]
     voters: Vec<ReplicaId>,
     /// Registrations of the asking node's id below this epoch have ended: the node was removed, or has registered again.
     #[serde(default)]
     ended_below: Option<BrokerEpoch>,
-}
-
-impl Recalled {
-    pub(crate) fn while_waiting(member: ReplicaId) -> Self {
-        Self { waiting: Some(member), ..Self::default() }
-    }
-
-    /// Returns the last log entry of the answering member if it is a voter.
-    fn voter_entry(&self) -> Option<LogPosition> {
-        // The list is empty until the Raft library has published its first state.
-        self.last_entry.filter(|_| self.voters.is_empty() || self.member.is_some_and(|own| self.voters.contains(&own)))
-    }
 }
 
 /// Latest registration of a broker.
@@ -162,14 +139,12 @@ pub(crate) struct Past {
     addresses: Vec<String>,
     /// Last process, if its registration is not on this disk.
     unconfirmed: Option<Uuid>,
-    /// Set if the folder's log names several brokers.
-    pub is_in_cluster: bool,
+    /// Set if the folder knows no other voter.
+    is_only_voter: bool,
     /// Set if the folder has a log that names no other broker.
     pub is_alone: bool,
     /// Set if, according to the folder, no node has ever joined. A removed node could still call.
     pub was_always_alone: bool,
-    /// Set if an operator has accepted the folder, whatever it lacks.
-    pub is_accepted: bool,
 }
 
 /// Summary of the other members' answers.
@@ -186,10 +161,16 @@ pub(crate) struct Answers {
 }
 
 impl Past {
-    pub(crate) async fn read(config: &Config, identity: FolderIdentity, log: &LogStore, image: &Image) -> Self {
+    pub(crate) async fn read(
+        config: &Config,
+        identity: FolderIdentity,
+        log: &LogStore,
+        machine: &StateMachine,
+    ) -> Self {
         let own = ReplicaId { node: identity.node_id, directory: identity.directory };
+        let image = machine.image();
+        let is_only_voter = log.reader().last_voters().unwrap_or_else(|| machine.voters()) == [own];
         let mut brokers = registrations(image, &log.reader());
-        let is_in_cluster = brokers.len() > 1;
         let registration = brokers.remove(&own.node);
         let (registered, directory) = registration.as_ref().map(|own| (own.epoch, own.directory)).unzip();
         // With another directory id, the node is already on its way back into its cluster.
@@ -204,7 +185,7 @@ impl Past {
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
         let unconfirmed = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
-        Self { own, stored, addresses, unconfirmed, is_in_cluster, is_alone, was_always_alone, is_accepted: false }
+        Self { own, stored, addresses, unconfirmed, is_only_voter, is_alone, was_always_alone }
     }
 
     /// Last term of the previous process on this node. This process makes no decisions in it.
@@ -223,61 +204,22 @@ impl Past {
         self.stored.registered.is_some()
     }
 
-    /// Returns whether the folder has a log and names members that can be asked.
-    pub(crate) fn knows_members(&self) -> bool {
-        !self.addresses.is_empty()
-    }
-
-    /// Asks the other members while the Raft library runs.
-    pub(crate) async fn ask_again(&self, quorum: &Handle) -> Round {
-        let shared = quorum.shared();
-        let answers = self.recall(&*shared.config.peers).await;
-        // The members may already remember a candidacy and the registration of this process.
-        let stored = Stored { voted_term: shared.log.voted_term(), ..self.stored };
-        let process = shared.hard.get().await.registering;
-        let is_forgotten = |answer: &Recalled| {
-            let registered = answer.memory.registered.filter(|(_, known)| !is_same_series(*known, process));
-            stored.has_forgotten(&Memory { registered, ..answer.memory })
-        };
-        let log_end = |answer: &Recalled| Some((answer.member.or(answer.waiting)?.node, answer.voter_entry()));
-        let controller = answers.iter().find(|answer| answer.decides_without);
-        let newest = answers.iter().max_by_key(|answer| answer.voter_entry());
-        Round {
-            newest_voters: newest.map(|answer| answer.voters.clone()).unwrap_or_default(),
-            newest_of_all: answers.iter().filter_map(|answer| answer.last_entry).max(),
-            log_ends: answers.iter().filter_map(log_end).filter(|(node, _)| *node != self.own.node).collect(),
-            controller_log_end: controller.and_then(|answer| answer.last_entry),
-            answered: answers.iter().filter_map(|answer| answer.member).collect(),
-            has_leader: answers.iter().any(|answer| answer.is_leader),
-            has_forgotten: !self.is_accepted && answers.iter().any(is_forgotten),
-        }
-    }
-
     /// Asks the other members before the Raft library starts.
     pub(crate) async fn ask(&self, peers: &dyn Peers) -> Answers {
         let answers = self.recall(peers).await;
         // A node that is alone knows no third node that could be its controller.
         let misses_nodes = self.is_alone && answers.iter().any(|answer| answer.controller.is_some());
+        // The only voter has stored every committed entry. On an old disk it would elect itself and overwrite the others.
+        let misses_entries = self.is_only_voter && answers.iter().any(|answer| answer.applied > self.stored.last_index);
         let controller = answers.iter().find(|answer| answer.decides_without);
         Answers {
-            has_forgotten: misses_nodes || answers.iter().any(|answer| self.stored.has_forgotten(&answer.memory)),
+            has_forgotten: misses_nodes
+                || misses_entries
+                || answers.iter().any(|answer| self.stored.has_forgotten(&answer.memory)),
             has_controller: controller.is_some(),
             is_only_voter: answers.iter().any(|answer| answer.voters == [self.own]),
             is_last_in_sync: controller.is_some_and(|answer| answer.is_last_in_sync),
         }
-    }
-
-    /// Returns whether the `--join` list has other nodes, and all of them answer that they have no metadata yet.
-    pub(crate) async fn are_seeds_new(&self, config: &Config) -> bool {
-        let mut answers = ask_each(&*config.peers, &config.seeds, self.own, LIMIT).await;
-        answers.retain(|answer| !matches!(answer, Err(CallError::Itself { .. })));
-        let is_new = |answer: &Result<Bytes, CallError>| match answer {
-            Ok(body) => {
-                wire::from_json(body).is_ok_and(|one: Recalled| one.member.is_some() && one.last_entry.is_none())
-            }
-            Err(error) => matches!(error, CallError::Joining { .. }),
-        };
-        !answers.is_empty() && answers.iter().all(is_new)
     }
 
     /// Returns the answers of the other members, and of the controller that they name.
@@ -293,18 +235,10 @@ impl Past {
 
 /// Returns the memories of the members that answer within `limit`.
 async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Recalled> {
-    let answers = ask_each(peers, addresses, own, limit).await;
-    answers.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
-}
-
-async fn ask_each(
-    peers: &dyn Peers,
-    addresses: &[String],
-    own: ReplicaId,
-    limit: Duration,
-) -> Vec<Result<Bytes, CallError>> {
     let Ok(question) = wire::to_json(&own) else { return Vec::new() };
-    join_all(addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit))).await
+    let calls = addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit));
+    let answers = join_all(calls).await;
+    answers.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
 }
 
 pub(crate) fn forked(config: &Config) -> Error {
@@ -321,7 +255,6 @@ impl Handle {
         if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
             return Ok(());
         }
-        shared.config.early_calls.note_member();
         if is_registered && !*shared.diverged.borrow() {
             if let Err(error) = shared.hard.update(|stored| stored.diverged = true).await {
                 tracing::warn!(%error, "could not store that the data folder is an old copy");
@@ -374,23 +307,22 @@ impl Handle {
     /// Answers a starting member.
     pub(crate) async fn recall(&self, member: ReplicaId) -> Recalled {
         if member.node != self.node_id() && self.check_caller(member.node).await.is_err() {
-            return Recalled::while_waiting(self.replica_id());
+            return Recalled::default();
         }
-        let (shared, own, image) = (self.shared(), self.replica_id(), self.image());
+        let shared = self.shared();
+        let image = self.image();
         let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
         let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
         let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
         let is_settled = self.leading_now().is_some() && !self.state().is_changing;
+        let applied = shared.published.progress.borrow().index;
         Recalled {
             ended_below: Some(image.broker(member.node).map_or(image.last_broker_epoch().next(), |known| known.epoch)),
             memory: self.memory_of(member),
             controller: third.and_then(|node| cluster_address(image.broker(node)?)),
             decides_without: is_settled && self.hears_majority(Some(member.node)),
             is_last_in_sync,
-            member: Some(own),
-            is_leader: self.leading_now().is_some(),
-            last_entry: shared.log.last_position(),
-            waiting: None,
+            applied,
             voters: shared.raft.voter_ids().collect(),
         }
     }

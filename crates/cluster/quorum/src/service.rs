@@ -13,8 +13,6 @@ use crate::patient_disk::{FreeSpace, PatientDisk};
 use crate::raft_types::{RaftRuntime, TypeConfig};
 use crate::restored_folder::{Past, forked, has_data};
 use crate::state_machine::{Published, StateMachine};
-use crate::unconfirmed_disk::{Support, Witnesses, start_witnesses, waiting_file};
-use crate::vote_guard::VoteGuard;
 use crate::{Config, Error};
 use millstream_metadata::Image;
 use millstream_runtime::{DiskFile, Runtime, Tasks};
@@ -42,32 +40,26 @@ impl Service {
         Self::start_with(runtime, config, |_| std::future::ready(Ok(()))).await
     }
 
-    /// Like [`Service::start`], and calls `connect` when the quorum can answer other members. If they show that the data
-    /// folder is old, the quorum is opened and connected again.
+    /// Like [`Service::start`], and calls `connect` when the quorum can answer other members.
     ///
     /// # Errors
     /// As [`Service::start`] and `connect`.
     pub async fn start_with<E: From<Error>, F: Future<Output = Result<(), E>>>(
         runtime: &Runtime,
         config: Config,
-        connect: impl Fn(Handle) -> F,
+        connect: impl FnOnce(Handle) -> F,
     ) -> Result<Handle, E> {
-        loop {
-            let handle = Self::open(runtime, config.clone()).await?;
-            let failure = match connect(handle.clone()).await {
-                Ok(()) => match handle.enter().await {
-                    Ok(()) => return Ok(handle),
-                    Err(Error::Outdated { .. }) => None,
-                    Err(error) => Some(error.into()),
-                },
-                Err(error) => Some(error),
-            };
+        let handle = Self::open(runtime, config).await?;
+        let entered = async {
+            connect(handle.clone()).await?;
+            handle.enter().await.map_err(E::from)
+        };
+        if let Err(error) = entered.await {
             // The error of the start matters more than an error of this stop.
             let _ = handle.stop().await;
-            if let Some(error) = failure {
-                return Err(error);
-            }
+            return Err(error);
         }
+        Ok(handle)
     }
 
     /// Opens the data folder and starts the Raft library. Calls of other members can be answered from here on, but the
@@ -80,8 +72,6 @@ impl Service {
         let disk = &*runtime.disk;
         disk.create_dir_durable(&dir).await.while_at("create", &dir)?;
         let lock = lock(disk, &config.data_dir).await?;
-        // An operator must not confirm the disk by removing the file of a killed process. Usually there is none.
-        let _ = disk.remove_file(&waiting_file(&config.data_dir)).await;
         let expected = Expected {
             node_id: config.node_id,
             cluster_id: config.cluster_id,
@@ -96,7 +86,6 @@ impl Service {
                 tasks.spawn_until_stopped("metadata-return", return_when_fenced(handle.clone()));
                 tasks.spawn_until_stopped("metadata-sessions", keep_sessions(handle.clone()));
                 tasks.spawn_until_stopped("metadata-members", keep_members(handle.clone()));
-                tasks.spawn_until_stopped("metadata-witnesses", start_witnesses(handle.clone()));
                 Ok(handle)
             }
             Err(error) => {
@@ -116,21 +105,18 @@ async fn build(
     let dir = config.data_dir.join(FOLDER);
     let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
     let patient = Arc::new(PatientDisk { disk: runtime.disk.clone(), room: room.clone() });
-    // A witness must not wait for free space, because appends of records wait for it.
-    let (plain, runtime) = (runtime, &Runtime { disk: patient, ..runtime.clone() });
+    let runtime = &Runtime { disk: patient, ..runtime.clone() };
     let empty = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
     let published = Published { image: watch::Sender::new(Arc::new(empty)), progress: watch::Sender::default() };
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (log_commands, reader, hard) = (log.commands(), log.reader(), log.hard());
-    let image = published.image.borrow().clone();
-    let mut past = Past::read(&config, stored, &log, &image).await;
-    let witnesses = check_disk(plain, &config, stored, &log, past.is_in_cluster).await?;
+    let mut past = Past::read(&config, stored, &log, &machine).await;
+    note_boot(&config, &log).await?;
     let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut past).await?;
-    let vote_guard = vote_guard(&config, &past, &witnesses, identity != stored);
     config.form &= identity.directory == stored.directory;
-    let (settings, seed) = (Arc::new(raft_config(&config, &past, &witnesses)?), runtime.random.next_u64());
+    let (settings, seed) = (Arc::new(raft_config(&config)?), runtime.random.next_u64());
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
     let raft = RaftRuntime::scope(seed, Raft::new(past.own, settings, network, log, machine)).await;
     let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
@@ -150,9 +136,7 @@ async fn build(
         room,
         lost_writes: hard.get().await.lost_writes,
         hard,
-        vote_guard: Mutex::new(vote_guard),
         past,
-        witnesses,
         diverged: watch::Sender::new(false),
         forked: watch::Sender::new(false),
         is_active: watch::Sender::new(false),
@@ -183,7 +167,6 @@ async fn check_folder(
     let identity =
         if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
     past.own.directory = identity.directory;
-    past.is_accepted = check.is_accepted().await?;
     check.finish().await.map(|()| identity)
 }
 
@@ -201,39 +184,17 @@ async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -
     Ok(true)
 }
 
-/// Opens the witnesses, and stores whether the logs may have lost their newest records: in a failure of the machine since the
-/// last registration, or by a restore.
-async fn check_disk(
-    runtime: &Runtime,
-    config: &Config,
-    identity: FolderIdentity,
-    log: &LogStore,
-    is_in_cluster: bool,
-) -> Result<Witnesses, Error> {
-    let (hard, has_log) = (log.hard(), log.last_index().is_some());
-    let mut witnesses = Witnesses::open(runtime, config, identity, has_log).await;
-    if let Some(first) = witnesses.all.first() {
-        hard.witness.get_or_init(|| first.clone());
-    }
+/// Stores the boot id, and whether the logs may have lost their newest records in a failure of the machine. A killed process
+/// loses nothing, because its writes are in the page cache.
+async fn note_boot(config: &Config, log: &LogStore) -> Result<(), Error> {
+    let has_crashed = log.last_index().is_some() && !log.was_closed;
+    let hard = log.hard();
     let update = hard.update(|stored| {
-        let has_rebooted = stored.boot.is_some() && stored.boot != config.boot_id;
-        // A snapshot of a running node looks like the disk of a killed process.
-        let is_doubtful = has_rebooted || is_in_cluster && !witnesses.confirm(config);
-        stored.lost_writes |= !log.was_closed && is_doubtful || witnesses.is_restored;
-        stored.has_unconfirmed_logs |= stored.lost_writes && is_in_cluster && !witnesses.confirm(config);
-        stored.has_rebooted |= has_rebooted;
+        let is_same_boot = config.boot_id.is_some() && stored.boot == config.boot_id;
+        stored.lost_writes |= has_crashed && !is_same_boot;
         stored.boot.clone_from(&config.boot_id);
     });
-    update.await.while_at("write", &config.data_dir)?;
-    witnesses.note_start(config, has_log && hard.get().await.has_rebooted).await;
-    Ok(witnesses)
-}
-
-/// Returns the limits of a restarted member. A member that `is_new` has made no promises that it could have forgotten.
-fn vote_guard(config: &Config, past: &Past, witnesses: &Witnesses, is_new: bool) -> Option<VoteGuard> {
-    let is_confirmed = is_new || past.is_accepted || witnesses.confirm(config);
-    let support = if is_confirmed { Support::Any } else { Support::Nobody };
-    past.knows_members().then(|| VoteGuard::new(support))
+    update.await.while_at("write", &config.data_dir)
 }
 
 pub(crate) fn check_cluster(
@@ -252,7 +213,7 @@ pub(crate) fn check_cluster(
     }
 }
 
-fn raft_config(config: &Config, past: &Past, witnesses: &Witnesses) -> Result<openraft::Config, Error> {
+fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
     openraft::Config {
         cluster_name: "millstream".to_owned(),
         heartbeat_interval: 150,
@@ -261,8 +222,6 @@ fn raft_config(config: &Config, past: &Past, witnesses: &Witnesses) -> Result<op
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         max_in_snapshot_log_to_keep: config.kept_entries,
         enable_pre_vote: Some(true),
-        // `vote_guard.rs` and `registration.rs` allow elections later.
-        enable_elect: !past.knows_members() && !witnesses.may_predate_members,
         // A restarted leader needs a new term, so that it does not mistake decisions of the previous process for its
         // own.
         enable_leader_restore: Some(false),

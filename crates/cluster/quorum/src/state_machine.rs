@@ -1,7 +1,7 @@
 //! The state machine applies committed records to the image and publishes it.
 
 use crate::Error;
-use crate::raft_types::{LogId, Outcome, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft_types::{LogId, Outcome, Payload, ReplicaId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::snapshot_file;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -67,6 +67,14 @@ impl StateMachine {
             machine.adopt(meta, image, file)?;
         }
         Ok(machine)
+    }
+
+    pub(crate) const fn image(&self) -> &Image {
+        &self.image
+    }
+
+    pub(crate) fn voters(&self) -> Vec<ReplicaId> {
+        self.membership.membership().voter_ids().collect()
     }
 
     /// Continues from a snapshot. The image keeps the options of this node.

@@ -126,21 +126,6 @@ fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
 }
 
 #[test]
-fn on_localhost_a_backup_from_before_the_others_joined_waits_while_they_are_down() {
-    let mut cluster = Cluster { nodes: vec![Node::start(&[])] };
-    back_up(&mut cluster.nodes[0]);
-    cluster.grow(3, &[]);
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    restore(&mut cluster.nodes[0]);
-    let (data, log) = (cluster.nodes[0].data(), cluster.nodes[0].folder().join("node.log"));
-    std::thread::scope(|scope| {
-        scope.spawn(|| cluster.nodes[0].restart());
-        until_logged(&log, "other nodes may have joined its cluster");
-        run_program(Command::new(binary()).args(["cluster", "accept-copy"]).arg(&data), "");
-    });
-}
-
-#[test]
 fn a_wiped_first_node_forms_no_second_cluster() {
     let mut cluster = node_with_a_record(&[]);
     cluster.grow(3, &[]);
@@ -169,14 +154,10 @@ fn a_wiped_first_node_forms_no_second_cluster() {
 }
 
 #[test]
-fn a_wiped_node_forms_another_cluster_only_on_request_and_the_others_still_restart() {
+fn the_others_restart_after_a_wiped_node_has_formed_another_cluster() {
     let mut cluster = killed_at_once();
-    let data = cluster.nodes[0].data();
-    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
     // No member runs that could call the wiped node.
-    let error = refusal(&["--data-dir", data.to_str().unwrap()]);
-    assert!(error.contains("was a member of cluster") && error.contains("cluster init"), "{error}");
-    run_program(Command::new(binary()).args(["cluster", "init"]).arg(&data), "");
     cluster.nodes[0].restart();
     restart_all(&mut cluster.nodes[1..]);
     until_records(&cluster.nodes[1], 1);
@@ -222,97 +203,20 @@ fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
     produce(&cluster.nodes[0], "2\n");
     cluster.nodes[1..].iter_mut().for_each(|node| assert!(node.stop()));
     restore_snapshot(&mut cluster.nodes[0]);
-    restart_all(&mut cluster.nodes);
+    restart_all(&mut cluster.nodes[1..]);
+    cluster.nodes[0].restart();
     until_copied(&cluster);
     assert_eq!(cluster.nodes[0].ok(&["topic", "consume", "numbers"]).lines().count(), 2);
 }
 
 #[test]
-fn a_disk_snapshot_that_lacks_only_records_waits_for_the_node_that_has_them() {
-    let mut cluster = node_with_a_record(&["broker.session.timeout.ms=60000"]);
-    cluster.grow(3, &["broker.session.timeout.ms=60000"]);
-    assert!(cluster.nodes[2].stop());
-    // The metadata do not change after the snapshot.
-    produce(&cluster.nodes[0], "2\n");
-    take_snapshot(&cluster.nodes[1]);
-    produce(&cluster.nodes[0], "3\n");
-    cluster.nodes[..2].iter().for_each(|node| node.signal("STOP"));
-    cluster.nodes[0].kill();
-    restore_snapshot(&mut cluster.nodes[1]);
-    let log = cluster.nodes[1].folder().join("node.log");
-    let (first, others) = cluster.nodes.split_at_mut(1);
-    std::thread::scope(|scope| {
-        scope.spawn(|| restart_all(others));
-        until_logged(&log, "was restored, so this node waits for node 1, which may have newer data");
-        first[0].restart();
-    });
-    until_records(&cluster.nodes[1], 3);
-}
-
-#[test]
-fn among_five_nodes_a_snapshot_waits_for_an_absent_replica_that_is_not_eligible() {
-    let mut cluster = node_with_a_record(&[]);
-    cluster.grow(3, &[]);
-    cluster.nodes[0].ok(&["topic", "alter", "numbers", "--config", "min.insync.replicas=2"]);
-    cluster.grow(5, &[]);
-    eventually("all nodes vote", PATIENCE, || {
-        let rows = json_lines(&cluster.nodes[0].ok(&["cluster", "status", "-o", "json"]));
-        rows.iter().all(|row| row["voter"] == true).then_some(())
-    });
-    take_snapshot(&cluster.nodes[0]);
-    cluster.until_in_sync(5);
-    cluster.nodes[2].kill();
-    produce(&cluster.nodes[0], "2\n");
-    cluster.nodes[..2].iter().for_each(|node| node.signal("STOP"));
-    cluster.nodes[1].kill();
-    restore_snapshot(&mut cluster.nodes[0]);
-    cluster.nodes[2].restart();
-    // Without its witness, the second node reports lost writes, so that only the first one stays eligible.
-    cluster.nodes[1].restart_with("cluster.witness.dir=");
-    assert!(cluster.nodes[1].stop());
-    let log = cluster.nodes[0].folder().join("node.log");
-    let (first, others) = cluster.nodes.split_at_mut(1);
-    std::thread::scope(|scope| {
-        scope.spawn(|| first[0].restart());
-        // The node stays fenced. Otherwise it would lead within this time.
-        until_logged(&log, "so it was restored");
-        std::thread::sleep(Duration::from_secs(3));
-        others[0].restart();
-    });
-    until_records(&cluster.nodes[2], 2);
-}
-
-#[test]
-fn a_reboot_while_another_machine_is_dead_needs_a_confirmation() {
-    let mut cluster = node_with_a_record(&[]);
-    // Without a witness, every restart is like a reboot.
-    cluster.grow(3, &["cluster.witness.dir="]);
-    cluster.nodes[0].kill();
-    until_first_is_replaced(&cluster);
-    let [_, second, third] = &mut cluster.nodes[..] else { unreachable!() };
-    assert!(third.stop());
-    let data = third.data();
-    std::thread::scope(|scope| {
-        scope.spawn(|| third.restart());
-        eventually("the status names the next step", PATIENCE, || {
-            second.ok(&["cluster", "status"]).contains("millstream cluster confirm-disk").then_some(())
-        });
-        eventually("the node accepts the confirmation", PATIENCE, || {
-            second.run_if_alive(&["cluster", "confirm-disk", data.to_str().unwrap()])
-        });
-    });
-    until_records(third, 1);
-}
-
-#[test]
-fn a_single_node_in_a_new_container_grows_with_the_template_of_three() {
-    let mut first = node_with_a_record(&["cluster.witness.dir="]).nodes.remove(0);
+fn a_single_node_grows_with_the_template_of_three() {
+    let mut first = node_with_a_record(&[]).nodes.remove(0);
     assert!(first.stop());
-    let (log, new) = (first.folder().join("node.log"), [reserved_address(), reserved_address()]);
+    let new = [reserved_address(), reserved_address()];
     let join = format!("cluster.join={},{},{}", first.cluster, new[0], new[1]);
+    first.restart_with(&join);
     let [second, third] = std::thread::scope(|scope| {
-        scope.spawn(|| first.restart_with(&join));
-        until_logged(&log, "is a snapshot from before other nodes joined");
         let join = join.as_str();
         let starts = new.map(|own| scope.spawn(move || Node::start(&[join, &format!("cluster.listener={own}")])));
         starts.map(|start| start.join().unwrap())

@@ -79,15 +79,6 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     assert_eq!(shell.rows(&["cluster", "accept-loss"]).len(), 0, "every partition has a leader");
     assert!(!shell.try_typed(&["cluster", "mark-restored", &member], "").status.success(), "its node runs");
     first.stop();
-    let mut serve = Command::new(millstream_e2e::binary());
-    let mut waiting = serve.args(ports).args([&newcomer, "--set", "cluster.witness.dir="]).spawn().unwrap();
-    let is_confirmed = (0..300).any(|_| {
-        std::thread::sleep(std::time::Duration::from_millis(100));
-        line.run(&["cluster", "confirm-disk", &newcomer], "", &[]).status.success()
-    });
-    waiting.kill().and_then(|()| waiting.wait()).unwrap();
-    assert!(is_confirmed, "the node has not asked for a confirmation");
-    assert!(shell.fails(&["cluster", "confirm-disk", &newcomer]).contains("no node waits"));
     assert!(shell.ok(&["cluster", "mark-restored", &newcomer]).contains("marked as a copy"));
     assert!(shell.ok(&["cluster", "accept-copy", &newcomer]).contains("accepted"));
 }

@@ -314,13 +314,11 @@ impl From<millstream_quorum::Error> for Failure {
             | E::Beyond { .. }
             | E::MetadataMissing { .. }
             | E::OldCopy { .. }
-            | E::Outdated { .. }
             | E::Forked { .. }
             | E::Removed { .. }
             | E::NewerFormat { .. }
             | E::WrongFolder { .. }
             | E::FolderInUse { .. }
-            | E::NotWaiting { .. }
             | E::NotJoined { .. }
             | E::NoClusterId { .. } => ResponseError::UnknownServerError,
         };

@@ -11,13 +11,13 @@
 
 use crate::Error;
 use bytes::Bytes;
-use millstream_runtime::{Disk, DiskFile, Runtime, Witness, lock_folder};
+use millstream_runtime::{Disk, DiskFile, Runtime, lock_folder};
 use millstream_storage::{Recovery, probe_folder};
 use millstream_types::{DirectoryId, FolderIdentity};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use uuid::Builder;
 
@@ -51,8 +51,6 @@ pub(crate) struct Folder {
     pub(crate) is_suspect: AtomicBool,
     /// Set from a check that finds the disk full until it has room again.
     is_full: AtomicBool,
-    /// Counter of the appends, which reveals a restored snapshot of the folder.
-    pub(crate) witness: OnceLock<Arc<Witness>>,
     /// Size of the largest rejected write since the disk last accepted writes.
     refused_bytes: AtomicU64,
     disk: Arc<dyn Disk>,
@@ -61,8 +59,6 @@ pub(crate) struct Folder {
 
 struct State {
     id: Option<DirectoryId>,
-    /// [`Disk::mount_id`] when the folder was opened.
-    mount_id: Option<u64>,
     recovery: Recovery,
     /// Reason why the folder is offline. `None` while it is online.
     failure: Option<String>,
@@ -79,7 +75,6 @@ impl Folder {
     pub(crate) fn new(runtime: &Runtime, path: &Path, place: usize) -> Self {
         let state = State {
             id: None,
-            mount_id: None,
             recovery: Recovery::POWER_LOST,
             failure: Some("it is not open".into()),
             refusal: None,
@@ -96,7 +91,6 @@ impl Folder {
             offline: AtomicUsize::new(0),
             is_suspect: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
-            witness: OnceLock::new(),
             refused_bytes: AtomicU64::new(0),
             disk: runtime.disk.clone(),
             state: Mutex::new(state),
@@ -165,9 +159,7 @@ impl Folder {
         if let Some(boot) = boot.filter(|_| !same_boot) {
             write_small(&*self.disk, &self.path.join(BOOT_ID), boot.to_owned()).await?;
         }
-        let mount_id = self.disk.mount_id(&self.path).await;
         let mut state = self.state.lock();
-        state.mount_id = mount_id;
         state.recovery = Recovery { clean, same_boot };
         state.failure = None;
         Ok(())
@@ -176,14 +168,7 @@ impl Folder {
     /// Checks that the path still leads to the folder that was opened. After a deletion or an unmount, writes would be
     /// lost.
     pub(crate) async fn check_present(&self) -> Result<(), String> {
-        let expected = self.id();
-        let mounted = self.state.lock().mount_id;
-        if mounted.is_some() && self.disk.mount_id(&self.path).await.is_some_and(|now| Some(now) != mounted) {
-            // The quorum can't reopen its files and its lock.
-            let advice = if self.place == 0 { "; restart the node" } else { "" };
-            return Err(format!("its disk was mounted again{advice}"));
-        }
-        let Some(expected) = expected else {
+        let Some(expected) = self.id() else {
             return match self.disk.exists(&self.path).await {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("it is not there any more".into()),

@@ -106,15 +106,6 @@ impl Folders {
         Ok(folders)
     }
 
-    /// Lets appends advance these witnesses, one for each folder in the order of the [`Layout`].
-    #[must_use]
-    pub fn with_witnesses(self, witnesses: &[Arc<millstream_runtime::Witness>]) -> Self {
-        for (folder, witness) in self.all.iter().zip(witnesses) {
-            folder.witness.get_or_init(|| witness.clone());
-        }
-        self
-    }
-
     async fn note_outcome(&self, folder: &Folder, outcome: Result<(), Error>) -> Result<(), Error> {
         match outcome {
             Err(error @ (Error::FolderInUse { .. } | Error::WrongFolder { .. } | Error::SameFolder { .. })) => {

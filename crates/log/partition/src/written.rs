@@ -44,9 +44,6 @@ impl Written<'_> {
         // A snapshot implies that all aborted transactions below it are in the index.
         snapshots.into_iter().for_each(|(at, producers)| write_snapshot(partition, at, producers));
         sync_due(partition).await?;
-        if let Some(witness) = partition.folder.witness.get() {
-            witness.advance().await;
-        }
         partition.last_write.succeeded();
         let min_isr = partition.log.config().min_insync_replicas;
         {

@@ -33,7 +33,7 @@ const COLUMNS: [&str; 12] = [
     "at_risk",
 ];
 
-/// The cluster: status, init, join-token, remove, confirm-disk, mark-restored, accept-copy, accept-loss.
+/// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss.
 #[derive(Args)]
 pub struct Cluster {
     #[command(flatten)]
@@ -73,13 +73,6 @@ enum Verb {
         /// The id of the node.
         #[arg(value_name = "NODE")]
         id: i32,
-    },
-    /// Declare that the data folder of a waiting node was not restored from a snapshot. After a reboot, a node with cluster settings
-    /// can't tell, and waits for the other nodes. Confirming a restored snapshot can lose records that only the missing nodes have.
-    ConfirmDisk {
-        /// The first data folder of the node, on this machine.
-        #[arg(value_name = "FOLDER")]
-        folder: PathBuf,
     },
     /// Declare that the data folder of a stopped node was restored from a snapshot of its disk or virtual machine. The node then
     /// neither votes nor serves until its cluster takes it back. A node notices copied files by itself.
@@ -160,11 +153,6 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         Verb::Init { folder } => {
             millstream_server::init_cluster(&RealDisk::new(), &folder).await.map_err(Error::Local)?;
             say_of_folder(node, &folder, "its node may form a new cluster")
-        }
-        Verb::ConfirmDisk { folder } => {
-            let confirmed = millstream_quorum::confirm_disk(&RealDisk::new(), &folder).await;
-            confirmed.map_err(|error| Error::Local(error.to_string()))?;
-            say_of_folder(node, &folder, "confirmed; its node continues")
         }
         Verb::MarkRestored { folder } => {
             let marked = millstream_quorum::mark_restored(Arc::new(RealDisk::new()), &folder).await;

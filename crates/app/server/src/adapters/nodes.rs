@@ -13,7 +13,6 @@ use std::sync::Arc;
 /// Number of elections that wait for the controller together.
 const ELECTIONS_AT_ONCE: usize = 64;
 const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
-const UNCONFIRMED: &str = "it can't rule out a restored disk, so writes wait: start the missing voters, or run `millstream cluster confirm-disk DATA_FOLDER` on its machine";
 
 /// Describes every registered node.
 pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
@@ -30,12 +29,9 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
     let status = async |mut row: BrokerRow| {
         let health = quorum.health_of(BrokerId(row.node)).await;
         let answers = health.is_some();
-        let NodeHealth { is_unconfirmed, disks } = health.unwrap_or_default();
+        let NodeHealth { disks } = health.unwrap_or_default();
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
             "some partitions are offline until this node has finished its start".clone_into(&mut row.at_risk);
-        }
-        if is_unconfirmed && row.at_risk == NO_MAJORITY {
-            UNCONFIRMED.clone_into(&mut row.at_risk);
         }
         row.at_risk = disks.problem.unwrap_or(row.at_risk);
         let cluster_address = cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();

@@ -3,10 +3,8 @@
 //! Such a node may be a member that has lost its disk. Clients of its cluster would then write records here that the cluster
 //! does not have. The node can't tell, unless a member calls it. If other machines can reach it, it therefore waits for
 //! `millstream cluster init`. That command is no option of `serve`, because an option would stay in the service's definition.
-//! On localhost the node looks for the folders of its former cluster instead: see `local_members.rs`.
 
 use super::credentials::Credentials;
-use super::local_members;
 use crate::node::advertised::is_loopback;
 use crate::{Error, Settings};
 use bytes::Bytes;
@@ -72,29 +70,13 @@ impl Founder<'_> {
             Some(former) => Some(former),
             None => self.wait_for_caller().await?,
         };
-        let Some(cluster) = former else { return self.check_local_members().await };
+        let Some(cluster) = former else { return Ok(()) };
         // The cluster stops calling once the old node is removed, but its clients still have this address.
         Credentials { listener: Some(bound), former_cluster: former, ..stored.clone() }.write(disk, data_dir).await?;
         finish(disk, data_dir).await?;
         let reason = format!(
             "the data folder {folder} has no data, but cluster {cluster} has expected a member at {bound}. If this node has lost its disk, start it with --join and the CLUSTER_ADDRESS of a running node, which `millstream cluster status` shows there. It joins under a new id; then run `millstream cluster remove` with the old one. To form a separate cluster, choose another cluster.listener, or stop that cluster and run `millstream cluster init {folder}`",
             folder = data_dir.display()
-        );
-        Err(Error::Part { what: "can't form a new cluster", reason })
-    }
-
-    /// Fails if the folder was a member of a cluster on this machine, unless an operator allows a new cluster.
-    async fn check_local_members(&self) -> Result<(), Error> {
-        let (disk, data_dir) = (&*self.runtime.disk, &self.settings.data_dir);
-        let Some((cluster, other)) = local_members::former_cluster(disk, data_dir).await else { return Ok(()) };
-        if is_allowed(disk, data_dir).await? {
-            local_members::forget(disk, data_dir).await;
-            return Ok(());
-        }
-        let reason = format!(
-            "the data folder {folder} has no data, but was a member of cluster {cluster}, which still has data in {other}. To return to that cluster, start its other nodes, and start this one with --join and the CLUSTER_ADDRESS that `millstream cluster status --http HOST:PORT` shows for one of them. It joins under a new id; then that status names the old id to remove. To form a separate cluster, run `millstream cluster init {folder}` first",
-            folder = data_dir.display(),
-            other = other.display()
         );
         Err(Error::Part { what: "can't form a new cluster", reason })
     }

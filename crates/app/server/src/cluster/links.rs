@@ -140,7 +140,7 @@ async fn advertised(runtime: &Runtime, settings: &ClusterSettings, bound: Socket
 }
 
 /// Reads the identity of an existing data folder. The quorum reports a damaged file.
-pub(super) async fn folder_identity(disk: &dyn Disk, data_dir: &Path) -> Option<FolderIdentity> {
+async fn folder_identity(disk: &dyn Disk, data_dir: &Path) -> Option<FolderIdentity> {
     let content = disk.read(&data_dir.join(FolderIdentity::FILE)).await.ok()?;
     FolderIdentity::parse(&content).ok()
 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use millstream_net::Adopted;
 use millstream_peer::{Services, Stream};
 use millstream_quorum::{EarlyCalls, Inbound};
-use parking_lot::RwLock;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
@@ -18,8 +17,7 @@ pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 #[derive(Default)]
 pub struct NodeServices {
     pub early_calls: EarlyCalls,
-    /// A starting node replaces its quorum if the data folder turns out to be old.
-    quorum: RwLock<Option<Inbound>>,
+    quorum: OnceLock<Inbound>,
     audit: OnceLock<Arc<AuditTopic>>,
     kafka: OnceLock<Adopted>,
     http: OnceLock<StreamService>,
@@ -28,7 +26,7 @@ pub struct NodeServices {
 
 impl NodeServices {
     pub fn serve_quorum(&self, quorum: Inbound) {
-        *self.quorum.write() = Some(quorum);
+        self.quorum.get_or_init(|| quorum);
     }
 
     pub fn serve_audit(&self, topic: Arc<AuditTopic>) {
@@ -56,14 +54,11 @@ impl Services for NodeServices {
             let topic = self.audit.get().ok_or("the node is still starting, or has audit.log.enable=false")?;
             return topic.append(&body).await.map(|()| Bytes::new());
         }
-        let quorum = self.quorum.read().clone();
-        if quorum.is_none() {
+        let Some(quorum) = self.quorum.get() else {
             self.early_calls.note(api);
-        }
-        if let Some(answer) = self.early_calls.answer(api) {
-            return Ok(answer);
-        }
-        quorum.ok_or("the node is still starting")?.handle(api, body).await
+            return Err("the node is still starting".to_owned());
+        };
+        quorum.handle(api, body).await
     }
 
     fn kafka(&self, stream: Stream, from: SocketAddr) {

@@ -6,7 +6,7 @@ use crate::adapters::known_cluster::KnownCluster;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
-use crate::cluster::{Links, cluster_ports, local_members, witness_store};
+use crate::cluster::{Links, cluster_ports};
 use crate::kinds::tier::Cold;
 use crate::node::following::DynamicListener;
 use crate::node::{advertised, copied_folders};
@@ -84,7 +84,7 @@ impl Core {
             others: settings.other_dirs.clone(),
             identity: quorum.identity(),
         };
-        let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?.with_witnesses(quorum.witnesses());
+        let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?;
         copied_folders::renew(&*runtime.disk, settings).await;
         let deps = PartitionDeps {
             runtime: runtime.clone(),
@@ -231,16 +231,12 @@ async fn enter(
     config.rack.clone_from(&settings.rack);
     config.unfence = Unfence::WhenTold;
     config.boot_id = boot_id();
-    config.other_dirs.clone_from(&settings.other_dirs);
-    config.witness_store = witness_store(runtime, settings);
-    config.trusts_disk = settings.cluster.trusts_disk;
     config.static_configs.clone_from(&settings.broker);
     config.cluster_id = Some(links.cluster_id);
     config.directory = links.directory;
     config.form = links.directory.is_none();
     config.seeds.clone_from(&settings.cluster.join);
-    config.may_have_members = !settings.cluster.is_default && settings.cluster.listener.port() != 0
-        || local_members::has_other_folder(&*runtime.disk, links.cluster_id, settings.node_id).await;
+    config.may_have_members = !settings.cluster.is_default && settings.cluster.listener.port() != 0;
     config.early_calls = links.services.early_calls.clone();
     config.session_timeout = settings.cluster.session_timeout;
     config.peers = Arc::new(RemotePeers(links.client.clone()));
@@ -252,11 +248,7 @@ async fn enter(
         links.services.serve_quorum(quorum.inbound());
         Ok(())
     };
-    let quorum = QuorumService::start_with::<Error, _>(runtime, config, connect).await?;
-    if links.bound.ip().is_loopback() {
-        local_members::add_when_joined(runtime, &quorum, &settings.data_dir);
-    }
-    Ok(quorum)
+    QuorumService::start_with(runtime, config, connect).await
 }
 
 fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {

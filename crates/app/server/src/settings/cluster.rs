@@ -3,7 +3,6 @@
 use super::{SettingsError, Values, listeners};
 use millstream_peer::Token;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// Options of a node as a member of its cluster.
@@ -20,10 +19,6 @@ pub struct ClusterSettings {
     pub token: Option<Token>,
     /// `broker.session.timeout.ms`.
     pub session_timeout: Duration,
-    /// `cluster.trust.disk`.
-    pub trusts_disk: bool,
-    /// `cluster.witness.dir`, unless it is empty.
-    pub witness_dir: Option<PathBuf>,
 }
 
 pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError> {
@@ -43,8 +38,6 @@ pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError
         join,
         token,
         session_timeout: Duration::from_millis(values.number("broker.session.timeout.ms")?),
-        trusts_disk: values.text("cluster.trust.disk") == "true",
-        witness_dir: Some(values.text("cluster.witness.dir")).filter(|text| !text.is_empty()).map(PathBuf::from),
     })
 }
 

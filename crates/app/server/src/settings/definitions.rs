@@ -58,18 +58,6 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "HOST:PORT for the other nodes of the cluster. Beyond localhost the nodes use TLS and the cluster's own credentials, and a node without data and without cluster.join waits for `millstream cluster init`. If the default port is in use, the node chooses a free one.",
     ),
     ConfigDef::new(
-        "cluster.trust.disk",
-        Boolean,
-        "false",
-        "Lets a rebooted node continue while the other nodes are down or have not joined yet, without `millstream cluster confirm-disk`. Set it only if you never restore disk snapshots, or always run `millstream cluster mark-restored` on them. Otherwise a snapshot can lose acknowledged records.",
-    ),
-    ConfigDef::new(
-        "cluster.witness.dir",
-        Text,
-        "/dev/shm",
-        "Folder in memory (tmpfs) where a node of a cluster counts its writes, to tell its disk from a restored snapshot after a restart. It must not be part of any snapshot. In a container, mount one that outlives the container. If empty, every restart counts as a reboot.",
-    ),
-    ConfigDef::new(
         "connections.max.reauth.ms",
         Long,
         "0",

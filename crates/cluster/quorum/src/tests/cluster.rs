@@ -161,7 +161,7 @@ fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
 }
 
 #[test]
-fn a_trusted_old_copy_that_reaches_nobody_at_its_start_catches_up() {
+fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
     let disks = disks();
     life(1, &disks[0], async |runtime| {
         let mut cluster = three(&runtime, &disks).await;
@@ -171,8 +171,7 @@ fn a_trusted_old_copy_that_reaches_nobody_at_its_start_catches_up() {
         kill(&cluster.net, cluster.nodes.pop().unwrap(), &disks[2]).await;
         *cluster.net.deaf_to.lock() = Some(crate::wire::RECALL);
         cluster.net.reboot(3);
-        let trusting = Config { trusts_disk: true, ..settings(&cluster.net, 3) };
-        let started = start_node(&runtime, &cluster.net, trusting, &copy);
+        let started = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy);
         let returned = tokio::time::timeout(Duration::from_secs(60), started).await.unwrap();
         assert_eq!(topic_names(&returned.image()), ["since"]);
     });

@@ -180,16 +180,11 @@ fn a_snapshot_that_serves_alone_stops_at_a_call_for_its_successor() {
 }
 
 /// Returns the disks of three killed nodes. Only the first has the topic `since`: node 2 was killed before its creation, and
-/// the third disk is a snapshot from before it. With `restarts`, node 2 remembers a start of node 3 after the snapshot.
-async fn killed_with_a_snapshot(runtime: &Runtime, restarts: bool) -> (Arc<Net>, [Arc<SimDisk>; 3]) {
-    let mut disks = disks();
+/// the third disk is a snapshot from before it.
+async fn killed_with_a_snapshot(runtime: &Runtime) -> (Arc<Net>, [Arc<SimDisk>; 3]) {
+    let disks = disks();
     let Cluster { net, mut nodes } = three(runtime, &disks).await;
     let snapshot = released(&disks[2]);
-    if restarts {
-        disks[2] = kill(&net, nodes.remove(2), &disks[2]).await;
-        nodes.push(start_node(runtime, &net, settings(&net, 3), &disks[2]).await);
-        runtime.clock.sleep(Duration::from_secs(1)).await;
-    }
     let second = kill(&net, nodes.remove(1), &disks[1]).await;
     nodes[0].ask(topic("since", 1)).await.unwrap();
     kill(&net, nodes.remove(1), &disks[2]).await;
@@ -198,43 +193,18 @@ async fn killed_with_a_snapshot(runtime: &Runtime, restarts: bool) -> (Arc<Net>,
     (net, [first, second, snapshot])
 }
 
-/// Returns settings with which a snapshot takes part in majorities after a reboot.
-fn trusting(net: &Arc<Net>, node: i32) -> Config {
-    Config { trusts_disk: true, ..settings(net, node) }
-}
-
-/// Starts the nodes after these delays in milliseconds, and checks that all of them get the topic `since`.
-async fn start_all(runtime: &Runtime, (net, disks): &(Arc<Net>, [Arc<SimDisk>; 3]), delays: [u64; 3]) {
-    let starts = (1..).zip(disks).zip(delays).map(|((node, disk), delay)| async move {
-        runtime.clock.sleep(Duration::from_millis(delay)).await;
-        start_node(runtime, net, trusting(net, node), disk).await
-    });
-    let nodes = tokio::time::timeout(MINUTE * 3, futures::future::join_all(starts)).await.unwrap();
-    assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["since"]), "{delays:?}");
-}
-
-#[test]
-fn a_snapshot_that_starts_first_has_no_vote_once_a_member_remembers_more() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
-        start_all(&runtime, &killed_with_a_snapshot(&runtime, true).await, [60_000, 20_000, 0]).await;
-    });
-}
-
-#[test]
-fn an_unnoticed_snapshot_votes_for_the_newest_running_log() {
-    for seed in 0..8 {
-        life(seed, &Arc::new(SimDisk::new()), async |runtime| {
-            start_all(&runtime, &killed_with_a_snapshot(&runtime, false).await, [200, 0, 0]).await;
-        });
-    }
-}
-
 #[test]
 fn a_marked_snapshot_waits_for_the_node_with_the_newest_log() {
     life(1, &Arc::new(SimDisk::new()), async |runtime| {
-        let killed = killed_with_a_snapshot(&runtime, false).await;
-        mark_restored(killed.1[2].clone(), Path::new(DATA)).await.unwrap();
-        start_all(&runtime, &killed, [60_000, 0, 0]).await;
+        let (net, disks) = killed_with_a_snapshot(&runtime).await;
+        mark_restored(disks[2].clone(), Path::new(DATA)).await.unwrap();
+        let starts =
+            (1..).zip(&disks).zip([MINUTE, Duration::ZERO, Duration::ZERO]).map(async |((node, disk), delay)| {
+                runtime.clock.sleep(delay).await;
+                start_node(&runtime, &net, settings(&net, node), disk).await
+            });
+        let nodes = tokio::time::timeout(MINUTE * 3, futures::future::join_all(starts)).await.unwrap();
+        assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["since"]));
     });
 }
 
@@ -253,25 +223,6 @@ fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
 }
 
 #[test]
-fn the_witness_keeps_a_snapshot_from_before_the_cluster_from_serving_alone() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
-        let (net, disks) = (Arc::new(Net::default()), disks());
-        let first = start_node(&runtime, &net, settings(&net, 1), &disks[0]).await;
-        let snapshot = released(&disks[0]);
-        let second = start_node(&runtime, &net, settings(&net, 2), &disks[1]).await;
-        kill(&net, second, &disks[1]).await;
-        kill(&net, first, &disks[0]).await;
-        let mut start = std::pin::pin!(start_node(&runtime, &net, settings(&net, 1), &snapshot));
-        assert!(tokio::time::timeout(WAITING, &mut start).await.is_err());
-        accept_copy(&*snapshot, Path::new(DATA)).await.unwrap();
-        let accepted = start.await;
-        runtime.clock.sleep(Duration::from_secs(1)).await;
-        let later = kill(&net, accepted, &snapshot).await;
-        tokio::time::timeout(WAITING, start_node(&runtime, &net, settings(&net, 1), &later)).await.unwrap();
-    });
-}
-
-#[test]
 fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
     let disks = disks();
     life(1, &disks[0], async |runtime| {
@@ -281,8 +232,6 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
         // Node 3 moves to an address that node 2 has never seen.
         moved.node_id = millstream_types::BrokerId(3);
         let third = kill(&net, cluster.nodes.remove(1), &disks[2]).await;
-        // The node stays on its machine.
-        moved.witness_store = settings(&net, 3).witness_store;
         let own = Runtime { disk: third, tasks: Tasks::new(), ..runtime.clone() };
         let third = Service::open(&own, moved).await.unwrap();
         net.connect(4, &third);
@@ -293,24 +242,19 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
 }
 
 #[test]
-fn a_node_whose_committed_entries_a_trusted_snapshot_has_overwritten_stays_out() {
-    for elections in 0..4 {
-        life(elections, &Arc::new(SimDisk::new()), async |runtime| {
+fn a_node_whose_committed_entries_a_snapshot_has_overwritten_stays_out() {
+    for seed in 0..4 {
+        life(seed, &Arc::new(SimDisk::new()), async |runtime| {
             let disks = disks();
             let Cluster { net, mut nodes } = three(&runtime, &disks).await;
             let snapshot = released(&disks[2]);
             let second = kill(&net, nodes.remove(1), &disks[1]).await;
-            // The snapshot forgets its votes in these elections.
-            for _ in 0..elections {
-                nodes[0].shared().raft.trigger().elect(false).await.unwrap();
-                runtime.clock.sleep(Duration::from_secs(5)).await;
-            }
             nodes[0].ask(topic("since", 1)).await.unwrap();
             has(&runtime, &nodes[0], &["since"]).await;
             kill(&net, nodes.remove(1), &disks[2]).await;
             net.isolate(1);
             net.reboot(3);
-            let start = |(node, disk)| start_node(&runtime, &net, trusting(&net, node), disk);
+            let start = |(node, disk)| start_node(&runtime, &net, settings(&net, node), disk);
             let others = futures::future::join_all([(2, &second), (3, &snapshot)].map(start)).await;
             assert!(others[0].state().term > nodes[0].state().term, "no term has two leaders");
             net.heal();

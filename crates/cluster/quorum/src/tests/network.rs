@@ -1,12 +1,12 @@
 //! Network between the nodes of a test, in memory.
 
 use super::config;
-use crate::{Config, EarlyCalls, Error, Handle, Inbound, Peers, Service};
+use crate::{Config, Error, Handle, Inbound, Peers, Service};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{CLUSTER_LISTENER, Listener};
 use millstream_peer::Error as CallError;
-use millstream_runtime::{Runtime, SimDisk, Tasks, WitnessStore};
+use millstream_runtime::{Runtime, SimDisk, Tasks};
 use millstream_types::{BrokerId, ClusterId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,8 @@ pub struct Net {
     processes: Mutex<(u64, BTreeMap<String, u64>, BTreeSet<u64>)>,
     /// Calls whose answers get lost.
     pub deaf_to: Mutex<Option<u16>>,
-    early_calls: Mutex<BTreeMap<String, EarlyCalls>>,
-    /// Memory of each node's machine.
-    memories: Mutex<BTreeMap<i32, Arc<SimDisk>>>,
+    /// Number of reboots of each node's machine.
+    reboots: Mutex<BTreeMap<i32, u32>>,
 }
 
 /// Connection of one process to the network.
@@ -61,17 +60,15 @@ impl Net {
         Wire { net: self.clone(), own, process }
     }
 
-    /// Erases the memory of a machine whose node does not run.
+    /// Changes the boot id of a machine whose node does not run.
     pub fn reboot(&self, node: i32) {
-        self.memories.lock().remove(&node);
+        *self.reboots.lock().entry(node).or_default() += 1;
     }
 
-    /// Makes the latest process of a node appear dead to the other nodes, and to its machine.
+    /// Makes the latest process of a node appear dead to the other nodes.
     pub fn end(&self, node: i32) {
         let address = &address(node);
         self.nodes.lock().remove(address);
-        self.early_calls.lock().remove(address);
-        self.memories.lock().entry(node).and_modify(|memory| *memory = Arc::new(memory.after_power_cut(|len| len)));
         let mut processes = self.processes.lock();
         let process = processes.1[address];
         processes.2.insert(process);
@@ -93,9 +90,6 @@ impl Peers for Wire {
         let Self { net, own, process } = self;
         if net.is_cut([own, to]) || net.processes.lock().2.contains(process) {
             return late.await;
-        }
-        if let Some(answer) = net.early_calls.lock().get(to).and_then(|calls| calls.answer(api)) {
-            return Ok(answer);
         }
         let node = net.nodes.lock().get(to).cloned();
         let node =
@@ -127,9 +121,7 @@ pub fn settings(net: &Arc<Net>, node: i32) -> Config {
     settings.seeds = if node == 1 { Vec::new() } else { vec![address(1)] };
     settings.cluster_id = Some(ClusterId(uuid::Uuid::from_u128(77)));
     settings.peers = Arc::new(net.wire(address(node)));
-    net.early_calls.lock().insert(address(node), settings.early_calls.clone());
-    let memory = net.memories.lock().entry(node).or_default().clone();
-    settings.witness_store = Some(WitnessStore { disk: memory, folder: "/".into(), boot_id: "boot".to_owned() });
+    settings.boot_id = Some(net.reboots.lock().entry(node).or_default().to_string());
     (settings.snapshot_entries, settings.kept_entries, settings.segment_bytes_max) = (40, 5, 4 << 10);
     settings
 }

@@ -1,17 +1,15 @@
-//! Restored disk snapshots that nobody has marked, and reboots that look the same, while other voters are absent.
+//! Reboots, and restored disk snapshots that nobody has marked.
 
 use super::network::{Net, address, settings};
-use super::{DATA, life, topic};
-use crate::unconfirmed_disk::waiting_file;
-use crate::{Config, Error, Handle, Service};
-use millstream_runtime::{Disk, Runtime, SimDisk, Tasks};
+use super::{life, topic};
+use crate::{Error, Handle, Service};
+use millstream_runtime::{Runtime, SimDisk, Tasks};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Simulated time after which a node counts as waiting. It is longer than the patience of `vote_guard.rs`.
+/// Simulated time after which a node counts as waiting.
 const WAITING: Duration = Duration::from_secs(20);
 
 struct Machine {
@@ -25,7 +23,6 @@ struct Machines {
     runtime: Runtime,
     net: Arc<Net>,
     all: [Machine; 3],
-    trusts_disk: bool,
     /// Further `--join` addresses of all nodes.
     seeds: Vec<String>,
     acknowledged: BTreeSet<String>,
@@ -42,15 +39,8 @@ fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
 fn with_new_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
     life(seed, &Arc::new(SimDisk::new()), async |runtime| {
         let all = [(); 3].map(|()| Machine { disk: Arc::new(SimDisk::new()), process: None });
-        let mut machines = Machines {
-            runtime,
-            net: Arc::default(),
-            all,
-            trusts_disk: false,
-            seeds: Vec::new(),
-            acknowledged: BTreeSet::new(),
-            asked: 0,
-        };
+        let mut machines =
+            Machines { runtime, net: Arc::default(), all, seeds: Vec::new(), acknowledged: BTreeSet::new(), asked: 0 };
         test(&mut machines).await;
     });
 }
@@ -70,7 +60,7 @@ impl Machines {
         }
         let (tasks, slot, net) = (Tasks::new(), Arc::new(Mutex::new(None)), self.net.clone());
         let own = Runtime { disk: self.machine(node).disk.clone(), tasks: tasks.clone(), ..self.runtime.clone() };
-        let mut config = Config { trusts_disk: self.trusts_disk, ..settings(&net, node) };
+        let mut config = settings(&net, node);
         config.seeds.extend(self.seeds.iter().cloned());
         self.machine(node).process = Some((tasks.clone(), slot.clone()));
         tasks.spawn_until_stopped("start", async move {
@@ -112,11 +102,6 @@ impl Machines {
         self.net.reboot(node);
     }
 
-    /// Does what `confirm_disk` does after its check of the folder's lock, which simulated disks lack.
-    async fn confirm_disk(&mut self, node: i32) {
-        self.machine(node).disk.remove_file(&waiting_file(Path::new(DATA))).await.unwrap();
-    }
-
     /// Asks a node for a new topic. Returns whether the change was acknowledged within `limit`.
     async fn change(&mut self, node: i32, limit: Duration) -> bool {
         self.asked += 1;
@@ -149,55 +134,13 @@ impl Machines {
                 return;
             }
         }
-        let states = [1, 2, 3].map(|node| self.handle(node).map(|one| (one.state(), one.support(), one.health())));
+        let states = [1, 2, 3].map(|node| self.handle(node).map(|one| (one.state(), one.health())));
         panic!("the nodes do not run with {:?}: {states:#?}", self.acknowledged);
     }
 
     async fn pause(&self, ms: u64) {
         self.runtime.clock.sleep(Duration::from_millis(ms)).await;
     }
-
-    /// Leaves a change on node 1 only: node 2 has missed it, and node 3 is restored to a snapshot from before it. All are killed.
-    async fn restore_third_behind_first(&mut self) {
-        let snapshot = self.snapshot(3);
-        self.kill(2).await;
-        assert!(self.change(1, WAITING).await);
-        self.restore(3, &snapshot).await;
-        self.kill(1).await;
-    }
-}
-
-#[test]
-fn a_snapshot_waits_for_the_absent_voter_with_or_without_a_reboot() {
-    for (reboots, trusts_disk) in [(false, false), (true, false), (false, true)] {
-        with_machines(1, async |machines| {
-            machines.restore_third_behind_first().await;
-            if reboots {
-                machines.net.reboot(3);
-            }
-            machines.trusts_disk = trusts_disk;
-            (2..=3).for_each(|node| machines.start(node));
-            assert!(!machines.change(2, WAITING).await);
-            machines.expect_all_changes().await;
-        });
-    }
-}
-
-#[test]
-fn a_snapshot_does_not_follow_a_leader_that_was_replaced() {
-    with_machines(1, async |machines| {
-        let snapshot = machines.snapshot(3);
-        machines.net.isolate(1);
-        machines.pause(10_000).await;
-        assert!(machines.change(2, WAITING).await);
-        machines.restore(3, &snapshot).await;
-        machines.kill(2).await;
-        machines.net.reboot(3);
-        machines.net.heal();
-        machines.start(3);
-        assert!(!machines.change(1, WAITING).await);
-        machines.expect_all_changes().await;
-    });
 }
 
 #[test]
@@ -212,34 +155,26 @@ fn two_restarted_processes_continue_without_the_third_node() {
 }
 
 #[test]
-fn after_a_power_failure_two_nodes_need_a_confirmation_or_the_setting() {
-    for trusts_disk in [false, true] {
-        with_machines(1, async |machines| {
-            for node in 1..=3 {
-                machines.reboot(node).await;
-            }
-            machines.trusts_disk = trusts_disk;
-            (2..=3).for_each(|node| machines.start(node));
-            for node in (2..=3).filter(|_| !trusts_disk) {
-                assert!(!machines.change(2, WAITING).await);
-                machines.confirm_disk(node).await;
-            }
-            assert!(machines.change(2, WAITING).await);
-        });
-    }
+fn two_rebooted_nodes_continue_without_the_third_node() {
+    with_machines(1, async |machines| {
+        for node in 1..=3 {
+            machines.reboot(node).await;
+        }
+        (2..=3).for_each(|node| machines.start(node));
+        assert!(machines.change(2, WAITING).await);
+    });
 }
 
 #[test]
-fn a_killed_node_reports_lost_writes_unless_its_witness_confirms_the_disk() {
+fn a_killed_node_reports_lost_writes_only_after_a_reboot() {
     with_machines(1, async |machines| {
-        // A new container has no witness, although the boot id is the same.
-        for has_witness in [true, false] {
+        for reboots in [false, true] {
             machines.kill(3).await;
-            if !has_witness {
+            if reboots {
                 machines.net.reboot(3);
             }
             machines.expect_all_changes().await;
-            assert_eq!(machines.handle(3).unwrap().shared().lost_writes, !has_witness);
+            assert_eq!(machines.handle(3).unwrap().shared().lost_writes, reboots);
         }
     });
 }
@@ -275,39 +210,18 @@ fn rebooted_nodes_do_not_wait_for_a_node_that_returns_under_a_new_directory_id()
 }
 
 #[test]
-fn a_node_that_joins_its_own_address_does_not_count_its_own_answer() {
-    with_machines(1, async |machines| {
-        machines.restore_third_behind_first().await;
-        machines.net.reboot(3);
-        machines.seeds = (1..=3).map(address).collect();
-        (2..=3).for_each(|node| machines.start(node));
-        assert!(!machines.change(2, WAITING).await);
+fn a_snapshot_of_the_only_voter_returns_to_its_grown_cluster() {
+    with_new_machines(1, async |machines| {
+        (1..=2).for_each(|node| machines.start(node));
+        machines.pause(10_000).await;
+        let snapshot = machines.snapshot(1);
+        machines.expect_all_changes().await;
+        machines.restore(1, &snapshot).await;
+        assert!(machines.change(2, WAITING).await);
+        machines.start(1);
+        assert!(machines.change(1, WAITING).await);
         machines.expect_all_changes().await;
     });
-}
-
-#[test]
-fn a_snapshot_from_before_the_third_node_joined_never_serves_alone() {
-    for (nodes, seeds_before) in [(1, 0), (1, 3), (2, 3)] {
-        with_new_machines(1, async |machines| {
-            machines.seeds = (1..=seeds_before).map(address).collect();
-            (1..=nodes).for_each(|node| machines.start(node));
-            machines.pause(10_000).await;
-            let snapshot = machines.snapshot(1);
-            machines.expect_all_changes().await;
-            for node in 1..=3 {
-                machines.reboot(node).await;
-            }
-            machines.restore(1, &snapshot).await;
-            machines.seeds = (1..=3).map(address).collect();
-            for node in 1..=3 {
-                machines.start(node);
-                // The second node alone has no majority, but it reveals the snapshot.
-                assert!(node == 3 || !machines.change(1, WAITING).await);
-            }
-            assert!(machines.change(2, WAITING).await);
-        });
-    }
 }
 
 #[test]
@@ -346,48 +260,21 @@ fn a_snapshot_that_serves_alone_stops_when_the_members_start() {
 }
 
 #[test]
-fn a_rebooted_only_voter_waits_for_the_second_node_or_a_confirmation() {
+fn a_rebooted_only_voter_continues_without_the_second_node() {
     with_new_machines(1, async |machines| {
-        for seeds in [vec![], vec![address(2)], vec![address(2)]] {
-            machines.kill(1).await;
-            machines.seeds = seeds;
-            machines.start(1);
-            assert!(machines.change(1, WAITING).await, "a restart of the process needs nothing");
-        }
-        machines.reboot(1).await;
-        for _ in 0..2 {
-            machines.kill(1).await;
-            machines.start(1);
-            assert!(!machines.change(1, WAITING).await);
-        }
-        machines.confirm_disk(1).await;
-        machines.start(2);
+        (1..=2).for_each(|node| machines.start(node));
         assert!(machines.change(2, WAITING).await);
         for node in 1..=2 {
             machines.reboot(node).await;
         }
+        machines.seeds = (1..=3).map(address).collect();
         machines.start(1);
-        assert!(!machines.change(1, WAITING).await);
-        machines.start(2);
         assert!(machines.change(1, WAITING).await);
     });
 }
 
 #[test]
-fn a_rebooted_first_node_continues_if_the_other_nodes_have_no_metadata_yet() {
-    with_new_machines(1, async |machines| {
-        machines.seeds = vec![address(2), address(3)];
-        machines.start(1);
-        assert!(machines.change(1, WAITING).await);
-        machines.reboot(1).await;
-        (1..=2).for_each(|node| machines.start(node));
-        assert!(!machines.change(1, WAITING).await, "the third node could have newer metadata");
-        machines.expect_all_changes().await;
-    });
-}
-
-#[test]
-fn acknowledged_changes_survive_random_restores_of_one_disk() {
+fn acknowledged_changes_survive_random_reboots_and_restores() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     let mut total = 0;
     for seed in 0..seeds {
@@ -401,10 +288,13 @@ fn acknowledged_changes_survive_random_restores_of_one_disk() {
                     0 => machines.kill(node).await,
                     12 => machines.reboot(node).await,
                     1 | 2 => {
+                        // An unmarked snapshot is safe only if it starts while the others run.
+                        machines.expect_all_changes().await;
                         machines.restore(restored, &snapshot).await;
                         if random.below(2) == 0 {
                             machines.net.reboot(restored);
                         }
+                        machines.expect_all_changes().await;
                     }
                     3 => snapshot = machines.snapshot(restored),
                     4 | 5 => machines.net.isolate(node),
