@@ -55,7 +55,7 @@ pub(crate) enum Reply {
 
 /// The controller as known to this node.
 #[derive(PartialEq, Eq)]
-enum ControllerLocation {
+pub(crate) enum ControllerLocation {
     Here,
     At(String),
 }
@@ -139,7 +139,7 @@ impl Handle {
         }
     }
 
-    fn known_place(&self) -> Option<ControllerLocation> {
+    pub(crate) fn known_place(&self) -> Option<ControllerLocation> {
         let other = match self.shared().raft.as_leader() {
             // A former controller seems to lead at its start. If it was removed, no successor ever calls it.
             Ok(own) => return (own.leader_id().term > self.shared().past.term()).then_some(ControllerLocation::Here),
@@ -191,7 +191,7 @@ impl Handle {
     }
 
     /// Waits until this node has applied the log up to `index`.
-    async fn wait_applied(&self, index: u64, limit: Duration) -> Result<(), Error> {
+    pub(crate) async fn wait_applied(&self, index: u64, limit: Duration) -> Result<(), Error> {
         let mut progress = self.shared().published.progress.subscribe();
         tokio::select! {
             biased;

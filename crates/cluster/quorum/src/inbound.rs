@@ -52,6 +52,7 @@ impl Inbound {
             }
             wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?).await)),
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
+            wire::READ_INDEX => answer(self.0.read_index().await),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }
     }

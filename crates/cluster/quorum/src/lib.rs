@@ -38,6 +38,7 @@ mod members;
 mod network;
 mod patient_disk;
 mod raft_types;
+mod read_index;
 mod registration;
 mod remote_peers;
 mod repair;

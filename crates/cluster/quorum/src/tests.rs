@@ -8,6 +8,7 @@ mod copies;
 mod faults;
 mod log_model;
 mod network;
+mod read_index;
 mod rejections;
 mod removal;
 mod repair;

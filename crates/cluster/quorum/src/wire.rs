@@ -31,6 +31,7 @@ pub(crate) const FORWARD: u16 = 20;
 pub(crate) const HEARTBEAT: u16 = 21;
 pub(crate) const RECALL: u16 = 22;
 pub(crate) const DESCRIBE: u16 = 23;
+pub(crate) const READ_INDEX: u16 = 24;
 
 /// Returns whether the sender of this call regards the receiver as a member of its quorum.
 pub(crate) const fn is_between_members(api: u16) -> bool {

@@ -11,6 +11,7 @@ use crate::tier::{Shared, Tier};
 use millstream_types::{Offset, TopicId};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 /// Result of one maintenance round.
@@ -101,6 +102,16 @@ impl Tier {
     }
 }
 
+/// Answer of [`SegmentSource::still_leads`] in one round. It costs a call to a majority, so only a deletion asks for it.
+#[derive(Default)]
+struct Leadership(OnceCell<bool>);
+
+impl Leadership {
+    async fn confirm(&self, source: &dyn SegmentSource) -> bool {
+        *self.0.get_or_init(|| source.still_leads()).await
+    }
+}
+
 impl Shared {
     async fn round(
         &self,
@@ -109,29 +120,37 @@ impl Shared {
         offloaded: Offloaded,
     ) -> Result<MaintenanceOutcome, Error> {
         let mut tended = MaintenanceOutcome { offloaded, ..MaintenanceOutcome::default() };
-        if !source.still_leads().await {
-            return Ok(tended);
-        }
-        tended.deleted_remote = self.retain_remote(partition, source).await?;
-        tended.dropped_local = self.retain_local(partition, source).await?;
+        let leadership = Leadership::default();
+        tended.deleted_remote = self.retain_remote(partition, source, &leadership).await?;
+        tended.dropped_local = self.retain_local(partition, source, &leadership).await?;
         if partition.take_sweep(self.runtime.clock.elapsed(), self.config.sweep_interval) {
             self.sweep(partition, source, self.config.garbage_age).await?;
         }
         Ok(tended)
     }
 
-    async fn retain_local(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<usize, Error> {
+    async fn retain_local(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+        leadership: &Leadership,
+    ) -> Result<usize, Error> {
         let Some(cold_end) = self.manifest(partition).await?.end() else { return Ok(0) };
         let closed = source.closed_segments().await?;
         let now = self.runtime.clock.now();
         match plan::local_end(&closed, cold_end, source.local_bytes(), (&source.config(), now)) {
-            Some(end) => self.drop_verified(partition, source, end).await,
-            None => Ok(0),
+            Some(end) if leadership.confirm(source).await => self.drop_verified(partition, source, end).await,
+            _ => Ok(0),
         }
     }
 
     /// Updates the log start offset, then the manifest, and then deletes objects, so a reader can hit a missing object only briefly.
-    async fn retain_remote(&self, partition: &Partition, source: &dyn SegmentSource) -> Result<usize, Error> {
+    async fn retain_remote(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+        leadership: &Leadership,
+    ) -> Result<usize, Error> {
         let manifest = self.manifest(partition).await?;
         if manifest.segments.is_empty() {
             return Ok(0);
@@ -139,7 +158,12 @@ impl Shared {
         let closed = source.closed_segments().await?;
         let local_only = plan::local_only(&closed, manifest.end().unwrap_or(Offset::ZERO), source.local_bytes());
         let expired = plan::remote_start(&manifest, local_only, (&source.config(), self.runtime.clock.now()));
-        if let Some(start) = expired.filter(|start| *start > source.log_start()) {
+        let expired = expired.filter(|start| *start > source.log_start());
+        let is_due = expired.is_some() || plan::started_at(&manifest, source.log_start()).is_some();
+        if !is_due || !leadership.confirm(source).await {
+            return Ok(0);
+        }
+        if let Some(start) = expired {
             source.start_at(start).await?;
         }
         let start = source.log_start();

@@ -21,8 +21,8 @@ pub trait SegmentSource: Send + Sync {
     /// Leader epoch of this node.
     fn leader_epoch(&self) -> LeaderEpoch;
 
-    /// Returns whether this node still leads in that epoch according to the quorum. Called before every deletion, local
-    /// or remote.
+    /// Returns whether this node still leads in that epoch according to a majority of the voters. Called only before a
+    /// deletion, local or remote.
     async fn still_leads(&self) -> bool;
 
     fn config(&self) -> Arc<TopicConfig>;

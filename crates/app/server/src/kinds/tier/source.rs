@@ -1,12 +1,11 @@
 //! Access to a partition for tiered storage.
 
 use async_trait::async_trait;
-use millstream_metadata::{AlterIsr, IsrChange};
 use millstream_partition::{Error as PartitionError, PartitionHandle};
 use millstream_quorum::Handle as Quorum;
 use millstream_storage::{ClosedSegment, Epochs, Log};
 use millstream_tier::{Error, SegmentSource, TopicDescription};
-use millstream_types::{BrokerEpoch, LeaderEpoch, Offset, TopicConfig, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
 /// A partition on this node.
@@ -52,17 +51,8 @@ impl SegmentSource for PartitionSource {
         self.handle.bounds().leader_epoch
     }
 
-    /// Asks the controller, because the image of this node may lack the latest leader. The request is an `AlterIsr` with unchanged
-    /// in-sync replicas, which the controller accepts only from the current leader.
     async fn still_leads(&self) -> bool {
-        let image = self.quorum.image();
-        let (partition, broker, leader_epoch) = (self.handle.id(), self.quorum.node_id(), self.leader_epoch());
-        let state = image.partition(partition).filter(|state| state.leader == broker);
-        let (Some(state), Some(broker_epoch)) = (state, self.quorum.broker_epoch()) else { return false };
-        let isr = state.isr.iter().map(|replica| (*replica, BrokerEpoch::NONE)).collect();
-        let unchanged = IsrChange { partition, leader_epoch, partition_epoch: state.partition_epoch, isr };
-        let answer = self.quorum.ask(AlterIsr { broker, broker_epoch, changes: vec![unchanged] }).await;
-        matches!(answer.as_deref(), Ok([(_, Ok(()))]))
+        self.quorum.confirm_leadership(self.handle.id(), self.leader_epoch()).await
     }
 
     fn config(&self) -> Arc<TopicConfig> {
