@@ -3,6 +3,7 @@
 mod faults;
 mod history;
 mod hosts;
+mod reboot;
 mod recovery;
 
 use crate::crash::driver::{Driver, Sent};
