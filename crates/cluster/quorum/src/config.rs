@@ -1,7 +1,7 @@
 //! Settings of the quorum.
 
 use crate::EarlyCalls;
-use crate::network::{NoPeers, Peers};
+use crate::rpc::network::{NoPeers, Peers};
 use millstream_metadata::Listener;
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
 use std::collections::BTreeMap;

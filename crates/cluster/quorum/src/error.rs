@@ -106,7 +106,7 @@ impl Error {
 
 /// Returns the data folder of a file of the metadata.
 fn data_folder(path: &Path) -> &Path {
-    let is_metadata = |folder: &&Path| folder.ends_with(crate::service::FOLDER);
+    let is_metadata = |folder: &&Path| folder.ends_with(crate::lifecycle::service::FOLDER);
     let folder = path.parent().unwrap_or(path);
     Some(folder).filter(is_metadata).and_then(Path::parent).unwrap_or(folder)
 }

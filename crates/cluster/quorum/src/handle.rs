@@ -1,16 +1,16 @@
 //! Interface of the quorum for other services: the image, decisions and the registration of this broker.
 
-use crate::controller::{Controller, Job, Wait, is_applied};
-use crate::hard_state::HardState;
-use crate::inbound::{Inbound, Incoming};
-use crate::log_store::LogReader;
-use crate::log_writer::Command;
-use crate::patient_disk::FreeSpace;
+use crate::controller::proposals::{Controller, Job, Wait, is_applied};
+use crate::controller::sessions::Sessions;
+use crate::lifecycle::withdrawal::DiskCheck;
+use crate::log::hard_state::HardState;
+use crate::log::retrying_disk::FreeSpace;
+use crate::log::state_machine::{Published, StateMachine};
+use crate::log::store::LogReader;
+use crate::log::writer::Command;
 use crate::raft_types::{ReplicaId, TypeConfig};
-use crate::restored_folder::{Past, forked};
-use crate::sessions::Sessions;
-use crate::state_machine::{Published, StateMachine};
-use crate::withdrawal::DiskCheck;
+use crate::restore::member_check::{Past, forked};
+use crate::rpc::inbound::{Inbound, Incoming};
 use crate::{Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
 use millstream_runtime::{DiskFile, Runtime, Tasks};

@@ -169,7 +169,7 @@ fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
         cluster.nodes[2].ask(topic("since", 1)).await.unwrap();
         runtime.clock.sleep(Duration::from_secs(1)).await;
         kill(&cluster.net, cluster.nodes.pop().unwrap(), &disks[2]).await;
-        *cluster.net.deaf_to.lock() = Some(crate::wire::RECALL);
+        *cluster.net.deaf_to.lock() = Some(crate::rpc::wire::RECALL);
         cluster.net.reboot(3);
         let started = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy);
         let returned = tokio::time::timeout(Duration::from_secs(60), started).await.unwrap();
@@ -358,7 +358,7 @@ fn a_command_whose_answer_is_lost_is_not_repeated() {
     let disks = disks();
     life(1, &disks[0], async |runtime| {
         let cluster = three(&runtime, &disks).await;
-        *cluster.net.deaf_to.lock() = Some(crate::wire::FORWARD);
+        *cluster.net.deaf_to.lock() = Some(crate::rpc::wire::FORWARD);
         let lost = cluster.nodes[1].ask(topic("made", 1)).await;
         assert!(matches!(lost, Err(Error::Unknown)), "{lost:?}");
         *cluster.net.deaf_to.lock() = None;

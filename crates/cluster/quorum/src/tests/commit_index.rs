@@ -1,8 +1,8 @@
 //! The log stores a commit index with its entries. A member must start again with whatever was stored.
 
 use super::life;
-use crate::log_store::LogStore;
-use crate::log_writer::Command;
+use crate::log::store::LogStore;
+use crate::log::writer::Command;
 use crate::raft_types::{Entry, Payload, log_id};
 use millstream_runtime::{SimDisk, Tasks};
 use openraft::entry::RaftEntry;

@@ -3,7 +3,8 @@
 use super::cluster::{Cluster, disks, has, three};
 use super::network::{Net, address, kill, settings, start_node};
 use super::{DATA, life, topic, topic_names};
-use crate::{Config, Error, Service, accept_copy, mark_restored, wire};
+use crate::rpc::wire;
+use crate::{Config, Error, Service, accept_copy, mark_restored};
 use millstream_runtime::{Runtime, SimDisk, Tasks};
 use std::path::Path;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! few steps.
 
 use super::life;
-use crate::log_store::LogStore;
+use crate::log::store::LogStore;
 use crate::raft_types::{Entry, Payload, Proposal, ReplicaId, Vote, log_id};
 use millstream_metadata::Record;
 use millstream_runtime::{Random, SeededRandom, SimDisk, Tasks};

@@ -1,8 +1,8 @@
 //! Unit test of the state machine: an entry has no effect if its term differs from the term of its decision.
 
 use super::life;
+use crate::log::state_machine::{Progress, Published, StateMachine};
 use crate::raft_types::{Entry, Payload, Proposal, log_id};
-use crate::state_machine::{Progress, Published, StateMachine};
 use millstream_metadata::{Image, Record};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_types::{ProducerId, TopicId};

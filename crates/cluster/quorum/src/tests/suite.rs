@@ -1,8 +1,8 @@
 //! Runs the Raft library's storage test suite on our storage.
 
-use crate::log_store::LogStore;
+use crate::log::state_machine::{Progress, Published, StateMachine};
+use crate::log::store::LogStore;
 use crate::raft_types::TypeConfig;
-use crate::state_machine::{Progress, Published, StateMachine};
 use millstream_metadata::Image;
 use millstream_runtime::{Runtime, SimDisk, Tasks};
 use openraft::StorageError;

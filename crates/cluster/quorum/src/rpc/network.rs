@@ -1,7 +1,7 @@
 //! Port for calls to other members, and its adapter for the Raft library.
 
 use crate::raft_types::{Peer, ReplicaId, Snapshot, TypeConfig, Vote};
-use crate::wire::{self, Part};
+use crate::rpc::wire::{self, Part};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Listener};

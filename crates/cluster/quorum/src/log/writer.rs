@@ -2,11 +2,11 @@
 //! acknowledges them after the sync.
 
 use crate::Error;
-use crate::entry_codec::{encode_entries, encode_entry, encode_truncate};
 use crate::error::DiskContext;
-use crate::frame::{HEADER_LEN, frame, header};
-use crate::hard_state::{CleanEnd, HardState};
-use crate::log_recovery::{MAGIC, Segment, segment_path};
+use crate::log::entry_codec::{encode_entries, encode_entry, encode_truncate};
+use crate::log::frame::{HEADER_LEN, frame, header};
+use crate::log::hard_state::{CleanEnd, HardState};
+use crate::log::recovery::{MAGIC, Segment, segment_path};
 use crate::raft_types::{Entry, LogId, TypeConfig};
 use bytes::BytesMut;
 use millstream_runtime::{Disk, DiskFile, OpenMode};

@@ -1,10 +1,10 @@
 //! Calls from other members.
 
 use crate::Handle;
-use crate::forward::Forwarded;
-use crate::heartbeat::BrokerHeartbeat;
+use crate::lifecycle::heartbeat::BrokerHeartbeat;
 use crate::raft_types::{Snapshot, TypeConfig, Vote};
-use crate::wire::{self, Part, decode_append, decode_part, from_json, to_json};
+use crate::rpc::forward::Forwarded;
+use crate::rpc::wire::{self, Part, decode_append, decode_part, from_json, to_json};
 use bytes::{Bytes, BytesMut};
 use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;

@@ -2,10 +2,10 @@
 //! it.
 
 use crate::Error;
-use crate::entry_codec::{Body, decode};
 use crate::error::DiskContext;
-use crate::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header, readable_after};
-use crate::hard_state::Stored;
+use crate::log::entry_codec::{Body, decode};
+use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header, readable_after};
+use crate::log::hard_state::Stored;
 use crate::raft_types::{Entry, LogId};
 use bytes::Bytes;
 use millstream_runtime::{Disk, DiskFile, OpenMode};

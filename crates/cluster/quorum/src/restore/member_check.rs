@@ -1,18 +1,19 @@
 //! Detects an old data folder by what the other members remember, and a folder that has lost its metadata.
 //!
 //! Before the Raft library starts, the member asks the others what they remember of it. If they remember more than the
-//! disk, the folder is old, even if it is a snapshot of the whole disk that does not look like a copy. `copied_folder.rs`
+//! disk, the folder is old, even if it is a snapshot of the whole disk that does not look like a copy. `restore/copied_folder.rs`
 //! decides what follows.
 //!
 //! Only running members answer. Without their answers the node trusts its disk, as in Kafka and etcd. A node on a snapshot from
 //! before the others joined knows no member to ask, unless it is started with `--join`. That node stops when a member calls it.
 
 use crate::error::DiskContext;
-use crate::log_store::{LogReader, LogStore};
-use crate::network::{Peers, cluster_address, listener_address};
+use crate::log::state_machine::StateMachine;
+use crate::log::store::{LogReader, LogStore};
 use crate::raft_types::{ReplicaId, TypeConfig};
-use crate::state_machine::StateMachine;
-use crate::{Config, Error, Handle, wire};
+use crate::rpc::network::{Peers, cluster_address, listener_address};
+use crate::rpc::wire;
+use crate::{Config, Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
 use millstream_runtime::{Disk, EntryKind};

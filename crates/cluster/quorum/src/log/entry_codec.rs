@@ -8,7 +8,7 @@
 //! ```
 //! Kinds are stored: never renumber.
 
-use crate::frame::Reader;
+use crate::log::frame::Reader;
 use crate::raft_types::{Entry, LogId, Payload, Proposal, log_id};
 use bytes::{BufMut, BytesMut};
 use openraft::entry::RaftEntry;

@@ -4,9 +4,9 @@
 
 use crate::Error;
 use crate::error::DiskContext;
-use crate::hard_state::HardState;
-use crate::log_recovery::{Recovered, Segment, recover};
-use crate::log_writer::{Command, QUEUE_LEN, Writer, create_segment};
+use crate::log::hard_state::HardState;
+use crate::log::recovery::{Recovered, Segment, recover};
+use crate::log::writer::{Command, QUEUE_LEN, Writer, create_segment};
 use crate::raft_types::{Entry, LogId, ReplicaId, TypeConfig, Vote};
 use millstream_metadata::Record;
 use millstream_runtime::{Runtime, Tasks};

@@ -6,7 +6,7 @@
 
 use crate::Error;
 use crate::error::DiskContext;
-use crate::frame::{FORMAT, crc32c};
+use crate::log::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode};

@@ -1,8 +1,8 @@
 //! Entry of this node into the cluster: it forms the cluster or waits for its controller, and registers the broker.
 
 use crate::error::DiskContext;
-use crate::network::listener_address;
 use crate::raft_types::{Peer, ReplicaId};
+use crate::rpc::network::listener_address;
 use crate::{Error, Handle, Unfence};
 use millstream_metadata::{Error as Refusal, brokers};
 use millstream_types::BrokerId;
@@ -43,7 +43,7 @@ impl Handle {
             }
             let cluster_id = shared.identity.cluster_id;
             let stored = self.ask(brokers::FormCluster { cluster_id }).await?;
-            crate::service::check_cluster(&shared.config.data_dir, &shared.identity, Some(stored))?;
+            crate::lifecycle::service::check_cluster(&shared.config.data_dir, &shared.identity, Some(stored))?;
         }
         self.register(!is_alone).await?;
         // The controller knows of the lost writes now.

@@ -1,9 +1,10 @@
 //! Heartbeats of this broker to the controller, and its reaction if the controller's process has ended.
 
-use crate::network::address_of;
+use crate::controller::sessions::INTERVAL;
 use crate::raft_types::{ReplicaId, Vote};
-use crate::sessions::INTERVAL;
-use crate::{Handle, Peers, wire};
+use crate::rpc::network::address_of;
+use crate::rpc::wire;
+use crate::{Handle, Peers};
 use millstream_types::{BrokerEpoch, BrokerId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
@@ -27,7 +28,7 @@ pub(crate) struct BrokerHeartbeat {
     pub broker: BrokerId,
     /// Epoch of the sender's registration.
     pub epoch: BrokerEpoch,
-    /// Set if the heartbeat must not extend the session: see `withdrawal.rs`.
+    /// Set if the heartbeat must not extend the session: see `lifecycle/withdrawal.rs`.
     #[serde(default)]
     pub is_withdrawn: bool,
     /// Unix time of the sender in milliseconds. It serves only to warn of a wrong clock.

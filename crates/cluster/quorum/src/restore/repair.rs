@@ -2,17 +2,17 @@
 //! files get the ending `.damaged`.
 
 use crate::Error;
-use crate::entry_codec::{encode_entries, encode_entry};
 use crate::error::DiskContext;
-use crate::frame::{frame, header};
-use crate::hard_state::{self, HardState, Stored};
-use crate::log_recovery::{MAGIC, numbers, segment_path};
+use crate::lifecycle::service::FOLDER;
+use crate::log::entry_codec::{encode_entries, encode_entry};
+use crate::log::frame::{frame, header};
+use crate::log::hard_state::{self, HardState, Stored};
+use crate::log::recovery::{MAGIC, numbers, segment_path};
+use crate::log::snapshot_file;
 use crate::raft_types::{
     Entry, LogId, Payload, Peer, Proposal, ReplicaId, SnapshotMeta, StoredMembership, Vote, log_id,
 };
-use crate::salvage::{File, MetadataDamage, Salvaged, Scanned};
-use crate::service::FOLDER;
-use crate::snapshot_file;
+use crate::restore::salvage::{File, MetadataDamage, Salvaged, Scanned};
 use bytes::BytesMut;
 use millstream_metadata::{Image, PartitionRecord, Record, TopicConfigRecord, TopicRecord};
 use millstream_runtime::Runtime;

@@ -1,18 +1,19 @@
 //! Startup of a quorum node: data folder, log and Raft library.
 
-use crate::controller::{Controller, QUEUE_LEN, propose};
-use crate::copied_folder::{FolderCheck, Returns};
+use crate::controller::fencing::keep_sessions;
+use crate::controller::proposals::{Controller, QUEUE_LEN, propose};
+use crate::controller::reconfiguration::keep_members;
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
-use crate::heartbeat::{return_when_fenced, send_heartbeats};
-use crate::identity::{Expected, establish, lock, renew};
-use crate::keeper::{keep_members, keep_sessions};
-use crate::log_store::LogStore;
-use crate::network::Network;
-use crate::patient_disk::{FreeSpace, PatientDisk};
+use crate::lifecycle::heartbeat::{return_when_fenced, send_heartbeats};
+use crate::lifecycle::identity::{Expected, establish, lock, renew};
+use crate::log::retrying_disk::{FreeSpace, PatientDisk};
+use crate::log::state_machine::{Published, StateMachine};
+use crate::log::store::LogStore;
 use crate::raft_types::{RaftRuntime, TypeConfig};
-use crate::restored_folder::{Past, forked, has_data};
-use crate::state_machine::{Published, StateMachine};
+use crate::restore::copied_folder::{FolderCheck, Returns};
+use crate::restore::member_check::{Past, forked, has_data};
+use crate::rpc::network::Network;
 use crate::{Config, Error};
 use millstream_metadata::Image;
 use millstream_runtime::{DiskFile, Runtime, Tasks};

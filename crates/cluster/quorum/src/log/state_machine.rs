@@ -1,8 +1,8 @@
 //! The state machine applies committed records to the image and publishes it.
 
 use crate::Error;
+use crate::log::snapshot_file;
 use crate::raft_types::{LogId, Outcome, Payload, ReplicaId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::snapshot_file;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use millstream_metadata::{Image, Record};

@@ -1,7 +1,8 @@
 //! Joining: a new node contacts its cluster to get a node id.
 
-use crate::forward::{Forwarded, Reply};
-use crate::{Error, Peers, wire};
+use crate::rpc::forward::{Forwarded, Reply};
+use crate::rpc::wire;
+use crate::{Error, Peers};
 use millstream_metadata::{Answer, Command, Error as Refusal, Join, Joined};
 use millstream_peer::Error as CallError;
 use millstream_runtime::Clock;

@@ -6,12 +6,12 @@
 //! ```
 
 use crate::Error;
-use crate::entry_codec::{Body, decode};
-use crate::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header};
-use crate::hard_state::CleanEnd;
-use crate::log_recovery::{MAGIC, is_unborn};
+use crate::log::entry_codec::{Body, decode};
+use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header};
+use crate::log::hard_state::CleanEnd;
+use crate::log::recovery::{MAGIC, is_unborn};
+use crate::log::state_machine::controller_epoch;
 use crate::raft_types::{Entry, Payload, log_id};
-use crate::state_machine::controller_epoch;
 use bytes::Bytes;
 use millstream_metadata::{Image, Record};
 use openraft::entry::RaftEntry;

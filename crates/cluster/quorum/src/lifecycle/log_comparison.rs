@@ -3,7 +3,7 @@
 //! The broker may be the last in-sync replica and still lack records, after a power failure or on a restored disk snapshot. As
 //! the leader it would make the others truncate their logs. `millstream_metadata`'s `log_reports.rs` has the comparison.
 
-use crate::description::Process;
+use crate::rpc::description::Process;
 use crate::{Error, Handle};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

@@ -7,14 +7,16 @@
 //! - An operator accepts the copy as the newest state of its node ([`accept_copy`]).
 //! - Nothing suggests that the node ever had other nodes in its cluster, and none of them calls.
 //!
-//! `hard_state.rs` detects copied files. `restored_folder.rs` detects an old folder by what the other members remember.
+//! `log/hard_state.rs` detects copied files. `restore/member_check.rs` detects an old folder by what the other members remember.
 
 use crate::error::DiskContext;
-use crate::hard_state::{self, Copied, HardState, Stored};
-use crate::log_store::LogStore;
-use crate::restored_folder::{Answers, Past};
-use crate::service::FOLDER;
-use crate::{Config, Error, identity, wire};
+use crate::lifecycle::identity;
+use crate::lifecycle::service::FOLDER;
+use crate::log::hard_state::{self, Copied, HardState, Stored};
+use crate::log::store::LogStore;
+use crate::restore::member_check::{Answers, Past};
+use crate::rpc::wire;
+use crate::{Config, Error};
 use bytes::Bytes;
 use millstream_runtime::{Disk, Runtime};
 use std::path::Path;

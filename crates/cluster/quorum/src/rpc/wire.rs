@@ -10,8 +10,8 @@
 //! Calls of the Raft library begin with the id of the member that they are for: node i32, directory u128. A node that
 //! returned with another data folder must not answer for its predecessor, whose votes and entries it does not have.
 
-use crate::entry_codec::{Body, decode, encode_entries, encode_entry};
-use crate::frame::Reader;
+use crate::log::entry_codec::{Body, decode, encode_entries, encode_entry};
+use crate::log::frame::Reader;
 use crate::raft_types::{LogId, ReplicaId, SnapshotMeta, TypeConfig, Vote};
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_types::{BrokerId, DirectoryId};

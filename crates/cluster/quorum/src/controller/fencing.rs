@@ -1,18 +1,13 @@
-//! Background work of the controller: it fences dead brokers, and keeps the quorum's membership in line with
-//! the registered brokers.
+//! Fencing of dead brokers by the controller, and the order of registrations after a restart.
 
-use crate::heartbeat::BrokerHeartbeat;
-use crate::members::{Change, Member, next_change};
-use crate::network::{address_of, cluster_address};
-use crate::raft_types::{Peer, ReplicaId};
-use crate::sessions::{Liveness, SUSPICIOUS};
+use crate::controller::sessions::Liveness;
+use crate::lifecycle::heartbeat::BrokerHeartbeat;
+use crate::rpc::network::cluster_address;
 use crate::{Error, Handle};
 use futures::future::join_all;
-use millstream_metadata::{Broker, Command, GrowReplicas, brokers};
+use millstream_metadata::{Broker, brokers};
 use millstream_types::BrokerId;
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +15,6 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(100);
 /// A tick that is this late means that this process was paused.
 const STANDSTILL: Duration = Duration::from_millis(100);
-/// Pause after a change of members that failed.
-const MEMBERS_RETRY: Duration = Duration::from_secs(1);
-/// Number of missing log entries up to which a learner counts as caught up.
-const LAG_MAX: u64 = 100;
 
 /// Fences brokers without heartbeats while this node is the controller.
 pub(crate) async fn keep_sessions(quorum: Handle) {
@@ -47,34 +38,6 @@ pub(crate) async fn keep_sessions(quorum: Handle) {
             shared.sessions.lock().stood_still(late);
         }
         quorum.fence_the_dead().await;
-    }
-}
-
-/// Changes the quorum's members while this node is the controller.
-pub(crate) async fn keep_members(quorum: Handle) {
-    let shared = quorum.shared();
-    let (mut images, mut metrics) = (quorum.watch(), shared.raft.metrics());
-    // Brokers, each with its fenced flag, as of the last time that the topics had enough replicas.
-    let mut grown: Vec<(BrokerId, bool)> = Vec::new();
-    loop {
-        let brokers: Vec<_> = images.borrow_and_update().brokers().map(|broker| (broker.id, broker.fenced)).collect();
-        match quorum.change_members().await {
-            Ok(true) => continue,
-            Ok(false) => {}
-            Err(error) => {
-                tracing::warn!(error, "the members of the metadata quorum could not be changed; trying again");
-                shared.runtime.clock.sleep(MEMBERS_RETRY).await;
-                continue;
-            }
-        }
-        if grown != brokers && quorum.grow_replicas(brokers.len()).await {
-            grown = brokers;
-        }
-        tokio::select! {
-            biased;
-            changed = images.changed() => if changed.is_err() { return },
-            changed = metrics.changed() => if changed.is_err() { return },
-        }
     }
 }
 
@@ -184,76 +147,10 @@ impl Handle {
         let address = cluster_address(previous);
         let has_replaced = previous.directory == request.directory
             && address.is_some()
-            && address == crate::network::listener_address(&request.listeners);
+            && address == crate::rpc::network::listener_address(&request.listeners);
         let shared = self.shared();
         let (now, timeout) = (shared.runtime.clock.elapsed(), shared.config.session_timeout);
         !has_replaced && shared.sessions.lock().is_alive(request.broker, now, timeout)
-    }
-
-    /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is complete.
-    async fn grow_replicas(&self, brokers: usize) -> bool {
-        if brokers < 2 || self.leading_now().is_none() {
-            return false;
-        }
-        loop {
-            match self.decide(|image| GrowReplicas.decide(image)).await {
-                Ok(0) => return true,
-                Ok(partitions) => tracing::info!(partitions, "added replicas for new brokers"),
-                Err(error) => {
-                    tracing::debug!(%error, "replicas for new brokers were not added yet");
-                    return false;
-                }
-            }
-        }
-    }
-
-    /// Makes the next change of members. Returns whether there was one.
-    async fn change_members(&self) -> Result<bool, String> {
-        let image = self.image();
-        if self.leading_now().is_none() || !image.has_several_brokers() && self.member_count() < 2 {
-            return Ok(false);
-        }
-        let id = |broker: &Arc<Broker>| ReplicaId { node: broker.id, directory: broker.directory };
-        let registered: Vec<ReplicaId> = image.brokers().map(id).collect();
-        let Some(change) = next_change(self.replica_id(), &self.members(), &registered) else { return Ok(false) };
-        let members = match change {
-            Change::Add(id) => {
-                let address = address_of(&image, id, &Peer::default()).unwrap_or_default();
-                ChangeMembers::AddNodes(BTreeMap::from([(id, Peer { address })]))
-            }
-            Change::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
-            Change::Remove(id) if self.members().get(&id).is_some_and(|member| member.is_voter) => {
-                ChangeMembers::RemoveVoters(BTreeSet::from([id]))
-            }
-            Change::Remove(id) => ChangeMembers::RemoveNodes(BTreeSet::from([id])),
-        };
-        self.shared().raft.change_membership(members, false).await.map_err(|error| error.to_string())?;
-        tracing::info!(?change, "changed the members of the metadata quorum");
-        Ok(true)
-    }
-
-    fn member_count(&self) -> usize {
-        self.shared().raft.metrics().borrow_watched().membership_config.membership().nodes().count()
-    }
-
-    fn members(&self) -> BTreeMap<ReplicaId, Member> {
-        let heard = self.describe_here().members;
-        let metrics = self.shared().raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
-        let image = self.image();
-        let is_ready = |id: &ReplicaId| {
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|last| last.index));
-            let is_near = matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
-            // A node that has just died is not fenced yet. As the second voter it would stop all decisions. It must therefore have
-            // answered recently, and since the last change of members.
-            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS)
-                && matched >= metrics.membership_config.log_id().as_ref().map(|change| change.index);
-            is_near && answers && image.is_alive(id.node)
-        };
-        let member = |id: &ReplicaId| Member { is_voter: voters.contains(id), is_ready: is_ready(id) };
-        membership.nodes().map(|(id, _)| (*id, member(id))).collect()
     }
 }
 

@@ -5,9 +5,10 @@
 //!              --another one is--> FORWARD --> decide there --> answer, log index --applied here--> answer
 //! ```
 
-use crate::heartbeat::BrokerHeartbeat;
-use crate::network::{address_of, cluster_address};
-use crate::{Error, Handle, wire};
+use crate::lifecycle::heartbeat::BrokerHeartbeat;
+use crate::rpc::network::{address_of, cluster_address};
+use crate::rpc::wire;
+use crate::{Error, Handle};
 use bytes::Bytes;
 use millstream_metadata::{Answer, Command, Error as Refusal, Request};
 use millstream_types::BrokerId;

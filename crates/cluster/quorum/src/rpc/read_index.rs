@@ -2,8 +2,9 @@
 //!
 //! A decision without records does not serve this purpose, because a controller that is cut off answers it from its own image.
 
-use crate::forward::ControllerLocation;
-use crate::{Handle, wire};
+use crate::Handle;
+use crate::rpc::forward::ControllerLocation;
+use crate::rpc::wire;
 use bytes::Bytes;
 use millstream_types::{LeaderEpoch, TopicPartition};
 use openraft::ReadPolicy;

@@ -1,7 +1,8 @@
 //! Progress of the quorum's members, which only the controller knows. Other nodes ask it.
 
-use crate::network::cluster_address;
-use crate::{DiskHealth, Handle, QuorumState, wire};
+use crate::rpc::network::cluster_address;
+use crate::rpc::wire;
+use crate::{DiskHealth, Handle, QuorumState};
 use bytes::Bytes;
 use millstream_peer::Error as CallError;
 use millstream_types::{BrokerEpoch, BrokerId};

@@ -8,7 +8,7 @@
 
 use crate::Error;
 use crate::error::DiskContext;
-use crate::frame::{FRAME_HEAD_LEN, HEADER_LEN, Reader, body_at, frame, header, read_header};
+use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, Reader, body_at, frame, header, read_header};
 use crate::raft_types::SnapshotMeta;
 use bytes::{Bytes, BytesMut};
 use millstream_metadata::{Image, Record, decode, encode};

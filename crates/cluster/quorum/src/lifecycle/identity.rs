@@ -38,8 +38,8 @@ pub(crate) async fn establish(
         let content = disk.read(&path).await.while_at("read", &path)?;
         return check(&path, parse(&path, &content)?, expected);
     }
-    let log = data_dir.join(crate::service::FOLDER);
-    if disk.exists(&log.join(crate::hard_state::FILE)).await.while_at("look for", &log)? {
+    let log = data_dir.join(crate::lifecycle::service::FOLDER);
+    if disk.exists(&log.join(crate::log::hard_state::FILE)).await.while_at("look for", &log)? {
         let reason = "the folder has a metadata log, but this file with its identity is missing".to_owned();
         return Err(Error::Corrupt { path, position: 0, reason });
     }

@@ -1,0 +1,116 @@
+//! Background work of the controller that keeps the quorum's members, and the replicas of topics, in line with the registered
+//! brokers.
+
+use crate::Handle;
+use crate::controller::members::{Change, Member, next_change};
+use crate::controller::sessions::SUSPICIOUS;
+use crate::raft_types::{Peer, ReplicaId};
+use crate::rpc::network::address_of;
+use millstream_metadata::{Broker, Command, GrowReplicas};
+use millstream_types::BrokerId;
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause after a change of members that failed.
+const MEMBERS_RETRY: Duration = Duration::from_secs(1);
+/// Number of missing log entries up to which a learner counts as caught up.
+const LAG_MAX: u64 = 100;
+
+/// Changes the quorum's members while this node is the controller.
+pub(crate) async fn keep_members(quorum: Handle) {
+    let shared = quorum.shared();
+    let (mut images, mut metrics) = (quorum.watch(), shared.raft.metrics());
+    // Brokers, each with its fenced flag, as of the last time that the topics had enough replicas.
+    let mut grown: Vec<(BrokerId, bool)> = Vec::new();
+    loop {
+        let brokers: Vec<_> = images.borrow_and_update().brokers().map(|broker| (broker.id, broker.fenced)).collect();
+        match quorum.change_members().await {
+            Ok(true) => continue,
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(error, "the members of the metadata quorum could not be changed; trying again");
+                shared.runtime.clock.sleep(MEMBERS_RETRY).await;
+                continue;
+            }
+        }
+        if grown != brokers && quorum.grow_replicas(brokers.len()).await {
+            grown = brokers;
+        }
+        tokio::select! {
+            biased;
+            changed = images.changed() => if changed.is_err() { return },
+            changed = metrics.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+impl Handle {
+    /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is complete.
+    async fn grow_replicas(&self, brokers: usize) -> bool {
+        if brokers < 2 || self.leading_now().is_none() {
+            return false;
+        }
+        loop {
+            match self.decide(|image| GrowReplicas.decide(image)).await {
+                Ok(0) => return true,
+                Ok(partitions) => tracing::info!(partitions, "added replicas for new brokers"),
+                Err(error) => {
+                    tracing::debug!(%error, "replicas for new brokers were not added yet");
+                    return false;
+                }
+            }
+        }
+    }
+
+    /// Makes the next change of members. Returns whether there was one.
+    async fn change_members(&self) -> Result<bool, String> {
+        let image = self.image();
+        if self.leading_now().is_none() || !image.has_several_brokers() && self.member_count() < 2 {
+            return Ok(false);
+        }
+        let id = |broker: &Arc<Broker>| ReplicaId { node: broker.id, directory: broker.directory };
+        let registered: Vec<ReplicaId> = image.brokers().map(id).collect();
+        let Some(change) = next_change(self.replica_id(), &self.members(), &registered) else { return Ok(false) };
+        let members = match change {
+            Change::Add(id) => {
+                let address = address_of(&image, id, &Peer::default()).unwrap_or_default();
+                ChangeMembers::AddNodes(BTreeMap::from([(id, Peer { address })]))
+            }
+            Change::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            Change::Remove(id) if self.members().get(&id).is_some_and(|member| member.is_voter) => {
+                ChangeMembers::RemoveVoters(BTreeSet::from([id]))
+            }
+            Change::Remove(id) => ChangeMembers::RemoveNodes(BTreeSet::from([id])),
+        };
+        self.shared().raft.change_membership(members, false).await.map_err(|error| error.to_string())?;
+        tracing::info!(?change, "changed the members of the metadata quorum");
+        Ok(true)
+    }
+
+    pub(super) fn member_count(&self) -> usize {
+        self.shared().raft.metrics().borrow_watched().membership_config.membership().nodes().count()
+    }
+
+    fn members(&self) -> BTreeMap<ReplicaId, Member> {
+        let heard = self.describe_here().members;
+        let metrics = self.shared().raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        let voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
+        let image = self.image();
+        let is_ready = |id: &ReplicaId| {
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|last| last.index));
+            let is_near = matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
+            // A node that has just died is not fenced yet. As the second voter it would stop all decisions. It must therefore have
+            // answered recently, and since the last change of members.
+            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS)
+                && matched >= metrics.membership_config.log_id().as_ref().map(|change| change.index);
+            is_near && answers && image.is_alive(id.node)
+        };
+        let member = |id: &ReplicaId| Member { is_voter: voters.contains(id), is_ready: is_ready(id) };
+        membership.nodes().map(|(id, _)| (*id, member(id))).collect()
+    }
+}

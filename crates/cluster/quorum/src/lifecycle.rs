@@ -1,0 +1,9 @@
+//! Life of this node in its cluster: start, joining, registration, heartbeats and withdrawal.
+
+pub(crate) mod heartbeat;
+pub(crate) mod identity;
+pub(crate) mod join;
+pub(crate) mod log_comparison;
+pub(crate) mod registration;
+pub(crate) mod service;
+pub(crate) mod withdrawal;
