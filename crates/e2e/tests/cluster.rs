@@ -40,7 +40,7 @@ fn numbers(bootstrap: &str, topic: &str) -> Vec<u64> {
 }
 
 /// Waits until `topic` has exactly one record for each acknowledged one that `passes`.
-fn exactly(bootstrap: &str, topic: &str, sent: &Sent, passes: impl Fn(&u64) -> bool) {
+fn until_exactly_once(bootstrap: &str, topic: &str, sent: &Sent, passes: impl Fn(&u64) -> bool) {
     let expected: Vec<u64> = (0..sent.count).filter(passes).collect();
     eventually(&format!("{topic} has {} records", expected.len()), PATIENCE, || {
         let mut seen = numbers(bootstrap, topic);
@@ -63,12 +63,16 @@ fn documented_cluster_survives_its_first_node() {
     let tools = binary().parent().unwrap().display().to_string();
     let script = format!("set -m; PATH={tools}:$PATH\n{}kill %2 %3; wait\n", block.text);
     let output = network.command("bash").args(["-c", &script]).current_dir(folder.path()).output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.lines().any(|line| line.trim() == "1000"), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        printed.lines().any(|line| line.trim() == "1000"),
+        "{printed}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// Runs `serve` with an empty data folder, which must fail, and returns the error.
-fn refusal(args: &[&str]) -> String {
+fn start_error(args: &[&str]) -> String {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data").display().to_string();
     let mut command = Command::new(binary());
@@ -84,12 +88,12 @@ fn refusal(args: &[&str]) -> String {
 #[test]
 fn a_node_with_users_requires_the_token_on_localhost() {
     let node = Node::start(&["sasl.users=root:root-password"]);
-    let error = refusal(&["--join", &node.cluster]);
+    let error = start_error(&["--join", &node.cluster]);
     assert!(error.contains("it has users") && error.contains("--join-token"), "{error}");
 }
 
 #[test]
-fn a_node_that_can_not_join_says_why() {
+fn a_refused_join_names_its_reason() {
     let (one, mut other) = (Node::start(&[]), Node::start(&[]));
     let token = |node: &Node| node.ok(&["cluster", "join-token"]).trim().to_owned();
     let cluster = token(&one).split_once('.').unwrap().0.to_owned();
@@ -106,14 +110,14 @@ fn a_node_that_can_not_join_says_why() {
         (&["--join", "192.0.2.1:9093"], "add --set cluster.listener"),
         (&["--join", "nowhere"], "HOST:PORT of a node's cluster.listener"),
     ] {
-        let error = refusal(args);
+        let error = start_error(args);
         assert!(error.contains(expected), "{args:?}: {error}");
     }
     let join = format!("cluster.join={}", one.cluster);
     let stranger = Node::start(&[]);
-    let past_stranger =
+    let via_stranger =
         [format!("cluster.join={},{}", stranger.cluster, one.cluster), format!("cluster.join.token={}", token(&one))];
-    let _joined = [Node::start(&[&past_stranger[0], &past_stranger[1]]), Node::start(&[&join, "node.id=7"])];
+    let _joined = [Node::start(&[&via_stranger[0], &via_stranger[1]]), Node::start(&[&join, "node.id=7"])];
     let rows = json_lines(&one.ok(&["cluster", "status", "-o", "json"]));
     let ids: Vec<_> = rows.iter().map(|row| row["node"].clone()).collect();
     assert_eq!(ids, [1, 2, 7], "a refused node uses up no id");
@@ -133,11 +137,11 @@ fn a_node_with_data_grows_to_three_under_load_and_is_killed() {
     driver.goes_on();
     cluster.nodes[0].kill();
     driver.goes_on();
-    exactly(&cluster.bootstrap(), "input", &driver.end(), |_| true);
+    until_exactly_once(&cluster.bootstrap(), "input", &driver.end(), |_| true);
 }
 
 #[test]
-fn work_goes_on_after_the_home_node_is_killed() {
+fn work_continues_after_the_home_node_is_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let bootstrap = cluster.bootstrap();
     let partitions = PARTITIONS.to_string();
@@ -166,9 +170,9 @@ fn work_goes_on_after_the_home_node_is_killed() {
     driver.goes_on();
     let sent = driver.end();
 
-    exactly(&bootstrap, "input", &sent, |_| true);
-    exactly(&bootstrap, "followed", &sent, |_| true);
-    exactly(&bootstrap, "filtered", &sent, |number| 480 + number % 100 >= 500);
+    until_exactly_once(&bootstrap, "input", &sent, |_| true);
+    until_exactly_once(&bootstrap, "followed", &sent, |_| true);
+    until_exactly_once(&bootstrap, "filtered", &sent, |number| 480 + number % 100 >= 500);
     eventually("the group has read everything", PATIENCE, || {
         let place = |record: &Value| (record["partition"].as_u64(), record["offset"].as_u64());
         let seen: BTreeSet<_> = member.records().iter().map(place).collect();
@@ -194,7 +198,7 @@ fn follow(node: &Node, options: &[&str]) -> (Child, impl Iterator<Item = String>
 }
 
 #[test]
-fn a_reader_that_follows_a_topic_gets_each_record_once_through_a_failover() {
+fn a_following_reader_gets_each_record_once_through_a_failover() {
     let cluster = Cluster::start(3, &[]);
     let (home, other) = (&cluster.nodes[0], &cluster.nodes[2]);
     let produce = |lines: &str| {

@@ -15,7 +15,7 @@ mod target;
 use args::{Args, Command};
 use clap::Parser;
 use error::Error;
-use millstream_runtime::take_short_turns;
+use millstream_runtime::use_short_time_slice;
 use std::process::ExitCode;
 
 /// Stack size of an I/O thread. These threads plan no queries, but they can drop compiled ones, which is recursive.
@@ -44,7 +44,7 @@ fn run(args: Args) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(STACK_BYTES)
-        .on_thread_start(take_short_turns)
+        .on_thread_start(use_short_time_slice)
         .build()
         .map_err(Error::from)?;
     // A blocked read of standard input cannot be cancelled, so the runtime must not wait for it after an error.

@@ -149,7 +149,7 @@ impl Node {
     pub async fn stop(self) -> Result<(), Error> {
         self.core.resign().await;
         // The connections to the other nodes end before the quorum stops.
-        self.core.quorum.hand_over().await;
+        self.core.quorum.transfer_leadership().await;
         // Responses with the rows of a query would otherwise use up the time that connections have to finish.
         self.home.cancel_queries();
         let kafka = self.serving.iter().map(|serving| serving.stop_and_wait(CONNECTIONS_LIMIT));

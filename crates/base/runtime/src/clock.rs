@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_jump_moves_the_wall_clock_and_nothing_else() {
+    async fn a_jump_moves_only_the_wall_clock() {
         let clock = SimClock::new();
         let before = (clock.now(), clock.elapsed());
         clock.jump(-5_000);

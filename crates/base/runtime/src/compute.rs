@@ -1,7 +1,7 @@
 //! Compute runtime for guests and query planning. They run on threads with lower priority and large stacks, never on an
 //! I/O thread. Each query has dedicated threads ([`Compute::dedicated`]).
 
-use crate::turns::take_ordinary_turns;
+use crate::time_slice::use_default_time_slice;
 use std::future::Future;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -14,11 +14,11 @@ const NICENESS: i32 = 5;
 
 /// Handle to the compute threads.
 #[derive(Clone)]
-pub struct Compute(Option<Arc<Owned>>);
+pub struct Compute(Option<Arc<OwnedRuntime>>);
 
-struct Owned(Option<Runtime>);
+struct OwnedRuntime(Option<Runtime>);
 
-impl Drop for Owned {
+impl Drop for OwnedRuntime {
     fn drop(&mut self) {
         // A tokio runtime must not be dropped in async code, so shut it down in the background.
         if let Some(runtime) = self.0.take() {
@@ -29,7 +29,7 @@ impl Drop for Owned {
 
 /// Reason why a computation has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Lost {
+pub enum ComputeError {
     #[error("the computation panicked; this is a bug in Millstream")]
     Panicked,
     #[error("the node is stopping")]
@@ -45,36 +45,36 @@ impl Compute {
     }
 
     /// Starts `count` threads for one long job. The operating system schedules them fairly beside all other threads, even if the job
-    /// never yields. Each thread runs `begin` first. Dropping the last handle aborts the job and ends the threads at its next yield. In
+    /// never yields. Each thread runs `on_start` first. Dropping the last handle aborts the job and ends the threads at its next yield. In
     /// a simulation the job runs on the caller's runtime.
     #[must_use]
-    pub fn dedicated(&self, name: &'static str, count: usize, begin: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn dedicated(&self, name: &'static str, count: usize, on_start: impl Fn() + Send + Sync + 'static) -> Self {
         if self.0.is_none() {
             return Self(None);
         }
         Self::new(name, count, move || {
-            take_ordinary_turns();
+            use_default_time_slice();
             lower_priority(NICENESS);
-            begin();
+            on_start();
         })
     }
 
     /// Starts one thread of ordinary priority for short work that must not wait for anything else in the process, such as
     /// heartbeats. In a simulation the work runs on the caller's runtime.
     #[must_use]
-    pub fn prompt(&self, name: &'static str) -> Self {
+    pub fn low_latency(&self, name: &'static str) -> Self {
         if self.0.is_none() { Self(None) } else { Self::new(name, 1, || {}) }
     }
 
-    fn new(name: &'static str, count: usize, begin: impl Fn() + Send + Sync + 'static) -> Self {
+    fn new(name: &'static str, count: usize, on_start: impl Fn() + Send + Sync + 'static) -> Self {
         let runtime = Builder::new_multi_thread()
             .worker_threads(count)
             .thread_name(name)
             .thread_stack_size(STACK_BYTES)
             .enable_all()
-            .on_thread_start(begin)
+            .on_thread_start(on_start)
             .build();
-        Self(runtime.ok().map(|runtime| Arc::new(Owned(Some(runtime)))))
+        Self(runtime.ok().map(|runtime| Arc::new(OwnedRuntime(Some(runtime)))))
     }
 
     /// Uses the caller's own runtime, for simulation.
@@ -95,8 +95,11 @@ impl Compute {
     /// Runs `future` on a compute thread and waits for it. Dropping the returned future aborts it.
     ///
     /// # Errors
-    /// [`Lost`] if it panicked or the node is stopping.
-    pub async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Result<T, Lost> {
+    /// [`ComputeError`] if it panicked or the node is stopping.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, ComputeError> {
         let task = AbortOnDrop(self.handle().spawn(future));
         task.await
     }
@@ -117,12 +120,12 @@ impl<T> Drop for AbortOnDrop<T> {
 }
 
 impl<T> Future for AbortOnDrop<T> {
-    type Output = Result<T, Lost>;
+    type Output = Result<T, ComputeError>;
 
     fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut std::task::Context<'_>) -> std::task::Poll<Self::Output> {
         std::pin::Pin::new(&mut self.0)
             .poll(context)
-            .map_err(|error| if error.is_panic() { Lost::Panicked } else { Lost::Stopping })
+            .map_err(|error| if error.is_panic() { ComputeError::Panicked } else { ComputeError::Stopping })
     }
 }
 
@@ -132,11 +135,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_reported_to_the_caller() {
-        assert_eq!(Compute::threads().run(async { panic!("on purpose") }).await, Err::<(), _>(Lost::Panicked));
+        assert_eq!(Compute::threads().run(async { panic!("on purpose") }).await, Err::<(), _>(ComputeError::Panicked));
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_busy_job_holds_up_no_other() {
+    async fn a_busy_job_blocks_no_other() {
         let shared = Compute::threads();
         let job = shared.dedicated("job", 1, || {});
         let begun = Arc::new(std::sync::Barrier::new(2));
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn deep_recursion_has_room() {
+    async fn deep_recursion_fits_the_stack() {
         fn depth(n: u64) -> u64 {
             if n == 0 { 0 } else { 1 + std::hint::black_box(depth(n - 1)) }
         }

@@ -44,7 +44,7 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Runs `work`, which polls a future. The first sync that the future reaches runs on this thread, because switching
     /// to another thread would take longer than many syncs. Other tasks of this thread move to another one meanwhile.
-    fn with_sync_here(&self, work: &mut dyn FnMut()) {
+    fn with_inline_sync(&self, work: &mut dyn FnMut()) {
         work();
     }
 
@@ -107,7 +107,7 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Replaces a small file atomically: after a crash it has either the old or the new content.
     async fn write_atomic(&self, path: &Path, content: Bytes) -> io::Result<()> {
-        let temporary = self.write_beside(path, content).await?;
+        let temporary = self.write_temporary(path, content).await?;
         self.open(&temporary, OpenMode::Read).await?.sync().await?;
         self.rename(&temporary, path).await?;
         self.sync_dir(path.parent().unwrap_or(Path::new("."))).await
@@ -115,7 +115,7 @@ pub trait Disk: Send + Sync + 'static {
 
     /// First half of [`Disk::write_atomic`]: writes a temporary file that the caller syncs and renames to `path`.
     /// Returns its path.
-    async fn write_beside(&self, path: &Path, content: Bytes) -> io::Result<PathBuf> {
+    async fn write_temporary(&self, path: &Path, content: Bytes) -> io::Result<PathBuf> {
         let mut temporary = PathBuf::from(path).into_os_string();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
@@ -151,7 +151,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Overwrites existing bytes, such as a checkpoint within an index. Not for logs.
     async fn write_at(&self, position: u64, content: Bytes) -> io::Result<()>;
 
-    /// Syncs the file content (fdatasync) on the disk pool or by [`Disk::with_sync_here`].
+    /// Syncs the file content (fdatasync) on the disk pool or by [`Disk::with_inline_sync`].
     async fn sync(&self) -> io::Result<()>;
 
     /// Truncates the file to `len` bytes.

@@ -12,7 +12,7 @@ mod real_disk;
 mod reserve;
 mod sim_disk;
 mod tasks;
-mod turns;
+mod time_slice;
 
 pub use clock::{Clock, SimClock, SystemClock};
 pub use compute::Compute;
@@ -21,11 +21,12 @@ pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use real_disk::RealDisk;
 pub use reserve::{
-    RESERVE_ROOM, ease_start, fill_reserve, refill_reserve, release_for_deletion, release_reserve, take_back_reserve,
+    RESERVE_FREE_BYTES_MIN, fill_reserve, refill_reserve, release_for_deletion, release_for_start, release_reserve,
+    restore_reserve,
 };
 pub use sim_disk::{Fault, SimDisk};
 pub use tasks::{Shutdown, Tasks};
-pub use turns::take_short_turns;
+pub use time_slice::use_short_time_slice;
 
 use std::sync::Arc;
 

@@ -22,8 +22,8 @@ const IOVECS_MAX: usize = 256;
 
 /// Maximum number of concurrent syncs on the calling threads. Without a limit, a disk that hangs could block all
 /// threads of the runtime.
-const SYNCS_HERE_MAX: usize = 64;
-static SYNCS_HERE: Semaphore = Semaphore::const_new(SYNCS_HERE_MAX);
+const INLINE_SYNCS_MAX: usize = 64;
+static INLINE_SYNCS: Semaphore = Semaphore::const_new(INLINE_SYNCS_MAX);
 
 #[derive(Debug, Default)]
 pub struct RealDisk;
@@ -37,22 +37,22 @@ impl RealDisk {
 
 /// Blocking operations that the current thread may run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum MayWait {
+enum BlockingMode {
     /// None. All blocking operations run on the disk pool.
     Never,
-    /// One sync: see [`Disk::with_sync_here`].
+    /// One sync: see [`Disk::with_inline_sync`].
     OneSync,
     /// All. The thread belongs to the disk pool and runs a whole piece of work: see [`Disk::run`].
     Always,
 }
 
 thread_local! {
-    static MAY_WAIT: Cell<MayWait> = const { Cell::new(MayWait::Never) };
+    static BLOCKING_MODE: Cell<BlockingMode> = const { Cell::new(BlockingMode::Never) };
 }
 
 /// Runs a blocking operation on the disk pool, or on this thread if that is allowed.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    if MAY_WAIT.get() == MayWait::Always { work() } else { on_pool(work).await }
+    if BLOCKING_MODE.get() == BlockingMode::Always { work() } else { on_pool(work).await }
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is the disk pool that others must use instead")]
@@ -61,38 +61,38 @@ async fn on_pool<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send 
 }
 
 /// Allows this thread to block until the guard is dropped, which also happens on a panic.
-struct Waiting(MayWait);
+struct BlockingGuard(BlockingMode);
 
-impl Waiting {
-    fn begin(may: MayWait) -> Self {
-        Self(MAY_WAIT.replace(may))
+impl BlockingGuard {
+    fn begin(mode: BlockingMode) -> Self {
+        Self(BLOCKING_MODE.replace(mode))
     }
 }
 
-impl Drop for Waiting {
+impl Drop for BlockingGuard {
     fn drop(&mut self) {
-        MAY_WAIT.set(self.0);
+        BLOCKING_MODE.set(self.0);
     }
 }
 
 #[async_trait]
 impl Disk for RealDisk {
     async fn run(&self, work: DiskWork) -> io::Result<()> {
-        if MAY_WAIT.get() == MayWait::Always {
+        if BLOCKING_MODE.get() == BlockingMode::Always {
             work.await;
             return Ok(());
         }
         let runtime = Handle::current();
         on_pool(move || {
-            let _here = Waiting::begin(MayWait::Always);
+            let _here = BlockingGuard::begin(BlockingMode::Always);
             runtime.block_on(work);
             Ok(())
         })
         .await
     }
 
-    fn with_sync_here(&self, work: &mut dyn FnMut()) {
-        let _here = (MAY_WAIT.get() == MayWait::Never).then(|| Waiting::begin(MayWait::OneSync));
+    fn with_inline_sync(&self, work: &mut dyn FnMut()) {
+        let _here = (BLOCKING_MODE.get() == BlockingMode::Never).then(|| BlockingGuard::begin(BlockingMode::OneSync));
         work();
     }
 
@@ -105,7 +105,7 @@ impl Disk for RealDisk {
                 OpenMode::Append => options.read(true).write(true).create(true).truncate(false),
                 OpenMode::CreateNew => options.read(true).write(true).create_new(true),
             };
-            let file = open_unnoted(&mut options, &path)?;
+            let file = open_noatime(&mut options, &path)?;
             let len = AtomicU64::new(file.metadata()?.len());
             Ok(Arc::new(RealFile { file: Arc::new(file), len }) as Arc<dyn DiskFile>)
         })
@@ -186,7 +186,7 @@ impl Disk for RealDisk {
 
 /// Opens a file with O_NOATIME, because an update of the access time costs more than the read of a small file, and
 /// would follow each append to a log. Only the owner of a file can use this flag.
-fn open_unnoted(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+fn open_noatime(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     match options.custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
         Err(error) if error.raw_os_error() == Some(Errno::PERM.raw_os_error()) => options.custom_flags(0).open(path),
         opened => opened,
@@ -298,11 +298,11 @@ impl DiskFile for RealFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        if MAY_WAIT.get() == MayWait::OneSync {
-            MAY_WAIT.set(MayWait::Never);
+        if BLOCKING_MODE.get() == BlockingMode::OneSync {
+            BLOCKING_MODE.set(BlockingMode::Never);
             // Only a multi-threaded runtime can move the other tasks of this thread.
             let is_many = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-            if let (true, Ok(_permit)) = (is_many, SYNCS_HERE.try_acquire()) {
+            if let (true, Ok(_permit)) = (is_many, INLINE_SYNCS.try_acquire()) {
                 return tokio::task::block_in_place(|| self.file.sync_data());
             }
         }
@@ -352,7 +352,7 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     #[tokio::test]
-    async fn space_is_set_aside_and_given_back_and_no_byte_changes() {
+    async fn preallocation_changes_no_bytes() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let file = RealDisk::new().open(&path, OpenMode::Append).await.unwrap();
@@ -368,29 +368,29 @@ mod tests {
         assert!(reserved == 0 || reserved >= 1 << 20 && left < reserved, "{reserved} {left}");
     }
 
-    /// Starts two syncs with `with_sync_here` and polls each once. A sync that went to the disk pool has no result yet.
+    /// Starts two syncs with `with_inline_sync` and polls each once. A sync that went to the disk pool has no result yet.
     async fn two_syncs() -> [Option<io::Result<()>>; 2] {
         let folder = tempfile::tempdir().unwrap();
         let disk = RealDisk::new();
         let file = disk.open(&folder.path().join("log"), OpenMode::Append).await.unwrap();
         file.append(&[Bytes::from_static(b"batch")]).await.unwrap();
         let mut done = [None, None];
-        disk.with_sync_here(&mut || done = std::array::from_fn(|_| file.sync().now_or_never()));
-        assert!(MAY_WAIT.get() == MayWait::Never);
+        disk.with_inline_sync(&mut || done = std::array::from_fn(|_| file.sync().now_or_never()));
+        assert!(BLOCKING_MODE.get() == BlockingMode::Never);
         done
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_first_sync_happens_here_where_few_do() {
+    async fn only_the_first_sync_runs_inline() {
         assert!(matches!(two_syncs().await, [Some(Ok(())), None]));
-        let others = SYNCS_HERE.acquire_many(SYNCS_HERE_MAX as u32).await.unwrap();
+        let others = INLINE_SYNCS.acquire_many(INLINE_SYNCS_MAX as u32).await.unwrap();
         assert!(matches!(two_syncs().await, [None, None]));
         drop(others);
         assert!(matches!(two_syncs().await, [Some(Ok(())), None]));
     }
 
     #[tokio::test]
-    async fn a_runtime_of_one_thread_leaves_every_sync_to_the_disk_pool() {
+    async fn a_single_threaded_runtime_syncs_on_the_disk_pool() {
         assert!(matches!(two_syncs().await, [None, None]));
     }
 }

@@ -13,7 +13,7 @@ const PIECES: u64 = 16;
 /// Bytes that are released at once. Producers can use up released space, so the reserve is released one piece at a time.
 const PIECE: u64 = 256 << 10;
 /// Free bytes that a disk needs before its reserve is filled.
-pub const RESERVE_ROOM: u64 = 4 * PIECES * PIECE;
+pub const RESERVE_FREE_BYTES_MIN: u64 = 4 * PIECES * PIECE;
 
 /// Fills the reserve of a data folder. A disk with little free space keeps the reserve that it has.
 ///
@@ -21,7 +21,7 @@ pub const RESERVE_ROOM: u64 = 4 * PIECES * PIECE;
 /// The disk rejects the writes.
 pub async fn fill_reserve(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     let (free, _) = disk.space(folder).await?;
-    if free < RESERVE_ROOM {
+    if free < RESERVE_FREE_BYTES_MIN {
         return Ok(());
     }
     grow(&*disk.open(&folder.join(FILE), OpenMode::Append).await?, PIECES * PIECE).await
@@ -47,7 +47,7 @@ pub async fn release_for_deletion(disk: &dyn Disk, folder: &Path, freed: u64) ->
 }
 
 /// Reserves released pieces again after a deletion, as far as the disk has room, before other writers take the freed space.
-pub async fn take_back_reserve(disk: &dyn Disk, folder: &Path, pieces: u64) {
+pub async fn restore_reserve(disk: &dyn Disk, folder: &Path, pieces: u64) {
     if pieces > 0
         && let Ok(file) = disk.open(&folder.join(FILE), OpenMode::Append).await
     {
@@ -57,7 +57,7 @@ pub async fn take_back_reserve(disk: &dyn Disk, folder: &Path, pieces: u64) {
 }
 
 /// Releases one piece of the reserve if the disk has no space for the files that a starting node writes.
-pub async fn ease_start(disk: &dyn Disk, folder: &Path) -> bool {
+pub async fn release_for_start(disk: &dyn Disk, folder: &Path) -> bool {
     let is_full = disk.space(folder).await.is_ok_and(|(free, _)| free < PIECE);
     is_full && release_reserve(disk, folder).await
 }
@@ -99,7 +99,7 @@ mod tests {
         while release_for_deletion(&disk, folder, PIECE).await {
             released[0] += 1;
         }
-        take_back_reserve(&disk, folder, 1).await;
+        restore_reserve(&disk, folder, 1).await;
         while release_for_deletion(&disk, folder, PIECES * PIECE).await {
             released[1] += 1;
         }

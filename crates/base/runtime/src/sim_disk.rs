@@ -40,7 +40,7 @@ pub enum Fault {
 #[derive(Default)]
 pub struct SimDisk {
     tree: Mutex<Tree>,
-    nature: Arc<DiskProperties>,
+    properties: Arc<DiskProperties>,
     /// Number of copies that led to this disk. It serves as the birth number of all files.
     copies: u64,
 }
@@ -54,15 +54,15 @@ impl SimDisk {
     /// Creates an empty disk whose syncs let other tasks run first, so that a crash can happen during a sync.
     #[must_use]
     pub fn slow() -> Self {
-        Self { nature: Arc::new(DiskProperties { slow: true, ..DiskProperties::default() }), ..Self::default() }
+        Self { properties: Arc::new(DiskProperties { slow: true, ..DiskProperties::default() }), ..Self::default() }
     }
 
     /// Returns the disk after a power failure at this moment. `draw(n)` must return a number in `0..=n`. Tasks that
     /// still use this disk do not affect the returned one.
     #[must_use]
     pub fn after_power_cut(&self, draw: impl FnMut(u64) -> u64) -> Self {
-        let nature = Arc::new(DiskProperties { slow: self.nature.slow, ..DiskProperties::default() });
-        Self { tree: Mutex::new(self.tree.lock().after_crash(&nature, draw)), nature, copies: self.copies }
+        let properties = Arc::new(DiskProperties { slow: self.properties.slow, ..DiskProperties::default() });
+        Self { tree: Mutex::new(self.tree.lock().after_crash(&properties, draw)), properties, copies: self.copies }
     }
 
     /// Returns a disk to which all files were copied, as by a backup program.
@@ -73,21 +73,21 @@ impl SimDisk {
 
     /// Simulates a power failure in place. Only files that are still open keep the previous state.
     pub fn crash(&self, draw: impl FnMut(u64) -> u64) {
-        *self.nature.fault.lock() = None;
-        self.nature.faults_in.lock().clear();
+        *self.properties.fault.lock() = None;
+        self.properties.folder_faults.lock().clear();
         let mut tree = self.tree.lock();
-        *tree = tree.after_crash(&self.nature, draw);
+        *tree = tree.after_crash(&self.properties, draw);
     }
 
     /// Sets or clears an error condition for all operations.
     pub fn set_fault(&self, fault: Option<Fault>) {
-        *self.nature.fault.lock() = fault;
+        *self.properties.fault.lock() = fault;
     }
 
     /// Sets or clears an error condition for one directory, as if it were a separate disk. A file belongs to the
     /// directory where it was created.
     pub fn set_fault_in(&self, folder: &Path, fault: Option<Fault>) {
-        let mut faults = self.nature.faults_in.lock();
+        let mut faults = self.properties.folder_faults.lock();
         match fault {
             Some(fault) => drop(faults.insert(folder.to_owned(), fault)),
             None => drop(faults.remove(folder)),
@@ -103,15 +103,15 @@ impl SimDisk {
     }
 
     /// Starts recording reads.
-    pub fn watch_reads(&self) {
-        *self.nature.reads.lock() = Some(Vec::new());
+    pub fn record_reads(&self) {
+        *self.properties.reads.lock() = Some(Vec::new());
     }
 
-    /// Returns the file ranges read since [`SimDisk::watch_reads`] in order. Renamed files appear under their original
+    /// Returns the file ranges read since [`SimDisk::record_reads`] in order. Renamed files appear under their original
     /// name.
     #[must_use]
     pub fn take_reads(&self) -> Vec<(PathBuf, Range<u64>)> {
-        self.nature.reads.lock().take().unwrap_or_default()
+        self.properties.reads.lock().take().unwrap_or_default()
     }
 
     /// Returns path and length of every file, sorted by path, for use in traces.
@@ -124,7 +124,7 @@ impl SimDisk {
 #[async_trait]
 impl Disk for SimDisk {
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.nature.check_there(path)?;
+        self.properties.check_present(path)?;
         let mut tree = self.tree.lock();
         match (tree.get(path), mode) {
             (Some(Node::File(_)), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
@@ -133,48 +133,48 @@ impl Disk for SimDisk {
             (None, OpenMode::Read) => return Err(not_found(path)),
             (None, OpenMode::Append | OpenMode::CreateNew) => {}
         }
-        if matches!(self.nature.fault_at(path), Some(Fault::Full | Fault::FullUntilTruncated)) {
+        if matches!(self.properties.fault_at(path), Some(Fault::Full | Fault::FullUntilTruncated)) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let file = Arc::new(SimFile::new(self.nature.clone(), path));
+        let file = Arc::new(SimFile::new(self.properties.clone(), path));
         tree.add_file(path, file.clone())?;
         Ok(file)
     }
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {
-        self.nature.check_there(path)?;
+        self.properties.check_present(path)?;
         self.tree.lock().entries(path)
     }
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.nature.check_there(path)?;
+        self.properties.check_present(path)?;
         self.tree.lock().add_folders(path)
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.nature.check_there(from)?;
+        self.properties.check_present(from)?;
         self.tree.lock().rename(from, to)
     }
 
     async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.nature.check_there(path)?;
+        self.properties.check_present(path)?;
         self.tree.lock().remove_file(path)
     }
 
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.nature.check_there(path)?;
+        self.properties.check_present(path)?;
         self.tree.lock().remove_folder(path)
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.nature.check_there(path)?;
-        self.nature.wait().await;
+        self.properties.check_present(path)?;
+        self.properties.wait().await;
         self.tree.lock().sync(path)
     }
 
     async fn sync_all(&self, path: &Path) -> io::Result<()> {
-        self.nature.check_there(path)?;
-        match self.nature.fault_at(path) {
+        self.properties.check_present(path)?;
+        match self.properties.fault_at(path) {
             Some(Fault::WriteError) => Err(io::Error::other("simulated input/output error")),
             Some(Fault::Full | Fault::NearlyFull(_) | Fault::FullUntilTruncated | Fault::Missing) | None => {
                 self.tree.lock().sync_all();
@@ -184,17 +184,17 @@ impl Disk for SimDisk {
     }
 
     async fn exists(&self, path: &Path) -> io::Result<bool> {
-        Ok(self.nature.check_there(path).is_ok() && self.tree.lock().get(path).is_some())
+        Ok(self.properties.check_present(path).is_ok() && self.tree.lock().get(path).is_some())
     }
 
     async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
-        self.nature.check_there(path)?;
+        self.properties.check_present(path)?;
         self.tree.lock().get(path).map(|_| Some(self.copies)).ok_or_else(|| not_found(path))
     }
 
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
-        self.nature.check_there(path)?;
-        let free = match self.nature.fault_at(path) {
+        self.properties.check_present(path)?;
+        let free = match self.properties.fault_at(path) {
             Some(Fault::Full | Fault::FullUntilTruncated) => 0,
             Some(Fault::NearlyFull(free)) => free,
             Some(Fault::WriteError | Fault::Missing) | None => 1 << 40,
@@ -221,12 +221,12 @@ mod tests {
     }
 
     /// Simulates the worst power failure, which loses all unsynced data.
-    fn worst(disk: &SimDisk) -> SimDisk {
+    fn lose_unsynced(disk: &SimDisk) -> SimDisk {
         disk.after_power_cut(|_| 0)
     }
 
     #[tokio::test]
-    async fn what_was_synced_is_left_and_nothing_else() {
+    async fn only_synced_data_survives() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("a/b")).await.unwrap();
         disk.sync_dir(Path::new("")).await.unwrap();
@@ -235,21 +235,21 @@ mod tests {
         disk.sync_dir(Path::new("a/b")).await.unwrap();
         write(&disk, "a/b/kept", "2", false).await;
         write(&disk, "a/b/nameless", "3", true).await;
-        let left = worst(&disk);
+        let left = lose_unsynced(&disk);
         assert_eq!(text(&left, "a/b/kept").await.as_deref(), Some("1"));
         assert_eq!(text(&left, "a/b/nameless").await, None, "its folder was not synced");
         assert_eq!(text(&disk, "a/b/kept").await.as_deref(), Some("12"), "the lost world goes on");
     }
 
     #[tokio::test]
-    async fn a_folder_whose_parent_was_not_synced_goes_with_all_in_it() {
+    async fn a_folder_is_lost_unless_its_parent_was_synced() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("a")).await.unwrap();
         write(&disk, "a/file", "1", true).await;
         disk.sync_dir(Path::new("a")).await.unwrap();
-        assert_eq!(worst(&disk).files(), []);
+        assert_eq!(lose_unsynced(&disk).files(), []);
         disk.sync_dir(Path::new("")).await.unwrap();
-        assert_eq!(worst(&disk).files(), [(PathBuf::from("a/file"), 1)]);
+        assert_eq!(lose_unsynced(&disk).files(), [(PathBuf::from("a/file"), 1)]);
     }
 
     #[tokio::test]
@@ -257,7 +257,7 @@ mod tests {
         for path in ["a/b", "/a/b"] {
             let disk = SimDisk::new();
             disk.create_dir_durable(Path::new(path)).await.unwrap();
-            assert!(worst(&disk).exists(Path::new(path)).await.unwrap());
+            assert!(lose_unsynced(&disk).exists(Path::new(path)).await.unwrap());
         }
     }
 
@@ -269,13 +269,13 @@ mod tests {
         disk.sync_dir(Path::new("")).await.unwrap();
         disk.rename(Path::new("old"), Path::new("new")).await.unwrap();
         disk.remove_file(Path::new("gone")).await.unwrap();
-        assert_eq!(text(&worst(&disk), "old").await.as_deref(), Some("1"));
-        assert_eq!(text(&worst(&disk), "gone").await.as_deref(), Some("2"));
+        assert_eq!(text(&lose_unsynced(&disk), "old").await.as_deref(), Some("1"));
+        assert_eq!(text(&lose_unsynced(&disk), "gone").await.as_deref(), Some("2"));
         let first_only = disk.after_power_cut(|most| most.min(1));
         assert_eq!(text(&first_only, "new").await.as_deref(), Some("1"), "changes are lost from the last one on");
         assert_eq!(text(&first_only, "gone").await.as_deref(), Some("2"));
         disk.sync_dir(Path::new("")).await.unwrap();
-        assert_eq!(worst(&disk).files(), [(PathBuf::from("new"), 1)]);
+        assert_eq!(lose_unsynced(&disk).files(), [(PathBuf::from("new"), 1)]);
     }
 
     #[tokio::test]
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn faults_and_flips_are_seen() {
+    async fn injected_faults_and_bit_flips_take_effect() {
         let disk = SimDisk::new();
         write(&disk, "f", "a", true).await;
         assert!(

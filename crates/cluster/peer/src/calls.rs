@@ -19,32 +19,32 @@ pub struct Calls {
     address: String,
     next_id: AtomicU32,
     requests: mpsc::Sender<Frame>,
-    waiting: Arc<Waiting>,
+    pending: Arc<PendingCalls>,
 }
 
 /// Calls without a response, or `None` after the connection has ended.
-struct Waiting(Mutex<Option<HashMap<u32, Answer>>>);
+struct PendingCalls(Mutex<Option<HashMap<u32, Answer>>>);
 
 impl Calls {
     pub fn start(stream: Stream, address: &str, tasks: &Tasks) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
-        let waiting = Arc::new(Waiting(Mutex::new(Some(HashMap::new()))));
-        let ends = Ends { waiting: waiting.clone(), address: address.to_owned() };
+        let pending = Arc::new(PendingCalls(Mutex::new(Some(HashMap::new()))));
+        let ends = ConnectionGuard { pending: pending.clone(), address: address.to_owned() };
         tasks.spawn_until_stopped("calls to a node", async move {
             let (from, to) = tokio::io::split(stream);
             let ended = tokio::select! {
-                ended = ends.waiting.read(from) => ended,
+                ended = ends.pending.read(from) => ended,
                 ended = frames::write(to, queue) => ended,
             };
             if let Err(error) = ended {
                 tracing::debug!(address = ends.address, %error, "connection to a node ended");
             }
         });
-        Arc::new(Self { address: address.to_owned(), next_id: AtomicU32::new(0), requests, waiting })
+        Arc::new(Self { address: address.to_owned(), next_id: AtomicU32::new(0), requests, pending })
     }
 
     pub fn is_open(&self) -> bool {
-        self.waiting.0.lock().is_some()
+        self.pending.0.lock().is_some()
     }
 
     pub async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, Error> {
@@ -52,8 +52,8 @@ impl Calls {
             || Error::Unreachable { address: self.address.clone(), reason: "the connection has ended".to_owned() };
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
-        self.waiting.0.lock().as_mut().ok_or_else(ended)?.insert(id, answer);
-        let _forget = Forget { id, waiting: &self.waiting };
+        self.pending.0.lock().as_mut().ok_or_else(ended)?.insert(id, answer);
+        let _forget = PendingCallGuard { id, pending: &self.pending };
         self.requests.send(Frame::request(id, api, body)).await.map_err(|_| ended())?;
         answered.await.unwrap_or_else(|_| Err(lost(&self.address)))
     }
@@ -64,35 +64,35 @@ fn lost(address: &str) -> Error {
 }
 
 /// Removes a call that its caller no longer waits for.
-struct Forget<'a> {
+struct PendingCallGuard<'a> {
     id: u32,
-    waiting: &'a Waiting,
+    pending: &'a PendingCalls,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for PendingCallGuard<'_> {
     fn drop(&mut self) {
-        if let Some(waiting) = self.waiting.0.lock().as_mut() {
-            waiting.remove(&self.id);
+        if let Some(pending) = self.pending.0.lock().as_mut() {
+            pending.remove(&self.id);
         }
     }
 }
 
 /// Fails the open calls when the task of the connection ends for any reason.
-struct Ends {
-    waiting: Arc<Waiting>,
+struct ConnectionGuard {
+    pending: Arc<PendingCalls>,
     address: String,
 }
 
-impl Drop for Ends {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        let waiting = self.waiting.0.lock().take();
-        for answer in waiting.into_iter().flatten().map(|(_, answer)| answer) {
+        let pending = self.pending.0.lock().take();
+        for answer in pending.into_iter().flatten().map(|(_, answer)| answer) {
             let _ = answer.send(Err(lost(&self.address)));
         }
     }
 }
 
-impl Waiting {
+impl PendingCalls {
     async fn read(&self, stream: impl AsyncRead + Unpin) -> io::Result<()> {
         let mut stream = BufReader::with_capacity(64 << 10, stream);
         loop {
@@ -101,7 +101,7 @@ impl Waiting {
                 return Err(io::Error::other("a response is shorter than its fields"));
             }
             let (id, status) = (frame.get_u32(), frame.get_u8());
-            let answer = self.0.lock().as_mut().and_then(|waiting| waiting.remove(&id));
+            let answer = self.0.lock().as_mut().and_then(|pending| pending.remove(&id));
             // Without an entry, the caller has given up.
             if let Some(answer) = answer {
                 let _ = answer.send(match status {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// Maximum duration of connecting, with TLS and greeting.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of remembered connections above which closed ones are forgotten.
 const CONNECTIONS_KEPT: usize = 64;
 
@@ -121,14 +121,15 @@ impl Client {
     /// Returns [`Error::Unreachable`] or [`Error::Refused`].
     pub async fn open(&self, address: &str, channel: Channel) -> Result<Stream, Error> {
         let unreachable = |reason: String| Error::Unreachable { address: address.to_owned(), reason };
-        let connected = tokio::time::timeout(CONNECT_MAX, async {
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, async {
             match self.connect(address, channel, false).await? {
                 (_, Response::TlsRequired) => self.connect(address, channel, true).await,
                 connected => Ok(connected),
             }
         });
-        let connected = connected.await.map_err(|_| unreachable(format!("{} ms went by", CONNECT_MAX.as_millis())))?;
-        match connected.map_err(|error| unreachable(explained(&error)))? {
+        let connected =
+            connected.await.map_err(|_| unreachable(format!("{} ms went by", CONNECT_TIMEOUT.as_millis())))?;
+        match connected.map_err(|error| unreachable(describe_error(&error)))? {
             (stream, Response::Accepted) => Ok(stream),
             (_, Response::Refused(reason)) => Err(Error::Refused { address: address.to_owned(), reason }),
             (_, Response::Itself) => Err(Error::Itself { address: address.to_owned() }),
@@ -151,7 +152,7 @@ impl Client {
     }
 }
 
-fn explained(error: &io::Error) -> String {
+fn describe_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
             "it closed the connection without a response; is this the address of a node's cluster.listener?".to_owned()

@@ -11,7 +11,7 @@
 //! the exporter value is zero, and the credential is the secret itself if the client has none.
 
 use crate::secret::SECRET_BYTES;
-use crate::tls::{self, EXPORTED_BYTES};
+use crate::tls::{self, EXPORTER_BYTES};
 use crate::{Identity, Secret, Stream, Token};
 use bytes::{Buf, BufMut};
 use millstream_types::{BrokerId, ClusterId};
@@ -91,7 +91,7 @@ pub async fn greet(stream: &mut Stream, channel: Channel, identity: &Identity) -
     greeting.put_u128(identity.instance().as_u128());
     greeting.put_u128(cluster.0.as_u128());
     greeting.put_i32(identity.node().0);
-    let session = Session { exported: exported(stream)?, signed: greeting.clone() };
+    let session = Session { exporter_value: exporter_value(stream)?, signed: greeting.clone() };
     let proof = token.as_ref().map_or([0; SECRET_BYTES], |token| session.prove(&token.secret, b"client"));
     greeting.put_slice(&proof);
     stream.write_all(&greeting).await?;
@@ -119,23 +119,23 @@ async fn read_response(stream: &mut Stream) -> io::Result<(u8, Vec<u8>)> {
     Ok((head[4], content))
 }
 
-fn exported(stream: &Stream) -> io::Result<[u8; EXPORTED_BYTES]> {
+fn exporter_value(stream: &Stream) -> io::Result<[u8; EXPORTER_BYTES]> {
     match stream {
-        Stream::Plain(_) => Ok([0; EXPORTED_BYTES]),
-        Stream::Tls(stream) => tls::exported(stream),
+        Stream::Plain(_) => Ok([0; EXPORTER_BYTES]),
+        Stream::Tls(stream) => tls::exporter_value(stream),
     }
 }
 
 /// Values that a proof covers.
 struct Session {
-    exported: [u8; EXPORTED_BYTES],
+    exporter_value: [u8; EXPORTER_BYTES],
     /// The greeting before its proof.
     signed: Vec<u8>,
 }
 
 impl Session {
     fn message(&self, role: &[u8]) -> Vec<u8> {
-        [role, &self.exported, &self.signed].concat()
+        [role, &self.exporter_value, &self.signed].concat()
     }
 
     fn prove(&self, secret: &Secret, role: &[u8]) -> [u8; SECRET_BYTES] {
@@ -151,7 +151,7 @@ impl Session {
             (None, Stream::Plain(_)) => {
                 let mut secret = [0; SECRET_BYTES];
                 content.copy_to_slice(&mut secret);
-                identity.learn(cluster, Secret::new(secret));
+                identity.set_token(cluster, Secret::new(secret));
                 Response::Accepted
             }
             _ => Response::Refused(format!(
@@ -163,7 +163,7 @@ impl Session {
 
 /// Conditions of a listener for its clients.
 #[derive(Debug, Clone, Copy)]
-pub struct Conditions {
+pub struct Requirements {
     pub needs_tls: bool,
     /// Whether clients on loopback need the token too.
     pub needs_token: bool,
@@ -181,7 +181,7 @@ pub enum Declined {
 pub async fn receive(
     stream: &mut Stream,
     identity: &Identity,
-    conditions: Conditions,
+    requirements: Requirements,
 ) -> io::Result<Result<Channel, Declined>> {
     let mut greeting = [0; GREETING_BYTES];
     // Kafka and HTTP clients send less than a greeting and wait, so the first bytes are checked alone.
@@ -193,12 +193,12 @@ pub async fn receive(
         )));
     }
     stream.read_exact(&mut greeting[4..]).await?;
-    if conditions.needs_tls && matches!(stream, Stream::Plain(_)) {
+    if requirements.needs_tls && matches!(stream, Stream::Plain(_)) {
         respond(stream, TLS_REQUIRED, &[]).await?;
         return Ok(Err(Declined::Expected("the client will connect again with TLS".to_owned())));
     }
-    let session = Session { exported: exported(stream)?, signed: greeting[..SIGNED_BYTES].to_vec() };
-    match check(&greeting, &session, stream, identity, conditions) {
+    let session = Session { exporter_value: exporter_value(stream)?, signed: greeting[..SIGNED_BYTES].to_vec() };
+    match check(&greeting, &session, stream, identity, requirements) {
         Ok((channel, content)) => {
             respond(stream, ACCEPTED, &content).await?;
             Ok(Ok(channel))
@@ -223,7 +223,7 @@ fn check(
     session: &Session,
     stream: &Stream,
     identity: &Identity,
-    conditions: Conditions,
+    requirements: Requirements,
 ) -> Result<(Channel, Vec<u8>), (u8, String)> {
     let mut fields = &greeting[MAGIC.len()..];
     let (version, channel) = (fields.get_u8(), fields.get_u8());
@@ -244,9 +244,9 @@ fn check(
         return Err((JOINING, "this node has not joined a cluster yet".to_owned()));
     };
     let credential = if cluster == ClusterId::ZERO {
-        newcomer(&own, stream, conditions).map_err(refused)?
+        secret_for_new_node(&own, stream, requirements).map_err(refused)?
     } else if cluster != own.cluster {
-        return Err(refused(other_cluster(own.cluster, node, cluster)));
+        return Err(refused(wrong_cluster_message(own.cluster, node, cluster)));
     } else if own.secret.verify(&session.message(b"client"), fields) {
         session.prove(&own.secret, b"server")
     } else {
@@ -262,7 +262,7 @@ fn check(
     Ok((channel, content))
 }
 
-fn other_cluster(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
+fn wrong_cluster_message(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
     if node == BrokerId::NONE {
         return format!("it belongs to cluster {own}, but the token belongs to cluster {cluster}");
     }
@@ -272,9 +272,9 @@ fn other_cluster(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
 }
 
 /// Returns the secret for a node without a token. Only processes on this machine get it.
-fn newcomer(own: &Token, stream: &Stream, conditions: Conditions) -> Result<[u8; SECRET_BYTES], String> {
+fn secret_for_new_node(own: &Token, stream: &Stream, requirements: Requirements) -> Result<[u8; SECRET_BYTES], String> {
     match stream {
-        Stream::Plain(_) if conditions.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
+        Stream::Plain(_) if requirements.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
         Stream::Plain(_) => Ok(*own.secret.bytes()),
         Stream::Tls(_) => Err("beyond localhost a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
     }

@@ -77,7 +77,7 @@ impl Identity {
         }
     }
 
-    pub(crate) fn learn(&self, cluster: ClusterId, secret: Secret) {
+    pub(crate) fn set_token(&self, cluster: ClusterId, secret: Secret) {
         self.0.state.write().token.get_or_insert(Token { cluster, secret });
     }
 

@@ -15,9 +15,9 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 /// Maximum duration of TLS handshake and greeting.
-const GREETING_MAX: Duration = Duration::from_secs(10);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of connections without a greeting. Later ones wait in the kernel's queue.
-const STRANGERS_MAX: usize = 64;
+const PENDING_GREETINGS_MAX: usize = 64;
 /// Pause after a failed `accept`, for example without a free file descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Interval between two warnings about the same refusal.
@@ -79,35 +79,35 @@ impl Listener {
     /// Returns a message if no certificate can be created.
     pub fn serve(self, runtime: &Runtime, identity: Identity, services: Arc<dyn Services>) -> Result<(), String> {
         let tls = if self.address.ip().to_canonical().is_loopback() { None } else { Some(tls::acceptor()?) };
-        let conditions = greeting::Conditions { needs_tls: tls.is_some(), needs_token: self.needs_token };
+        let requirements = greeting::Requirements { needs_tls: tls.is_some(), needs_token: self.needs_token };
         let (tasks, clock, socket) = (runtime.tasks.clone(), runtime.clock.clone(), self.socket);
-        let host = Host { identity, services, tls, conditions, tasks, clock, warned: Mutex::default() };
+        let host = Acceptor { identity, services, tls, requirements, tasks, clock, warned: Mutex::default() };
         runtime.tasks.spawn_until_stopped("accept nodes", async move { Arc::new(host).accept(&socket).await });
         Ok(())
     }
 }
 
-struct Host {
+struct Acceptor {
     identity: Identity,
     services: Arc<dyn Services>,
     tls: Option<TlsAcceptor>,
-    conditions: greeting::Conditions,
+    requirements: greeting::Requirements,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
     /// Reasons of the refusals that were logged within the last interval, with their times.
     warned: Mutex<Vec<(String, Duration)>>,
 }
 
-impl Host {
+impl Acceptor {
     async fn accept(self: Arc<Self>, socket: &TcpListener) {
-        let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+        let strangers = Arc::new(Semaphore::new(PENDING_GREETINGS_MAX));
         loop {
             let Ok(permit) = strangers.clone().acquire_owned().await else { return };
             match socket.accept().await {
                 Ok((stream, from)) => {
                     let host = self.clone();
                     self.tasks.spawn_until_stopped("connection of a node", async move {
-                        let greeted = tokio::time::timeout(GREETING_MAX, host.greet(stream)).await;
+                        let greeted = tokio::time::timeout(GREETING_TIMEOUT, host.greet(stream)).await;
                         drop(permit);
                         match greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                             Ok(Ok((channel, stream))) => host.serve(channel, stream, from).await,
@@ -144,7 +144,7 @@ impl Host {
             Some(tls) if is_tls(&stream).await? => Stream::Tls(Box::new(tls.accept(stream).await?.into())),
             _ => Stream::Plain(stream),
         };
-        let channel = greeting::receive(&mut stream, &self.identity, self.conditions).await?;
+        let channel = greeting::receive(&mut stream, &self.identity, self.requirements).await?;
         Ok(channel.map(|channel| (channel, stream)))
     }
 

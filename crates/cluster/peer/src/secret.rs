@@ -96,7 +96,7 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn a_token_survives_its_text_form_and_debug_hides_it() {
+    fn a_token_round_trips_and_debug_hides_it() {
         let token = Token { cluster: ClusterId(Uuid::from_u128(7)), secret: Secret::generate().unwrap() };
         let text = token.text();
         assert_eq!((text.len(), text.parse()), (66, Ok(token.clone())));

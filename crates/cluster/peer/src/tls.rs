@@ -14,7 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 const NAME: &str = "millstream";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-millstream-peer";
 /// Length of the exporter value.
-pub const EXPORTED_BYTES: usize = 32;
+pub const EXPORTER_BYTES: usize = 32;
 
 /// Creates a certificate for this process.
 pub fn acceptor() -> Result<TlsAcceptor, String> {
@@ -41,13 +41,13 @@ pub async fn connect(stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
 
 /// Returns a value that only the two ends of this session know. With a third party in the middle, the ends have
 /// different sessions and thus different values.
-pub fn exported(stream: &TlsStream<TcpStream>) -> io::Result<[u8; EXPORTED_BYTES]> {
-    let value = [0; EXPORTED_BYTES];
-    let exported = match stream {
+pub fn exporter_value(stream: &TlsStream<TcpStream>) -> io::Result<[u8; EXPORTER_BYTES]> {
+    let value = [0; EXPORTER_BYTES];
+    let exporter_value = match stream {
         TlsStream::Client(stream) => stream.get_ref().1.export_keying_material(value, EXPORTER_LABEL, None),
         TlsStream::Server(stream) => stream.get_ref().1.export_keying_material(value, EXPORTER_LABEL, None),
     };
-    exported.map_err(io::Error::other)
+    exporter_value.map_err(io::Error::other)
 }
 
 fn provider() -> Arc<CryptoProvider> {

@@ -25,7 +25,7 @@ const ECHO: u16 = 101;
 const FAILS: u16 = 1;
 
 struct Echo {
-    go_on: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     tasks: Tasks,
 }
 
@@ -44,7 +44,7 @@ impl Echo {
 impl Services for Echo {
     async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         match api {
-            WAITS => self.go_on.acquire().await.map_err(|error| error.to_string())?.forget(),
+            WAITS => self.permits.acquire().await.map_err(|error| error.to_string())?.forget(),
             FAILS => return Err("it fails".to_owned()),
             _ => {}
         }
@@ -65,7 +65,7 @@ struct Node {
     runtime: Runtime,
     token: Token,
     address: String,
-    go_on: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 fn token(cluster: u128) -> Token {
@@ -78,12 +78,12 @@ impl Node {
     }
 
     async fn start_with(address: &str, token: Token) -> Self {
-        let (runtime, go_on) = (Runtime::real(), Arc::new(Semaphore::new(0)));
+        let (runtime, permits) = (Runtime::real(), Arc::new(Semaphore::new(0)));
         let listener = Listener::bind(address).await.unwrap();
         let address = format!("127.0.0.1:{}", listener.address().port());
-        let services = Echo { go_on: go_on.clone(), tasks: runtime.tasks.clone() };
+        let services = Echo { permits: permits.clone(), tasks: runtime.tasks.clone() };
         listener.serve(&runtime, Identity::member(BrokerId(1), token.clone()), Arc::new(services)).unwrap();
-        Self { runtime, token, address, go_on }
+        Self { runtime, token, address, permits }
     }
 
     fn member(&self) -> Client {
@@ -128,7 +128,7 @@ async fn members_call_each_other_and_open_streams_with_and_without_tls() {
 }
 
 #[tokio::test]
-async fn a_newcomer_learns_the_secret_on_loopback_only() {
+async fn a_new_node_gets_the_secret_on_loopback_only() {
     let node = Node::start(LOOPBACK).await;
     let newcomer = client(Identity::joining(None));
     assert_eq!(echo(&newcomer, &node).await.unwrap(), "hi");
@@ -157,18 +157,18 @@ async fn a_node_notices_that_it_connects_to_itself() {
     let (runtime, identity) = (Runtime::real(), Identity::member(BrokerId(1), token(7)));
     let listener = Listener::bind(LOOPBACK).await.unwrap();
     let address = listener.address().to_string();
-    let services = Echo { go_on: Arc::new(Semaphore::new(0)), tasks: runtime.tasks.clone() };
+    let services = Echo { permits: Arc::new(Semaphore::new(0)), tasks: runtime.tasks.clone() };
     listener.serve(&runtime, identity.clone(), Arc::new(services)).unwrap();
     let called = client(identity).call(&address, ECHO, Bytes::new(), LIMIT).await;
     assert_eq!(called, Err(Error::Itself { address }));
 }
 
 #[tokio::test]
-async fn a_node_that_is_joining_itself_lets_no_other_in() {
+async fn a_joining_node_accepts_no_other() {
     let runtime = Runtime::real();
     let listener = Listener::bind(LOOPBACK).await.unwrap();
     let address = listener.address().to_string();
-    let services = Echo { go_on: Arc::new(Semaphore::new(0)), tasks: runtime.tasks.clone() };
+    let services = Echo { permits: Arc::new(Semaphore::new(0)), tasks: runtime.tasks.clone() };
     let identity = Identity::joining(Some(token(7)));
     listener.serve(&runtime, identity.clone(), Arc::new(services)).unwrap();
     let newcomer = client(Identity::joining(None));
@@ -192,7 +192,7 @@ async fn calls_share_a_connection_and_do_not_wait_for_a_slow_one() {
         });
         join_all(calls).await;
         // Only now may the slow call end.
-        node.go_on.add_permits(1);
+        node.permits.add_permits(1);
     };
     let (slow, ()) = tokio::join!(slow, fast);
     assert_eq!(slow.unwrap().unwrap(), "slow");
@@ -213,18 +213,18 @@ async fn a_dead_node_fails_open_calls_at_once_and_is_found_again() {
 }
 
 #[tokio::test]
-async fn a_late_answer_is_an_error_and_the_connection_goes_on() {
+async fn a_timeout_leaves_the_connection_open() {
     let node = Node::start(LOOPBACK).await;
     let client = node.member();
     echo(&client, &node).await.unwrap();
     let late = client.call(&node.address, WAITS, Bytes::new(), Duration::from_millis(20)).await;
     assert!(matches!(late, Err(Error::Lost { .. })), "{late:?}");
-    node.go_on.add_permits(1);
+    node.permits.add_permits(1);
     assert_eq!(echo(&client, &node).await.unwrap(), "hi");
 }
 
 #[tokio::test]
-async fn a_listener_of_another_kind_is_named_as_the_reason() {
+async fn the_error_names_a_listener_of_another_protocol() {
     let other = tokio::net::TcpListener::bind(LOOPBACK).await.unwrap();
     let address = other.local_addr().unwrap().to_string();
     let client = client(Identity::joining(None));

@@ -15,7 +15,7 @@ pub enum Unfence {
     /// Within `Service::start`.
     AtStart,
     /// After the first `Handle::heartbeat` that requests it, for a broker that has to prepare something first.
-    WhenTold,
+    OnRequest,
 }
 
 /// Settings of a quorum node.

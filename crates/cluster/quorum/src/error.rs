@@ -25,7 +25,7 @@ pub enum Error {
     Corrupt { path: PathBuf, position: u64, reason: String },
     /// Damage that no repair can mend.
     #[error("the metadata in {path} can't be repaired: {reason}; otherwise restore the folder from a copy", path = path.display())]
-    Beyond { path: PathBuf, reason: &'static str },
+    Unrepairable { path: PathBuf, reason: &'static str },
     /// A newer version of Millstream wrote the file.
     #[error("{path} has format {found}, but this version of Millstream reads up to {supported}; start the newer version", path = path.display())]
     NewerFormat { path: PathBuf, found: u32, supported: u32 },
@@ -90,7 +90,7 @@ impl Error {
                 ErrorKind::Unavailable
             }
             Self::Corrupt { .. }
-            | Self::Beyond { .. }
+            | Self::Unrepairable { .. }
             | Self::MetadataMissing { .. }
             | Self::OldCopy { .. }
             | Self::Forked { .. } => ErrorKind::Corrupt,
@@ -113,11 +113,11 @@ fn data_folder(path: &Path) -> &Path {
 
 /// Adds the operation and the path to a disk error.
 pub(crate) trait DiskContext<T> {
-    fn while_at(self, action: &'static str, path: &std::path::Path) -> Result<T, Error>;
+    fn disk_context(self, action: &'static str, path: &std::path::Path) -> Result<T, Error>;
 }
 
 impl<T> DiskContext<T> for io::Result<T> {
-    fn while_at(self, action: &'static str, path: &std::path::Path) -> Result<T, Error> {
+    fn disk_context(self, action: &'static str, path: &std::path::Path) -> Result<T, Error> {
         self.map_err(|source| Error::Disk { action, path: path.to_owned(), source })
     }
 }

@@ -1,6 +1,6 @@
 //! Interface of the quorum for other services: the image, decisions and the registration of this broker.
 
-use crate::controller::proposals::{Controller, Job, Wait, is_applied};
+use crate::controller::proposals::{Controller, QueuedDecision, Wait, is_applied};
 use crate::controller::sessions::Sessions;
 use crate::lifecycle::withdrawal::DiskCheck;
 use crate::log::hard_state::HardState;
@@ -9,8 +9,8 @@ use crate::log::state_machine::{Published, StateMachine};
 use crate::log::store::LogReader;
 use crate::log::writer::Command;
 use crate::raft_types::{ReplicaId, TypeConfig};
-use crate::restore::member_check::{Past, forked};
-use crate::rpc::inbound::{Inbound, Incoming};
+use crate::restore::member_check::{StartState, forked};
+use crate::rpc::inbound::{Inbound, IncomingSnapshot};
 use crate::{Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
 use millstream_runtime::{DiskFile, Runtime, Tasks};
@@ -26,12 +26,12 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Time that a clean shutdown waits for the quorum's tasks.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that a controller waits for a majority of the voters.
-const MAJORITY_LIMIT: Duration = Duration::from_secs(10);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a stopping controller waits for its successor.
-const HAND_OVER_LIMIT: Duration = Duration::from_millis(500);
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Handle to the quorum. Clones share one quorum.
 #[derive(Clone)]
@@ -64,11 +64,11 @@ pub(crate) struct Shared {
     pub raft: Raft<TypeConfig, StateMachine>,
     pub published: Published,
     pub controller: Mutex<Controller>,
-    pub proposals: mpsc::Sender<Job>,
+    pub proposals: mpsc::Sender<QueuedDecision>,
     pub log: LogReader,
     pub log_commands: mpsc::Sender<Command>,
-    pub room: Arc<FreeSpace>,
-    pub hard: Arc<HardState>,
+    pub free_space: Arc<FreeSpace>,
+    pub hard_state: Arc<HardState>,
     /// Set if a power failure may have lost the newest records of this node's logs.
     pub lost_writes: bool,
     /// Set after this node has learned that it runs alone on an old copy of its data folder.
@@ -76,7 +76,7 @@ pub(crate) struct Shared {
     /// Set after this node has learned that its cluster has overwritten committed entries.
     pub forked: watch::Sender<bool>,
     /// State of the disk at the start.
-    pub past: Past,
+    pub start_state: StartState,
     pub broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     /// Set while this broker wants to lead partitions.
     pub is_active: watch::Sender<bool>,
@@ -89,7 +89,7 @@ pub(crate) struct Shared {
     /// Last time that this node knew of a controller with a majority, by the clock's `elapsed`.
     pub confirmed_at: Mutex<Duration>,
     /// Snapshot that is being received.
-    pub incoming: Mutex<Option<Incoming>>,
+    pub incoming: Mutex<Option<IncomingSnapshot>>,
     pub lock: Mutex<Option<Arc<dyn DiskFile>>>,
 }
 
@@ -190,8 +190,8 @@ impl Handle {
         if *self.0.forked.borrow() {
             return Err(forked(&self.0.config));
         }
-        if self.0.room.is_full() {
-            return Err(self.full());
+        if self.0.free_space.is_full() {
+            return Err(self.disk_full_error());
         }
         self.0.raft.metrics().borrow_watched().running_state.clone().map_err(|fatal| stopped(&fatal))
     }
@@ -209,15 +209,15 @@ impl Handle {
         decide: impl FnOnce(&Image) -> Result<Decision<T>, millstream_metadata::Error> + Send,
     ) -> Result<T, Error> {
         let shared = &*self.0;
-        if shared.room.is_full() {
-            return Err(self.full());
+        if shared.free_space.is_full() {
+            return Err(self.disk_full_error());
         }
         let permit = shared.proposals.reserve().await.map_err(|_| self.stopped())?;
-        let term = self.leading_term().await?;
+        let term = self.wait_for_leader_term().await?;
         let committed = self.image();
         let (answer, wait) = shared.controller.lock().decide(term, &committed, decide, permit)?;
         let applied = async {
-            match wait.await.map_err(|_| self.dropped())? {
+            match wait.await.map_err(|_| self.dropped_error())? {
                 Wait::Applied(reply) => outcome_of(reply.await.map_err(|_| self.stopped())?),
                 Wait::Answered(answer) => outcome_of(answer),
                 Wait::Proposals(count) => self.proposals_applied(term, count).await,
@@ -226,14 +226,14 @@ impl Handle {
         tokio::select! {
             biased;
             applied = applied => applied.map(|()| answer),
-            () = shared.room.filled() => Err(self.full()),
+            () = shared.free_space.until_full() => Err(self.disk_full_error()),
             error = self.no_majority() => Err(error),
         }
     }
 
     /// Completes with an error when the other voters have not confirmed a decision in time.
     async fn no_majority(&self) -> Error {
-        let waited = MAJORITY_LIMIT.min(self.0.config.leader_wait);
+        let waited = MAJORITY_TIMEOUT.min(self.0.config.leader_wait);
         loop {
             self.0.runtime.clock.sleep(waited).await;
             let voters = self.state().voters;
@@ -245,7 +245,7 @@ impl Handle {
         }
     }
 
-    fn full(&self) -> Error {
+    fn disk_full_error(&self) -> Error {
         Error::DiskFull { path: self.0.config.data_dir.clone() }
     }
 
@@ -284,7 +284,7 @@ impl Handle {
     }
 
     /// Transfers leadership to another voter, so that the cluster need not wait to detect that this node has stopped.
-    pub async fn hand_over(&self) {
+    pub async fn transfer_leadership(&self) {
         let shared = &*self.0;
         let mut leaders = shared.raft.server_metrics();
         let next = {
@@ -306,7 +306,7 @@ impl Handle {
         };
         tokio::select! {
             () = replaced => {}
-            () = shared.runtime.clock.sleep(HAND_OVER_LIMIT) => {}
+            () = shared.runtime.clock.sleep(TRANSFER_TIMEOUT) => {}
         }
     }
 
@@ -317,16 +317,16 @@ impl Handle {
     /// [`Error::Disk`] if the clean end of the log could not be written. The next start then recovers as after a crash.
     pub async fn stop(&self) -> Result<(), Error> {
         let shared = &*self.0;
-        shared.room.set_waits(false);
-        self.hand_over().await;
+        shared.free_space.set_waits(false);
+        self.transfer_leadership().await;
         if shared.raft.shutdown().await.is_err() {
             tracing::error!("the Raft library's task panicked while it stopped; this is a bug in Millstream");
         }
         let (done, closed) = oneshot::channel();
-        let asked = shared.log_commands.send(Command::Close { done }).await.is_ok();
-        let closed = if asked { closed.await.unwrap_or(Ok(())) } else { Ok(()) };
-        if !shared.tasks.stop_and_wait(STOP_LIMIT).await {
-            tracing::warn!(limit = ?STOP_LIMIT, "tasks of the metadata quorum did not stop in time");
+        let is_sent = shared.log_commands.send(Command::Close { done }).await.is_ok();
+        let closed = if is_sent { closed.await.unwrap_or(Ok(())) } else { Ok(()) };
+        if !shared.tasks.stop_and_wait(STOP_TIMEOUT).await {
+            tracing::warn!(limit = ?STOP_TIMEOUT, "tasks of the metadata quorum did not stop in time");
         }
         shared.lock.lock().take();
         closed.map_err(|source| Error::Disk {
@@ -337,7 +337,7 @@ impl Handle {
     }
 
     /// Waits until this node is the controller and has applied everything from earlier terms. Returns the term.
-    pub(crate) async fn leading_term(&self) -> Result<u64, Error> {
+    pub(crate) async fn wait_for_leader_term(&self) -> Result<u64, Error> {
         let wait = self.0.config.leader_wait;
         tokio::select! {
             biased;
@@ -347,9 +347,9 @@ impl Handle {
     }
 
     /// Term in which this node is the controller and has applied everything from earlier terms.
-    pub(crate) fn leading_now(&self) -> Option<u64> {
+    pub(crate) fn leader_term(&self) -> Option<u64> {
         let term = self.0.raft.as_leader().ok()?.leader_id().term;
-        (term > self.0.past.term() && self.0.published.progress.borrow().term == term).then_some(term)
+        (term > self.0.start_state.term() && self.0.published.progress.borrow().term == term).then_some(term)
     }
 
     async fn wait_to_lead(&self) -> Result<u64, Error> {
@@ -360,7 +360,9 @@ impl Handle {
             let leading = shared.raft.as_leader().map(|leader| leader.leader_id().term);
             match leading {
                 // When the first entry of a term is applied, all entries of earlier terms are applied too.
-                Ok(term) if term > shared.past.term() && progress.borrow_and_update().term == term => return Ok(term),
+                Ok(term) if term > shared.start_state.term() && progress.borrow_and_update().term == term => {
+                    return Ok(term);
+                }
                 Ok(_) => {}
                 Err(other) => match other.leader_id {
                     Some(leader) if leader != self.replica_id() => {
@@ -378,7 +380,7 @@ impl Handle {
     }
 
     /// Returns the error of a decision that was dropped from the queue.
-    fn dropped(&self) -> Error {
+    fn dropped_error(&self) -> Error {
         if self.0.proposals.is_closed() || self.health().is_err() { self.stopped() } else { Error::Superseded }
     }
 

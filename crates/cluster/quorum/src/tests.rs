@@ -36,7 +36,7 @@ fn config(data_dir: impl Into<PathBuf>) -> Config {
 }
 
 /// Runs one process of a node on `disk`. All of its tasks are gone when this returns, like after `kill -9`.
-fn life<T>(seed: u64, disk: &Arc<SimDisk>, live: impl AsyncFnOnce(Runtime) -> T) -> T {
+fn run_process<T>(seed: u64, disk: &Arc<SimDisk>, live: impl AsyncFnOnce(Runtime) -> T) -> T {
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     tokio.block_on(async { live(Runtime::simulated(seed, disk.clone())).await })
 }
@@ -47,7 +47,7 @@ async fn start(runtime: &Runtime) -> Handle {
 
 /// Error of a start that must fail.
 fn start_error(disk: &Arc<SimDisk>) -> Error {
-    life(99, disk, async |runtime| {
+    run_process(99, disk, async |runtime| {
         Service::start(&runtime, config(DATA)).await.err().expect("the start must be refused")
     })
 }
@@ -72,6 +72,6 @@ fn topic_names(image: &Image) -> Vec<String> {
 }
 
 /// A decision without records that reads the speculative image.
-fn look(image: &Image) -> Result<Decision<Vec<String>>, millstream_metadata::Error> {
+fn read_topics(image: &Image) -> Result<Decision<Vec<String>>, millstream_metadata::Error> {
     Ok(Decision::unchanged(topic_names(image)))
 }

@@ -54,7 +54,7 @@ impl Node {
             config.peers = Arc::new(RemotePeers(Client::new(&runtime, identity.clone())));
             let quorum = Service::open(&runtime, config).await.unwrap();
             listener.serve(&runtime, identity, Arc::new(Calls(quorum.inbound()))).unwrap();
-            quorum.enter().await.unwrap();
+            quorum.register().await.unwrap();
             (quorum, bound.to_string())
         });
         Self { machine: Some(machine), quorum, address, _folder: folder }
@@ -106,7 +106,7 @@ fn the_others_fence_a_killed_controller_within_two_seconds() {
 
 /// `MILLSTREAM_BUSY_SECONDS` sets the duration. The test takes all processors, so it is short by default.
 #[test]
-fn nobody_is_fenced_on_a_busy_machine() {
+fn no_broker_is_fenced_on_a_busy_machine() {
     let nodes = three();
     let seconds = std::env::var("MILLSTREAM_BUSY_SECONDS").map_or(3, |text| text.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(seconds);

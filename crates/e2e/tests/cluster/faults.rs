@@ -162,7 +162,7 @@ impl Testbed {
             Fault::Cut(links) => {
                 links.iter().for_each(|(from, to)| self.hosts.cut(*from, *to));
                 meanwhile(self);
-                links.iter().for_each(|(from, to)| self.hosts.mend(*from, *to));
+                links.iter().for_each(|(from, to)| self.hosts.heal(*from, *to));
             }
         }
     }

@@ -70,13 +70,13 @@ impl History {
     /// Returns whether the producers have ended and the consumer has passed their last records.
     pub fn is_complete(&self) -> bool {
         let is_passed = |(partition, offset): &Position| self.last_read.get(partition) >= Some(offset);
-        self.rounds.len() == MODES.len() && self.promised().all(|(position, _)| is_passed(position))
+        self.rounds.len() == MODES.len() && self.expected_records().all(|(position, _)| is_passed(position))
     }
 
     /// Returns all violations.
     pub fn check(&self, log: &Log) -> Vec<String> {
         let mut found = self.violations.clone();
-        let lost = self.promised().filter(|(position, value)| log.get(position) != Some(value));
+        let lost = self.expected_records().filter(|(position, value)| log.get(position) != Some(value));
         found.extend(lost.map(|record| format!("lost write: {record:?}")));
         let is_stored =
             |(own, acked): &(i64, String)| log.iter().any(|((partition, _), value)| partition == own && value == acked);
@@ -97,7 +97,7 @@ impl History {
         found
     }
 
-    fn promised(&self) -> impl Iterator<Item = &(Position, String)> {
+    fn expected_records(&self) -> impl Iterator<Item = &(Position, String)> {
         self.acked.iter().filter(|(_, value)| !self.is_aborted(value))
     }
 

@@ -51,7 +51,7 @@ impl Hosts {
         self.route(from, to, &hardware_address(99));
     }
 
-    pub fn mend(&self, from: usize, to: usize) {
+    pub fn heal(&self, from: usize, to: usize) {
         self.route(from, to, &hardware_address(to));
     }
 

@@ -1,6 +1,6 @@
 //! A machine loses power and reboots while another one is dead.
 
-use crate::cluster::{PARTITIONS, PATIENCE, exactly, json_lines, reserved_address};
+use crate::cluster::{PARTITIONS, PATIENCE, json_lines, reserved_address, until_exactly_once};
 use crate::crash::driver::Driver;
 use millstream_e2e::{Cluster, Node, eventually};
 use std::path::Path;
@@ -29,7 +29,7 @@ fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
         until_survivors_are_in_sync(&cluster.nodes[victim]);
         driver.goes_on();
     }
-    exactly(&cluster.bootstrap(), "input", &driver.end(), |_| true);
+    until_exactly_once(&cluster.bootstrap(), "input", &driver.end(), |_| true);
 }
 
 /// Starts a node in a mount namespace, where the test controls the boot id.

@@ -1,6 +1,6 @@
 //! Nodes that return with a restored or incomplete data folder, and what an operator sees while nodes are missing.
 
-use crate::cluster::{PATIENCE, json_lines, refusal, reserved_address};
+use crate::cluster::{PATIENCE, json_lines, reserved_address, start_error};
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, kafka_tool, run_program};
 use serde_json::json;
 use std::io::Write;
@@ -117,7 +117,7 @@ fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
     std::fs::remove_dir_all(data.join("metadata")).unwrap();
     // The first refusal must not make the folder look new.
     for _ in 0..2 {
-        let error = refusal(&["--data-dir", data.to_str().unwrap()]);
+        let error = start_error(&["--data-dir", data.to_str().unwrap()]);
         assert!(error.contains("`metadata` are missing") && error.contains("--join"), "{error}");
     }
     cluster.nodes[0].restart_with(&join);
@@ -134,7 +134,7 @@ fn a_wiped_first_node_forms_no_second_cluster() {
     std::fs::remove_dir_all(&data).unwrap();
     until_first_is_replaced(&cluster);
     let is_refused = || {
-        let error = refusal(&["--data-dir", data.to_str().unwrap(), "--set", &listener]);
+        let error = start_error(&["--data-dir", data.to_str().unwrap(), "--set", &listener]);
         assert!(error.contains("has expected a member at") && error.contains("--join"), "{error}");
     };
     is_refused();
@@ -292,7 +292,7 @@ fn an_old_copy_of_a_second_data_folder_is_not_in_sync() {
 }
 
 #[test]
-fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
+fn a_backup_from_before_the_other_nodes_overwrites_nothing() {
     let mut cluster = node_with_a_record(&[]);
     back_up(&mut cluster.nodes[0]);
     cluster.grow(3, &[]);
@@ -317,7 +317,7 @@ fn a_backup_from_before_the_other_nodes_does_not_bring_back_the_past() {
     let first = &mut cluster.nodes[0];
     until_logged(&log, "is an old copy from before");
     assert!(!first.ended_well());
-    let error = refusal(&["--data-dir", first.data().to_str().unwrap()]);
+    let error = start_error(&["--data-dir", first.data().to_str().unwrap()]);
     assert!(error.contains("millstream cluster remove 1"), "{error}");
 
     restore(first);

@@ -311,7 +311,7 @@ impl From<millstream_quorum::Error> for Failure {
             E::Stopped { .. } => ResponseError::BrokerNotAvailable,
             E::Disk { .. } | E::DiskFull { .. } | E::ControllerFull { .. } => ResponseError::KafkaStorageError,
             E::Corrupt { .. }
-            | E::Beyond { .. }
+            | E::Unrepairable { .. }
             | E::MetadataMissing { .. }
             | E::OldCopy { .. }
             | E::Forked { .. }

@@ -9,7 +9,7 @@ use crate::partition::Partition;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
 use crate::{folder_scan, log_dir_moves, reopen, upkeep};
-use millstream_runtime::{RESERVE_ROOM, Runtime};
+use millstream_runtime::{RESERVE_FREE_BYTES_MIN, Runtime};
 use millstream_storage::{Error as LogError, Recovery, probe_folder};
 use millstream_types::TopicPartition;
 use std::io;
@@ -40,7 +40,7 @@ pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspe
     match folder.probe(shared.runtime.clock.elapsed()).await {
         Ok(()) => {
             // Without a margin, replicas would return and fail again and again, and each change takes reserved space.
-            if let Some(cause) = folder.lacks_room(if is_in_cluster { RESERVE_ROOM } else { 0 }).await {
+            if let Some(cause) = folder.lacks_room(if is_in_cluster { RESERVE_FREE_BYTES_MIN } else { 0 }).await {
                 folder.note_full();
                 // Logs are reopened, because smaller writes succeed.
                 note_refusal(&shared.runtime, folder, cause);

@@ -39,7 +39,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Arc<Folder>) {
         }
         let offsets = current(&shared, &folder);
         let (disk, path, content) = (shared.runtime.disk.clone(), folder.path.join(FILE), checkpoint::print(&offsets));
-        let write = async move { disk.rename(&disk.write_beside(&path, content).await?, &path).await };
+        let write = async move { disk.rename(&disk.write_temporary(&path, content).await?, &path).await };
         if let Some(Err(error)) = upkeep::on_disk(&shared, write).await {
             tracing::debug!(folder = %folder.path.display(), %error, "could not write the recent high watermarks");
         }

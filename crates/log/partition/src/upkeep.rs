@@ -6,7 +6,7 @@ use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{Bounds, Error, PartitionHandle, cleaner, high_watermarks, producers, reopen};
 use bytes::Bytes;
-use millstream_runtime::{refill_reserve, release_for_deletion, take_back_reserve};
+use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
 use millstream_storage::{Error as LogError, Log};
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT, REFUSING_FOLDERS, UNDER_MIN_ISR,
@@ -162,7 +162,7 @@ pub(crate) async fn delete_before(partition: &Partition, start: Offset) -> Resul
         }
         (deleted, released) = (delete().await, released + 1);
     }
-    take_back_reserve(disk, folder, released).await;
+    restore_reserve(disk, folder, released).await;
     deleted
 }
 

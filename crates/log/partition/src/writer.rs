@@ -106,7 +106,7 @@ impl Appending {
         if let Some(turn) = self.turn.take() {
             let disk = self.partition.runtime.disk.clone();
             let mut turn = Some(turn);
-            disk.with_sync_here(&mut || turn.take().into_iter().for_each(Turn::drain));
+            disk.with_inline_sync(&mut || turn.take().into_iter().for_each(Turn::drain));
         }
     }
 

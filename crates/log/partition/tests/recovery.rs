@@ -168,7 +168,7 @@ fn snapshots(disk: &SimDisk) -> Vec<PathBuf> {
     disk.files().into_iter().map(|(path, _)| path).filter(is_snapshot).collect()
 }
 
-/// Bytes of the log that were read since [`SimDisk::watch_reads`].
+/// Bytes of the log that were read since [`SimDisk::record_reads`].
 fn log_bytes_read(disk: &SimDisk) -> u64 {
     let reads = disk.take_reads();
     let of_log = reads.iter().filter(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
@@ -263,7 +263,7 @@ async fn a_start_after_a_kill_reads_what_was_written_since_the_checkpoint() {
     }
     let size = node.t0().size();
     node.kill().await;
-    disk.watch_reads();
+    disk.record_reads();
     let node = Node::start(&disk, image(&[])).await;
     let read = log_bytes_read(&disk);
     assert!(read < 3 * (size - after) + 20_000, "{read} bytes of {size}, of which {} came after", size - after);

@@ -21,7 +21,7 @@ const BELOW_MAX: u64 = 2048;
 async fn nothing_below_the_recovery_point_is_read_after_a_kill() {
     let mut node = Node::new();
     let point = node.fill_and_kill(SYNCED, AFTER).await;
-    node.disk.watch_reads();
+    node.disk.record_reads();
     let log = node.open(Recovery::KILLED).await;
     let reads: Vec<_> = node
         .disk
@@ -43,7 +43,7 @@ async fn a_power_cut_leaves_nothing_unchecked() {
     let mut node = Node::new();
     let point = node.fill_and_kill(SYNCED, AFTER).await;
     node.disk.crash(|_| 0);
-    node.disk.watch_reads();
+    node.disk.record_reads();
     let log = node.open(Recovery::POWER_LOST).await;
     let reads = node.disk.take_reads().into_iter().filter(|(path, _)| path == Path::new(FIRST));
     assert!(reads.map(|(_, range)| range.end - range.start).sum::<u64>() >= point);

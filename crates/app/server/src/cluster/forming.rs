@@ -16,16 +16,16 @@ use std::path::Path;
 use std::time::Duration;
 
 /// File in the data folder by which an operator allows a new cluster. The start that forms the cluster removes it.
-const ALLOWED: &str = "new-cluster";
+const PERMISSION_FILE: &str = "new-cluster";
 /// Time that a new node listens for members of a former cluster. It is longer than an election timeout, so that members
 /// without a controller call too.
 const CALL_WAIT: Duration = Duration::from_millis(1_500);
 /// The same on the default address, which only this machine reaches. It covers the heartbeats of a controller.
 const LOCAL_CALL_WAIT: Duration = Duration::from_millis(500);
 /// Pause between two checks for a call and for the operator's permission.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between log messages while the node waits for the permission.
-const REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Allows the node with this empty data folder to form a new cluster. A node that waits on the folder continues.
 ///
@@ -40,19 +40,19 @@ pub async fn init_cluster(disk: &dyn Disk, data_dir: &Path) -> Result<(), String
         ));
     }
     disk.create_dir_durable(data_dir).await.map_err(failed)?;
-    disk.write_atomic(&data_dir.join(ALLOWED), Bytes::new()).await.map_err(failed)
+    disk.write_atomic(&data_dir.join(PERMISSION_FILE), Bytes::new()).await.map_err(failed)
 }
 
 /// Removes the permission to form a cluster, once the folder belongs to one.
 pub async fn finish(disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
     if is_allowed(disk, data_dir).await? {
-        disk.remove_file(&data_dir.join(ALLOWED)).await.map_err(|error| unusable(data_dir, &error))?;
+        disk.remove_file(&data_dir.join(PERMISSION_FILE)).await.map_err(|error| disk_error(data_dir, &error))?;
     }
     Ok(())
 }
 
 /// A node that is about to form a cluster.
-pub struct Founder<'a> {
+pub struct FirstNode<'a> {
     pub runtime: &'a Runtime,
     pub settings: &'a Settings,
     pub identity: &'a Identity,
@@ -61,7 +61,7 @@ pub struct Founder<'a> {
     pub host: &'a str,
 }
 
-impl Founder<'_> {
+impl FirstNode<'_> {
     /// Waits until the node may form the cluster. Fails if another cluster has a member at its address.
     pub async fn wait(&self, stored: &Credentials) -> Result<(), Error> {
         let (disk, data_dir, bound) = (&*self.runtime.disk, &self.settings.data_dir, self.bound);
@@ -96,14 +96,14 @@ impl Founder<'_> {
                 if now - begun >= listens {
                     return Ok(None);
                 }
-            } else if reported.is_none_or(|reported| now - reported >= REPORT) {
+            } else if reported.is_none_or(|reported| now - reported >= REPORT_INTERVAL) {
                 let folder = folder.display();
                 tracing::warn!(
                     "the data folder {folder} is empty, and the node waits. If it is the first node of a new cluster, run `millstream cluster init {folder}` on this machine. If it has lost its disk, start it with --join HOST:PORT of another node and --join-token instead"
                 );
                 reported = Some(now);
             }
-            clock.sleep(PAUSE).await;
+            clock.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -120,9 +120,9 @@ impl Founder<'_> {
 }
 
 async fn is_allowed(disk: &dyn Disk, data_dir: &Path) -> Result<bool, Error> {
-    disk.exists(&data_dir.join(ALLOWED)).await.map_err(|error| unusable(data_dir, &error))
+    disk.exists(&data_dir.join(PERMISSION_FILE)).await.map_err(|error| disk_error(data_dir, &error))
 }
 
-fn unusable(data_dir: &Path, error: &std::io::Error) -> Error {
-    Error::Part { what: "cluster", reason: format!("{}: {error}", data_dir.join(ALLOWED).display()) }
+fn disk_error(data_dir: &Path, error: &std::io::Error) -> Error {
+    Error::Part { what: "cluster", reason: format!("{}: {error}", data_dir.join(PERMISSION_FILE).display()) }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 const FAILOVER_MAX: Duration = Duration::from_secs(10);
 /// Time that a former home node has to finish its responses after it was fenced.
 const FINISH_MAX: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The home node according to the metadata.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ impl Home for HomeFinder {
 
     async fn connect(&self) -> Result<Option<Box<dyn Connection>>, Error> {
         let Some((home, stream)) = self.open(Channel::Http).await? else { return Ok(None) };
-        self.speak_http(home, stream).await.map(Some).map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
+        self.http_handshake(home, stream).await.map(Some).map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
     }
 }
 
@@ -69,7 +69,7 @@ impl HomeFinder {
                 );
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
-            clock.sleep(RETRY).await;
+            clock.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -85,7 +85,7 @@ impl HomeFinder {
         self.runtime.clock.sleep(FINISH_MAX).await;
     }
 
-    async fn speak_http(&self, home: BrokerId, stream: Stream) -> Result<Box<dyn Connection>, String> {
+    async fn http_handshake(&self, home: BrokerId, stream: Stream) -> Result<Box<dyn Connection>, String> {
         let (sender, connection) =
             handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let finder = self.clone();
@@ -98,7 +98,7 @@ impl HomeFinder {
                 () = finder.until_replaced(home) => {}
             }
         });
-        Ok(Box::new(Passing(sender)))
+        Ok(Box::new(ForwardingConnection(sender)))
     }
 }
 
@@ -108,10 +108,10 @@ pub fn cluster_address(image: &Image, broker: BrokerId) -> Option<String> {
     Some(format!("{}:{}", listener.host, listener.port))
 }
 
-struct Passing(SendRequest<Body>);
+struct ForwardingConnection(SendRequest<Body>);
 
 #[async_trait]
-impl Connection for Passing {
+impl Connection for ForwardingConnection {
     async fn send(mut self: Box<Self>, request: Request) -> Result<Response, Error> {
         let lost = |error: &dyn std::fmt::Display| {
             let message = format!(

@@ -24,7 +24,7 @@ pub struct Workers {
 }
 
 /// Creates workers, whose tasks do not run yet.
-pub type Create = Box<dyn Fn(&Runtime) -> Result<Workers, Error> + Send + Sync>;
+pub type CreateWorkers = Box<dyn Fn(&Runtime) -> Result<Workers, Error> + Send + Sync>;
 
 /// The workers of this node. Their tasks run only while this node is the home node.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ pub struct HomeNode(Arc<Inner>);
 struct Inner {
     quorum: Quorum,
     runtime: Runtime,
-    create: Create,
+    create: CreateWorkers,
     current: Mutex<Current>,
 }
 
@@ -41,14 +41,14 @@ struct Current {
     host: Host,
     tasks: Tasks,
     queries: Tasks,
-    runs: bool,
+    is_running: bool,
 }
 
 impl HomeNode {
     /// Creates the workers and starts their tasks if this node is the home. `served` gets their routers.
-    pub fn start(quorum: &Quorum, runtime: &Runtime, create: Create, served: &Routers) -> Result<Self, Error> {
+    pub fn start(quorum: &Quorum, runtime: &Runtime, create: CreateWorkers, served: &Routers) -> Result<Self, Error> {
         let Workers { host, routers, tasks, queries } = create(runtime)?;
-        let current = Mutex::new(Current { host, tasks, queries, runs: false });
+        let current = Mutex::new(Current { host, tasks, queries, is_running: false });
         let home = Self(Arc::new(Inner { quorum: quorum.clone(), runtime: runtime.clone(), create, current }));
         home.start_if_home();
         served.replace(&routers);
@@ -73,9 +73,9 @@ impl HomeNode {
 
     fn start_if_home(&self) {
         let mut current = self.0.current.lock();
-        if self.is_home() && !current.runs {
+        if self.is_home() && !current.is_running {
             current.host.start();
-            current.runs = true;
+            current.is_running = true;
         }
     }
 
@@ -84,7 +84,7 @@ impl HomeNode {
         loop {
             images.borrow_and_update();
             self.start_if_home();
-            if !self.is_home() && self.0.current.lock().runs {
+            if !self.is_home() && self.0.current.lock().is_running {
                 self.hand_over(routers).await;
             }
             if images.changed().await.is_err() {
@@ -108,7 +108,7 @@ impl HomeNode {
             Ok(workers) => {
                 routers.replace(&workers.routers);
                 let Workers { host, tasks, queries, .. } = workers;
-                *self.0.current.lock() = Current { host, tasks, queries, runs: false };
+                *self.0.current.lock() = Current { host, tasks, queries, is_running: false };
             }
             Err(error) => tracing::error!(%error, "this node can't run tasks again before it is restarted"),
         }

@@ -11,7 +11,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 /// Maximum duration of the check whether a restarted node belongs to the cluster of the configured members.
-const CHECK_MAX: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks the configured members for a node id, and waits until one of them answers. Afterwards the client's identity has
 /// the node id and the credentials of the cluster. Returns `false` if this node has to form the cluster instead.
@@ -40,7 +40,7 @@ pub async fn check_members_are_local(settings: &Settings) -> Result<(), Error> {
         UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
     for member in &settings.cluster.join {
-        let found = tokio::time::timeout(CHECK_MAX, tokio::net::lookup_host(member)).await;
+        let found = tokio::time::timeout(CHECK_TIMEOUT, tokio::net::lookup_host(member)).await;
         if let Ok(Ok(mut addresses)) = found
             && addresses.all(is_remote)
         {
@@ -56,7 +56,7 @@ pub async fn check_members_are_local(settings: &Settings) -> Result<(), Error> {
 /// error, because this node may be the first one to restart. A refusal is only a warning if this node
 /// `has_joined` before or another member accepts it, because the refusing node may have lost its disk.
 pub async fn check_member(settings: &Settings, client: &Client, has_joined: bool) -> Result<(), Error> {
-    let open = |address| tokio::time::timeout(CHECK_MAX, client.open(address, Channel::Rpc));
+    let open = |address| tokio::time::timeout(CHECK_TIMEOUT, client.open(address, Channel::Rpc));
     let answers = futures::future::join_all(settings.cluster.join.iter().map(|address| open(address))).await;
     let is_member = has_joined || answers.iter().any(|answer| matches!(answer, Ok(Ok(_))));
     for answer in answers {

@@ -1,7 +1,7 @@
 //! Identity of this node in its cluster, its cluster listener, and its client for other nodes.
 
 use super::credentials::Credentials;
-use super::forming::{self, Founder};
+use super::forming::{self, FirstNode};
 use super::joining;
 use super::services::NodeServices;
 use crate::node::advertised::machine;
@@ -76,7 +76,7 @@ impl Links {
         } else if found.is_some() {
             joining::check_member(settings, &client, stored.directory.is_some()).await?;
         } else {
-            Founder { runtime, settings, identity: &identity, bound, host: &advertised.host }.wait(&stored).await?;
+            FirstNode { runtime, settings, identity: &identity, bound, host: &advertised.host }.wait(&stored).await?;
             identity.formed(settings.node_id, own_token(runtime, settings, None, &stored)?);
             // An earlier start may have tried to join. This one forms a cluster.
             credentials.directory = None;

@@ -28,7 +28,7 @@ use millstream_partition::{
 use millstream_quorum::{
     Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService, Unfence,
 };
-use millstream_runtime::{Runtime, ease_start, fill_reserve};
+use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
@@ -72,7 +72,7 @@ impl Core {
         (addresses, links): (&[(String, SocketAddr)], &Links),
     ) -> Result<Self, Error> {
         let listeners = advertised::listeners(runtime, settings, addresses).await;
-        if ease_start(&*runtime.disk, &settings.data_dir).await {
+        if release_for_start(&*runtime.disk, &settings.data_dir).await {
             tracing::warn!(folder = %settings.data_dir.display(), "the disk is full: the node starts with reserved space; delete topics or lower their retention");
         }
         let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
@@ -229,7 +229,7 @@ async fn enter(
     listeners.push(links.advertised.clone());
     let mut config = QuorumConfig::new(settings.data_dir.clone(), settings.node_id, listeners);
     config.rack.clone_from(&settings.rack);
-    config.unfence = Unfence::WhenTold;
+    config.unfence = Unfence::OnRequest;
     config.boot_id = boot_id();
     config.static_configs.clone_from(&settings.broker);
     config.cluster_id = Some(links.cluster_id);

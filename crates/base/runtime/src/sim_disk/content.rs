@@ -67,7 +67,7 @@ pub(super) struct Content {
     /// Pages that may differ between the two.
     dirty: BTreeSet<usize>,
     /// Smallest file length since the last sync. Synced bytes from here on were overwritten or removed.
-    shortest: usize,
+    shortest_len: usize,
 }
 
 impl Content {
@@ -93,7 +93,7 @@ impl Content {
         let (low, high) = (len.min(self.live.len), len.max(self.live.len));
         self.dirty.extend(low / PAGE..high.div_ceil(PAGE));
         self.live.resize(len);
-        self.shortest = self.shortest.min(len);
+        self.shortest_len = self.shortest_len.min(len);
     }
 
     pub(super) fn sync(&mut self) {
@@ -103,7 +103,7 @@ impl Content {
                 to.clone_from(from);
             }
         }
-        self.shortest = self.live.len;
+        self.shortest_len = self.live.len;
     }
 
     /// Flips bits in the current and the synced content. Returns false if there is no such byte.
@@ -126,16 +126,16 @@ impl Content {
             match draw(3) {
                 0 => self.synced.clone(),
                 1 => self.live.clone(),
-                2 => self.first_part(draw),
-                _ => self.some_sectors(draw),
+                2 => self.keep_prefix(draw),
+                _ => self.keep_some_sectors(draw),
             }
         };
-        Self { live: survivor.clone(), shortest: survivor.len, synced: survivor, dirty: BTreeSet::new() }
+        Self { live: survivor.clone(), shortest_len: survivor.len, synced: survivor, dirty: BTreeSet::new() }
     }
 
     /// Keeps the first part of the appended bytes. The end of that part may be torn.
-    fn first_part(&self, draw: &mut impl FnMut(u64) -> u64) -> Pages {
-        let certain = self.synced.len.min(self.shortest);
+    fn keep_prefix(&self, draw: &mut impl FnMut(u64) -> u64) -> Pages {
+        let certain = self.synced.len.min(self.shortest_len);
         let mut pages = self.live.clone();
         let kept = pick(draw, self.live.len - certain);
         pages.resize(certain + kept);
@@ -148,10 +148,10 @@ impl Content {
     }
 
     /// Keeps the new length. Each sector written since the last sync has its old or new content, and one may be torn.
-    fn some_sectors(&self, draw: &mut impl FnMut(u64) -> u64) -> Pages {
+    fn keep_some_sectors(&self, draw: &mut impl FnMut(u64) -> u64) -> Pages {
         let mut old = self.synced.clone();
         // Truncated bytes do not reappear if the file grows again.
-        old.resize(old.len.min(self.shortest));
+        old.resize(old.len.min(self.shortest_len));
         old.resize(self.live.len);
         let mut torn = draw(1) == 1;
         for (page, sector) in self.dirty.iter().flat_map(|page| (0..PAGE / SECTOR).map(move |sector| (page, sector))) {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn it_holds_what_a_vector_would() {
+    fn content_behaves_like_a_vector() {
         let random = SeededRandom::new(5);
         let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
         let (mut content, mut model, mut synced) = (Content::default(), Vec::new(), Vec::new());
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_power_cut_keeps_what_was_synced_and_tears_only_what_was_not() {
+    fn a_power_cut_tears_only_unsynced_data() {
         let random = SeededRandom::new(9);
         let mut shapes = BTreeSet::new();
         for _ in 0..500 {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_off_is_back_or_gone_after_a_power_cut() {
+    fn an_unsynced_truncation_may_be_undone() {
         let random = SeededRandom::new(3);
         let mut lens = BTreeSet::new();
         for _ in 0..100 {

@@ -22,7 +22,7 @@ pub(super) type Read = (PathBuf, Range<u64>);
 pub(super) struct DiskProperties {
     pub(super) fault: Mutex<Option<Fault>>,
     /// Faults of directories that act as separate disks.
-    pub(super) faults_in: Mutex<BTreeMap<PathBuf, Fault>>,
+    pub(super) folder_faults: Mutex<BTreeMap<PathBuf, Fault>>,
     /// Syncs let other tasks run first.
     pub(super) slow: bool,
     /// Recorded reads, or `None` if recording is off.
@@ -34,17 +34,17 @@ impl DiskProperties {
     pub(super) fn fault_at(&self, path: &Path) -> Option<Fault> {
         let everywhere = *self.fault.lock();
         let here =
-            || self.faults_in.lock().iter().find(|(folder, _)| path.starts_with(folder)).map(|(_, fault)| *fault);
+            || self.folder_faults.lock().iter().find(|(folder, _)| path.starts_with(folder)).map(|(_, fault)| *fault);
         everywhere.or_else(here)
     }
 
     /// Ends [`Fault::FullUntilTruncated`].
-    fn end_full(&self) {
+    fn clear_full_fault(&self) {
         self.fault.lock().take_if(|fault| *fault == Fault::FullUntilTruncated);
     }
 
     /// Returns an error if the path is on a removed disk.
-    pub(super) fn check_there(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn check_present(&self, path: &Path) -> io::Result<()> {
         if self.fault_at(path) == Some(Fault::Missing) { Err(not_found(path)) } else { Ok(()) }
     }
 
@@ -58,20 +58,20 @@ impl DiskProperties {
 
 pub(super) struct SimFile {
     content: Mutex<Content>,
-    nature: Arc<DiskProperties>,
+    properties: Arc<DiskProperties>,
     /// Original path, which determines the disk that the file belongs to.
-    made_at: PathBuf,
+    original_path: PathBuf,
 }
 
 impl SimFile {
-    pub(super) fn new(nature: Arc<DiskProperties>, path: &Path) -> Self {
-        Self { content: Mutex::default(), nature, made_at: path.to_owned() }
+    pub(super) fn new(properties: Arc<DiskProperties>, path: &Path) -> Self {
+        Self { content: Mutex::default(), properties, original_path: path.to_owned() }
     }
 
     /// Returns the file after a power failure.
-    pub(super) fn after_crash(&self, nature: &Arc<DiskProperties>, draw: &mut impl FnMut(u64) -> u64) -> Self {
+    pub(super) fn after_crash(&self, properties: &Arc<DiskProperties>, draw: &mut impl FnMut(u64) -> u64) -> Self {
         let content = Mutex::new(self.content.lock().after_crash(draw));
-        Self { content, nature: nature.clone(), made_at: self.made_at.clone() }
+        Self { content, properties: properties.clone(), original_path: self.original_path.clone() }
     }
 
     pub(super) fn flip(&self, position: usize, mask: u8) -> bool {
@@ -83,8 +83,8 @@ impl SimFile {
     }
 
     /// Returns whether the disk accepts a write of this size.
-    fn writable(&self, bytes: usize) -> io::Result<()> {
-        match self.nature.fault_at(&self.made_at) {
+    fn check_writable(&self, bytes: usize) -> io::Result<()> {
+        match self.properties.fault_at(&self.original_path) {
             None | Some(Fault::Missing) => Ok(()),
             Some(Fault::NearlyFull(free)) if bytes as u64 <= free => Ok(()),
             Some(Fault::NearlyFull(_)) => Err(io::ErrorKind::StorageFull.into()),
@@ -99,7 +99,7 @@ impl DiskFile for SimFile {
     async fn append_at(&self, position: u64, buffers: &[Bytes]) -> io::Result<()> {
         let mut at = usize::try_from(position).map_err(io::Error::other)?;
         let mut content = self.content.lock();
-        if let Err(error) = self.writable(buffers.iter().map(Bytes::len).sum()) {
+        if let Err(error) = self.check_writable(buffers.iter().map(Bytes::len).sum()) {
             if content.len() > at {
                 content.resize(at);
             }
@@ -115,14 +115,14 @@ impl DiskFile for SimFile {
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let from = usize::try_from(position).unwrap_or(usize::MAX);
         let content: Bytes = self.content.lock().read(from, from.saturating_add(len)).into();
-        if let Some(reads) = self.nature.reads.lock().as_mut() {
-            reads.push((self.made_at.clone(), position..position + content.len() as u64));
+        if let Some(reads) = self.properties.reads.lock().as_mut() {
+            reads.push((self.original_path.clone(), position..position + content.len() as u64));
         }
         Ok(content)
     }
 
     async fn write_at(&self, position: u64, new: Bytes) -> io::Result<()> {
-        self.writable(new.len())?;
+        self.check_writable(new.len())?;
         let from = usize::try_from(position).map_err(io::Error::other)?;
         self.content.lock().write(from, &new);
         Ok(())
@@ -130,16 +130,16 @@ impl DiskFile for SimFile {
 
     async fn sync(&self) -> io::Result<()> {
         // A full disk can still sync existing data. A disk with write errors cannot.
-        self.writable(0)
+        self.check_writable(0)
             .or_else(|error| if error.kind() == io::ErrorKind::StorageFull { Ok(()) } else { Err(error) })?;
-        self.nature.wait().await;
+        self.properties.wait().await;
         self.sync_now();
         Ok(())
     }
 
     async fn truncate(&self, len: u64) -> io::Result<()> {
         if len < self.len() {
-            self.nature.end_full();
+            self.properties.clear_full_fault();
         }
         self.content.lock().resize(usize::try_from(len).map_err(io::Error::other)?);
         Ok(())

@@ -86,12 +86,12 @@ pub(super) fn not_found(path: &Path) -> io::Error {
 }
 
 /// Splits a path into names. Rejects "..", which Millstream never uses.
-fn words(path: &Path) -> io::Result<Vec<&str>> {
+fn components(path: &Path) -> io::Result<Vec<&str>> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("{}: not a plain path", path.display()));
     let text = path.to_str().ok_or_else(invalid)?;
     let plain = text.split('/').filter(|word| !word.is_empty() && *word != ".");
-    let words: Vec<&str> = text.starts_with('/').then_some("/").into_iter().chain(plain).collect();
-    if words.contains(&"..") { Err(invalid()) } else { Ok(words) }
+    let components: Vec<&str> = text.starts_with('/').then_some("/").into_iter().chain(plain).collect();
+    if components.contains(&"..") { Err(invalid()) } else { Ok(components) }
 }
 
 impl Tree {
@@ -100,28 +100,28 @@ impl Tree {
         self.folders.len() - 1
     }
 
-    fn walk(&self, words: &[&str]) -> Option<FolderId> {
-        words.iter().try_fold(ROOT, |folder, word| match self.folders[folder].live.get(*word) {
+    fn walk(&self, components: &[&str]) -> Option<FolderId> {
+        components.iter().try_fold(ROOT, |folder, word| match self.folders[folder].live.get(*word) {
             Some(Node::Folder(id)) => Some(*id),
             Some(Node::File(_)) | None => None,
         })
     }
 
     fn folder(&self, path: &Path) -> io::Result<FolderId> {
-        self.walk(&words(path)?).ok_or_else(|| not_found(path))
+        self.walk(&components(path)?).ok_or_else(|| not_found(path))
     }
 
     /// Returns the directory that contains the last name of the path, whether that name exists or not.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(FolderId, &'a str)> {
-        let words = words(path)?;
-        let (name, parents) = words.split_last().ok_or_else(|| not_found(path))?;
+        let components = components(path)?;
+        let (name, parents) = components.split_last().ok_or_else(|| not_found(path))?;
         let parent = self.walk(parents).ok_or_else(|| not_found(path.parent().unwrap_or(path)))?;
         Ok((parent, name))
     }
 
     pub(super) fn get(&self, path: &Path) -> Option<Node> {
-        let words = words(path).ok()?;
-        let Some((name, parents)) = words.split_last() else { return Some(Node::Folder(ROOT)) };
+        let components = components(path).ok()?;
+        let Some((name, parents)) = components.split_last() else { return Some(Node::Folder(ROOT)) };
         self.folders[self.walk(parents)?].live.get(*name).cloned()
     }
 
@@ -133,7 +133,7 @@ impl Tree {
 
     pub(super) fn add_folders(&mut self, path: &Path) -> io::Result<()> {
         let mut at = ROOT;
-        for word in words(path)? {
+        for word in components(path)? {
             at = match self.folders[at].live.get(word) {
                 Some(Node::Folder(id)) => *id,
                 Some(Node::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
@@ -236,11 +236,11 @@ impl Tree {
         }
     }
 
-    /// Returns the tree after a power failure, on a disk with the properties `nature`. Of each directory's unsynced
+    /// Returns the tree after a power failure, on a disk with the properties `properties`. Of each directory's unsynced
     /// changes only the first `draw(changes)` survive.
-    pub(super) fn after_crash(&self, nature: &Arc<DiskProperties>, mut draw: impl FnMut(u64) -> u64) -> Self {
+    pub(super) fn after_crash(&self, properties: &Arc<DiskProperties>, mut draw: impl FnMut(u64) -> u64) -> Self {
         let mut left = Self::default();
-        self.copy((ROOT, ROOT), &mut left, nature, &mut draw);
+        self.copy((ROOT, ROOT), &mut left, properties, &mut draw);
         left
     }
 
@@ -249,7 +249,7 @@ impl Tree {
         &self,
         (id, to): (FolderId, FolderId),
         left: &mut Self,
-        nature: &Arc<DiskProperties>,
+        properties: &Arc<DiskProperties>,
         draw: &mut impl FnMut(u64) -> u64,
     ) {
         let folder = &self.folders[id];
@@ -259,10 +259,10 @@ impl Tree {
         folder.pending.iter().take(kept).for_each(|change| apply(&mut names, change.clone()));
         for (name, node) in names {
             let node = match node {
-                Node::File(file) => Node::File(Arc::new(file.after_crash(nature, draw))),
+                Node::File(file) => Node::File(Arc::new(file.after_crash(properties, draw))),
                 Node::Folder(below) => {
                     let copy = if below == ABSOLUTE { ABSOLUTE } else { left.push() };
-                    self.copy((below, copy), left, nature, draw);
+                    self.copy((below, copy), left, properties, draw);
                     Node::Folder(copy)
                 }
             };

@@ -14,16 +14,16 @@ use std::time::Duration;
 /// Interval between two checks of the broker sessions, while there are other brokers.
 const TICK: Duration = Duration::from_millis(100);
 /// A tick that is this late means that this process was paused.
-const STANDSTILL: Duration = Duration::from_millis(100);
+const PAUSED_AFTER: Duration = Duration::from_millis(100);
 
 /// Fences brokers without heartbeats while this node is the controller.
-pub(crate) async fn keep_sessions(quorum: Handle) {
+pub(crate) async fn watch_sessions(quorum: Handle) {
     let shared = quorum.shared();
     let clock = &shared.runtime.clock;
     let (mut images, mut leaders) = (quorum.watch(), shared.raft.server_metrics());
     loop {
         images.borrow_and_update();
-        if quorum.leading_now().is_none() || quorum.active_others().is_empty() {
+        if quorum.leader_term().is_none() || quorum.active_others().is_empty() {
             tokio::select! {
                 biased;
                 changed = images.changed() => if changed.is_err() { return },
@@ -34,10 +34,10 @@ pub(crate) async fn keep_sessions(quorum: Handle) {
         let before = clock.elapsed();
         clock.sleep(TICK).await;
         let late = (clock.elapsed() - before).saturating_sub(TICK);
-        if late >= STANDSTILL {
-            shared.sessions.lock().stood_still(late);
+        if late >= PAUSED_AFTER {
+            shared.sessions.lock().extend_all(late);
         }
-        quorum.fence_the_dead().await;
+        quorum.fence_dead_brokers().await;
     }
 }
 
@@ -58,7 +58,7 @@ impl Handle {
         }
         let clock = &shared.runtime.clock;
         let deadline = clock.elapsed() + shared.config.session_timeout * 2;
-        while !(self.leading_now().is_some() && self.has_heard_all_others()) && clock.elapsed() < deadline {
+        while !(self.leader_term().is_some() && self.has_heard_all_others()) && clock.elapsed() < deadline {
             clock.sleep(TICK).await;
         }
     }
@@ -70,10 +70,10 @@ impl Handle {
         let Some(previous) = image.broker(request.broker).filter(|previous| !previous.fenced) else { return false };
         let has_all_records = previous.directory == request.directory && !request.lost_writes;
         let is_restart = previous.incarnation != request.incarnation && !request.predecessor_alive;
-        let Some(term) = self.leading_now().filter(|_| has_all_records && is_restart) else { return false };
+        let Some(term) = self.leader_term().filter(|_| has_all_records && is_restart) else { return false };
         let mut sessions = shared.sessions.lock();
-        sessions.begin(term);
-        sessions.returning(request.broker, previous.epoch, shared.runtime.clock.elapsed());
+        sessions.begin_term(term);
+        sessions.note_returning(request.broker, previous.epoch, shared.runtime.clock.elapsed());
         drop(sessions);
         !self.has_heard_all_others()
     }
@@ -81,22 +81,22 @@ impl Handle {
     fn has_heard_all_others(&self) -> bool {
         let shared = self.shared();
         let (now, timeout) = (shared.runtime.clock.elapsed(), shared.config.session_timeout);
-        self.active_others().iter().all(|broker| shared.sessions.lock().is_heard(broker.id, now, timeout))
+        self.active_others().iter().all(|broker| shared.sessions.lock().was_heard_recently(broker.id, now, timeout))
     }
 
-    async fn fence_the_dead(&self) {
-        let Some(term) = self.leading_now() else { return };
+    async fn fence_dead_brokers(&self) {
+        let Some(term) = self.leader_term() else { return };
         let shared = self.shared();
         let timeout = shared.config.session_timeout;
-        let judged: Vec<_> = {
+        let states: Vec<_> = {
             let now = shared.runtime.clock.elapsed();
             let mut sessions = shared.sessions.lock();
-            sessions.begin(term);
-            let judge = |broker: Arc<Broker>| (sessions.pulse(broker.id, broker.epoch, now, timeout), broker);
+            sessions.begin_term(term);
+            let judge = |broker: Arc<Broker>| (sessions.liveness(broker.id, broker.epoch, now, timeout), broker);
             self.active_others().into_iter().map(judge).collect()
         };
-        let dead = join_all(judged.into_iter().map(|(pulse, broker)| async move {
-            let reason = match (pulse, cluster_address(&broker)) {
+        let dead = join_all(states.into_iter().map(|(liveness, broker)| async move {
+            let reason = match (liveness, cluster_address(&broker)) {
                 (Liveness::Expired, _) => "it sent no heartbeat in time, or has a disk fault",
                 (Liveness::Suspicious, Some(address)) if shared.config.peers.is_dead(&address).await => {
                     "its process has ended"
@@ -108,7 +108,7 @@ impl Handle {
         let mut dead: Vec<_> = dead.await.into_iter().flatten().collect();
         // The replica that is fenced last stays in sync. Nodes that still answer Raft's calls are therefore fenced last.
         dead.sort_by_cached_key(|(broker, _)| {
-            self.describe_here().members.iter().any(|one| one.node == broker.id && one.silence < timeout)
+            self.describe_locally().members.iter().any(|one| one.node == broker.id && one.silence < timeout)
         });
         for (broker, reason) in dead {
             match self.decide(|image| brokers::fence(image, broker.id, broker.epoch)).await {
@@ -120,23 +120,23 @@ impl Handle {
     }
 
     /// Notes a heartbeat. Returns whether this controller has a majority, and the sender's registration is current.
-    pub(crate) fn note_heartbeat(&self, beat: BrokerHeartbeat) -> Result<bool, Error> {
+    pub(crate) fn note_heartbeat(&self, heartbeat: BrokerHeartbeat) -> Result<bool, Error> {
         let shared = self.shared();
         let term = shared.raft.as_leader().map_err(|_| Error::Superseded)?.leader_id().term;
-        let has_majority = self.hears_majority(None);
+        let has_majority = self.has_majority_contact(None);
         if has_majority {
-            self.confirm_majority();
+            self.note_majority();
         }
         let mut sessions = shared.sessions.lock();
-        sessions.begin(term);
-        if !beat.is_withdrawn {
-            sessions.heartbeat(beat.broker, beat.epoch, shared.runtime.clock.elapsed());
+        sessions.begin_term(term);
+        if !heartbeat.is_withdrawn {
+            sessions.heartbeat(heartbeat.broker, heartbeat.epoch, shared.runtime.clock.elapsed());
         }
-        let ahead_ms = beat.sent_at_ms.map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
-        if let Some(ahead_ms) = ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(beat.broker, *ahead_ms)) {
-            warn_of_clock(beat.broker, ahead_ms);
+        let ahead_ms = heartbeat.sent_at_ms.map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
+        if let Some(ahead_ms) = ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(heartbeat.broker, *ahead_ms)) {
+            warn_of_clock(heartbeat.broker, ahead_ms);
         }
-        Ok(has_majority && self.image().broker(beat.broker).is_some_and(|known| known.epoch == beat.epoch))
+        Ok(has_majority && self.image().broker(heartbeat.broker).is_some_and(|known| known.epoch == heartbeat.epoch))
     }
 
     /// Returns whether another process of the registering broker is alive. A process that has the same data folder *and*

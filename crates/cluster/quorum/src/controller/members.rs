@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_or_replaced_voter_is_followed_by_another() {
+    fn a_learner_replaces_a_removed_voter() {
         let voter = Member { is_voter: true, is_ready: true };
         let mut members = BTreeMap::from([(id(1), voter), (id(2), voter), (id(3), voter)]);
         // Broker 3 came back with a new data folder, which is member 9.

@@ -24,7 +24,7 @@ pub(crate) const QUEUE_LEN: usize = 1024;
 pub(crate) type Reply = OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>;
 
 /// A decision on its way to the log.
-pub(crate) struct Job {
+pub(crate) struct QueuedDecision {
     /// [`Controller::generation`] at the decision.
     generation: u64,
     /// Number of proposals in the term before this decision.
@@ -69,7 +69,7 @@ impl Controller {
         term: u64,
         committed: &Arc<Image>,
         decide: impl FnOnce(&Image) -> Result<Decision<T>, Refusal>,
-        queue: mpsc::Permit<'_, Job>,
+        queue: mpsc::Permit<'_, QueuedDecision>,
     ) -> Result<(T, oneshot::Receiver<Wait>), Error> {
         let speculative = match &mut self.speculative {
             Some(speculative) if speculative.term == term => speculative,
@@ -89,7 +89,7 @@ impl Controller {
             change = Some((Proposal { term, records: Arc::new(records) }, before));
         }
         let (accepted, wait) = oneshot::channel();
-        queue.send(Job { generation: self.generation, proposed, change, accepted });
+        queue.send(QueuedDecision { generation: self.generation, proposed, change, accepted });
         Ok((answer, wait))
     }
 
@@ -103,9 +103,9 @@ impl Controller {
 }
 
 /// Passes proposals to the Raft library in the order of their decisions. It does not wait for their commit.
-pub(crate) async fn propose(quorum: Handle, mut queue: mpsc::Receiver<Job>) {
+pub(crate) async fn propose(quorum: Handle, mut queue: mpsc::Receiver<QueuedDecision>) {
     let shared = quorum.shared();
-    while let Some(Job { generation, proposed, change, accepted }) = queue.recv().await {
+    while let Some(QueuedDecision { generation, proposed, change, accepted }) = queue.recv().await {
         if generation != shared.controller.lock().generation {
             continue;
         }

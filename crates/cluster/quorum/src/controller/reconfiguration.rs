@@ -3,7 +3,7 @@
 
 use crate::Handle;
 use crate::controller::members::{Change, Member, next_change};
-use crate::controller::sessions::SUSPICIOUS;
+use crate::controller::sessions::SUSPICIOUS_AFTER;
 use crate::raft_types::{Peer, ReplicaId};
 use crate::rpc::network::address_of;
 use millstream_metadata::{Broker, Command, GrowReplicas};
@@ -20,7 +20,7 @@ const MEMBERS_RETRY: Duration = Duration::from_secs(1);
 const LAG_MAX: u64 = 100;
 
 /// Changes the quorum's members while this node is the controller.
-pub(crate) async fn keep_members(quorum: Handle) {
+pub(crate) async fn reconcile_members(quorum: Handle) {
     let shared = quorum.shared();
     let (mut images, mut metrics) = (quorum.watch(), shared.raft.metrics());
     // Brokers, each with its fenced flag, as of the last time that the topics had enough replicas.
@@ -50,7 +50,7 @@ pub(crate) async fn keep_members(quorum: Handle) {
 impl Handle {
     /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is complete.
     async fn grow_replicas(&self, brokers: usize) -> bool {
-        if brokers < 2 || self.leading_now().is_none() {
+        if brokers < 2 || self.leader_term().is_none() {
             return false;
         }
         loop {
@@ -68,7 +68,7 @@ impl Handle {
     /// Makes the next change of members. Returns whether there was one.
     async fn change_members(&self) -> Result<bool, String> {
         let image = self.image();
-        if self.leading_now().is_none() || !image.has_several_brokers() && self.member_count() < 2 {
+        if self.leader_term().is_none() || !image.has_several_brokers() && self.member_count() < 2 {
             return Ok(false);
         }
         let id = |broker: &Arc<Broker>| ReplicaId { node: broker.id, directory: broker.directory };
@@ -95,7 +95,7 @@ impl Handle {
     }
 
     fn members(&self) -> BTreeMap<ReplicaId, Member> {
-        let heard = self.describe_here().members;
+        let heard = self.describe_locally().members;
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -106,7 +106,7 @@ impl Handle {
             let is_near = matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
             // A node that has just died is not fenced yet. As the second voter it would stop all decisions. It must therefore have
             // answered recently, and since the last change of members.
-            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS)
+            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS_AFTER)
                 && matched >= metrics.membership_config.log_id().as_ref().map(|change| change.index);
             is_near && answers && image.is_alive(id.node)
         };

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum duration of a heartbeat call.
-const LIMIT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Difference between the times at which two voters try to replace a dead controller, so that they do not split the
 /// votes.
 const STAGGER: Duration = Duration::from_millis(100);
 /// Pause before another attempt to return after the controller has fenced this broker.
-const RETURN_RETRY: Duration = Duration::from_millis(500);
+const UNFENCE_RETRY: Duration = Duration::from_millis(500);
 /// Interval at which a node without a majority asks whether it was removed.
-const REMOVAL_CHECK: Duration = Duration::from_secs(1);
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A heartbeat.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -55,13 +55,13 @@ pub(crate) async fn send_heartbeats(quorum: Handle) {
             return;
         }
     }
-    let thread = shared.runtime.compute.prompt("heartbeats");
+    let thread = shared.runtime.compute.low_latency("heartbeats");
     let peers = shared.config.peers.separate();
     // The heartbeat loop ends only when the node stops.
-    let _ = thread.run(send_regularly(quorum.clone(), peers)).await;
+    let _ = thread.run(heartbeat_loop(quorum.clone(), peers)).await;
 }
 
-async fn send_regularly(quorum: Handle, peers: Arc<dyn Peers>) {
+async fn heartbeat_loop(quorum: Handle, peers: Arc<dyn Peers>) {
     let shared = quorum.shared();
     let (mut leaders, mut epochs) = (shared.raft.server_metrics(), shared.broker_epoch.subscribe());
     loop {
@@ -85,7 +85,7 @@ async fn send_regularly(quorum: Handle, peers: Arc<dyn Peers>) {
 
 /// Unfences the broker after the controller has fenced it, for example because this process was paused. By then the
 /// image of this node shows the broker as fenced, so the broker knows that it leads no partition.
-pub(crate) async fn return_when_fenced(quorum: Handle) {
+pub(crate) async fn unfence_when_fenced(quorum: Handle) {
     let (mut images, mut is_withdrawn) = (quorum.watch(), quorum.shared().is_withdrawn.subscribe());
     loop {
         // The handle keeps the sender alive.
@@ -99,7 +99,7 @@ pub(crate) async fn return_when_fenced(quorum: Handle) {
             tracing::warn!("the controller had fenced this broker; the broker returns");
             if let Err(error) = quorum.heartbeat(false).await {
                 tracing::warn!(%error, "the broker could not return yet");
-                quorum.shared().runtime.clock.sleep(RETURN_RETRY).await;
+                quorum.shared().runtime.clock.sleep(UNFENCE_RETRY).await;
                 continue;
             }
         }
@@ -114,7 +114,7 @@ impl Handle {
     pub(crate) async fn until_removed(&self) {
         self.until_several_brokers().await;
         loop {
-            self.shared().runtime.clock.sleep(REMOVAL_CHECK).await;
+            self.shared().runtime.clock.sleep(REMOVAL_CHECK_INTERVAL).await;
             let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else { continue };
             if self.has_registration_ended(epoch).await {
                 return;
@@ -132,13 +132,13 @@ impl Handle {
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
         let sent_at_ms = Some(self.shared().runtime.clock.now().0);
-        let beat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.wants_fence(), sent_at_ms };
-        let Ok(body) = wire::to_json(&beat) else { return };
-        let error = match peers.call(&controller.address, wire::HEARTBEAT, body, LIMIT).await {
+        let heartbeat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.wants_fence(), sent_at_ms };
+        let Ok(body) = wire::to_json(&heartbeat) else { return };
+        let error = match peers.call(&controller.address, wire::HEARTBEAT, body, TIMEOUT).await {
             Ok(answer) => {
                 // A controller of an older version does not say whether it has a majority.
                 if wire::from_json::<Option<bool>>(&answer) != Ok(Some(false)) {
-                    self.confirm_majority();
+                    self.note_majority();
                 }
                 return;
             }
@@ -158,13 +158,13 @@ impl Handle {
         let raft = &self.shared().raft;
         let clock = &self.shared().runtime.clock;
         let own = self.replica_id();
-        let place = {
+        let rank = {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().voter_ids().filter(|id| *id != dead.id).position(|id| id == own)
         };
-        let Some(place) = place.and_then(|place| u32::try_from(place).ok()) else { return };
-        clock.sleep(STAGGER * place).await;
+        let Some(rank) = rank.and_then(|rank| u32::try_from(rank).ok()) else { return };
+        clock.sleep(STAGGER * rank).await;
         if raft.server_metrics().borrow_watched().vote != dead.vote {
             return;
         }
@@ -174,7 +174,7 @@ impl Handle {
             return;
         }
         // Another voter may have voted for itself at the same time, or may have the longer log.
-        clock.sleep(STAGGER * (place + 2)).await;
+        clock.sleep(STAGGER * (rank + 2)).await;
         if raft.server_metrics().borrow_watched().current_leader.is_none() {
             // This call fails only if the node is stopping.
             let _ = raft.trigger().elect(false).await;

@@ -11,7 +11,7 @@ use uuid::Builder;
 
 /// Identity according to the settings.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedIdentity {
     pub node_id: BrokerId,
     pub cluster_id: Option<ClusterId>,
     /// Directory id of a new folder, if it is decided already.
@@ -22,24 +22,24 @@ pub(crate) struct Expected {
 
 /// Locks the folder for this process until the returned file is dropped.
 pub(crate) async fn lock(disk: &dyn Disk, data_dir: &Path) -> Result<Arc<dyn DiskFile>, Error> {
-    let locked = lock_folder(disk, data_dir).await.while_at("lock", &data_dir.join(LOCK_FILE))?;
+    let locked = lock_folder(disk, data_dir).await.disk_context("lock", &data_dir.join(LOCK_FILE))?;
     locked.ok_or_else(|| Error::FolderInUse { path: data_dir.to_owned() })
 }
 
 /// Reads the identity of the folder and checks it. A new folder gets its identity here.
-pub(crate) async fn establish(
+pub(crate) async fn load_or_create(
     disk: &dyn Disk,
     random: &dyn Random,
     data_dir: &Path,
-    expected: Expected,
+    expected: ExpectedIdentity,
 ) -> Result<FolderIdentity, Error> {
     let path = data_dir.join(FolderIdentity::FILE);
-    if disk.exists(&path).await.while_at("look for", &path)? {
-        let content = disk.read(&path).await.while_at("read", &path)?;
+    if disk.exists(&path).await.disk_context("look for", &path)? {
+        let content = disk.read(&path).await.disk_context("read", &path)?;
         return check(&path, parse(&path, &content)?, expected);
     }
     let log = data_dir.join(crate::lifecycle::service::FOLDER);
-    if disk.exists(&log.join(crate::log::hard_state::FILE)).await.while_at("look for", &log)? {
+    if disk.exists(&log.join(crate::log::hard_state::FILE)).await.disk_context("look for", &log)? {
         let reason = "the folder has a metadata log, but this file with its identity is missing".to_owned();
         return Err(Error::Corrupt { path, position: 0, reason });
     }
@@ -52,7 +52,7 @@ pub(crate) async fn establish(
         node_id: expected.node_id,
         directory: expected.directory.unwrap_or_else(|| DirectoryId(fresh())),
     };
-    disk.write_atomic(&path, Bytes::from(identity.text())).await.while_at("write", &path)?;
+    disk.write_atomic(&path, Bytes::from(identity.text())).await.disk_context("write", &path)?;
     Ok(identity)
 }
 
@@ -66,11 +66,11 @@ pub(crate) async fn renew(
     let path = data_dir.join(FolderIdentity::FILE);
     let directory = DirectoryId(Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid());
     let renewed = FolderIdentity { directory, ..identity };
-    disk.write_atomic(&path, Bytes::from(renewed.text())).await.while_at("write", &path)?;
+    disk.write_atomic(&path, Bytes::from(renewed.text())).await.disk_context("write", &path)?;
     Ok(renewed)
 }
 
-fn check(path: &Path, found: FolderIdentity, expected: Expected) -> Result<FolderIdentity, Error> {
+fn check(path: &Path, found: FolderIdentity, expected: ExpectedIdentity) -> Result<FolderIdentity, Error> {
     let wrong = |what: &'static str, stored: String, given: String| {
         Err(Error::WrongFolder { path: path.to_owned(), what, stored, given })
     };

@@ -9,11 +9,11 @@ use millstream_runtime::Clock;
 use std::time::Duration;
 
 /// Maximum duration of one request to join.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after all addresses were tried.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Interval of the log lines about the nodes that a joining node waits for.
-const REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for the controller to fence the previous node at this address, which may have lost its disk a moment ago.
 const FENCING_WAIT: Duration = Duration::from_secs(30);
 
@@ -39,7 +39,7 @@ pub async fn join(
         let mut waits_for = Vec::new();
         let (mut is_first, mut joining, mut refusals) = (false, 0, Vec::new());
         for address in addresses {
-            let reason = match peers.call(address, wire::FORWARD, body.clone(), LIMIT).await {
+            let reason = match peers.call(address, wire::FORWARD, body.clone(), TIMEOUT).await {
                 Ok(answer) => match wire::from_json(&answer) {
                     Ok(Reply::Decided { answer: Answer::Join(joined), .. }) => return Ok(Some(joined)),
                     Ok(Reply::Refused(refused @ Refusal::AddressInUse { broker, .. })) => {
@@ -75,11 +75,11 @@ pub async fn join(
             return Ok(None);
         }
         let now = clock.elapsed();
-        if reported.is_none_or(|reported| now - reported >= REPORT) {
+        if reported.is_none_or(|reported| now - reported >= REPORT_INTERVAL) {
             tracing::info!(nodes = waits_for.join(", "), "waiting for a node of the cluster to join");
             reported = Some(now);
         }
-        clock.sleep(RETRY).await;
+        clock.sleep(RETRY_DELAY).await;
     }
 }
 

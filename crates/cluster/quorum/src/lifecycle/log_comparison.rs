@@ -3,7 +3,7 @@
 //! The broker may be the last in-sync replica and still lack records, after a power failure or on a restored disk snapshot. As
 //! the leader it would make the others truncate their logs. `millstream_metadata`'s `log_reports.rs` has the comparison.
 
-use crate::rpc::description::Process;
+use crate::rpc::description::ProcessState;
 use crate::{Error, Handle};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Maximum delay. A running node sends no report for a log on a failed disk.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Pause between two checks.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Handle {
     /// Unfences the registered broker. It first waits up to 30 seconds until all running replicas, including its own, have
@@ -44,7 +44,7 @@ impl Handle {
                 tracing::warn!(%node, waited = ?WAIT_MAX, "a running node has not reported all of its logs; this node leads its partitions without comparing them");
                 return;
             }
-            clock.sleep(PAUSE).await;
+            clock.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -53,13 +53,13 @@ impl Handle {
         if reporters.contains(&self.node_id()) {
             return Some(self.node_id());
         }
-        let probe = |node: BrokerId| async move { (node, self.process_of(node).await) };
+        let probe = |node: BrokerId| async move { (node, self.process_state_of(node).await) };
         let mut probes: FuturesUnordered<_> = reporters.union(&leaders).copied().map(probe).collect();
         while let Some((node, process)) = probes.next().await {
             let is_awaited = match process {
-                Process::Absent => false,
-                Process::Starting => true,
-                Process::Registered(epoch) => {
+                ProcessState::Absent => false,
+                ProcessState::Starting => true,
+                ProcessState::Registered(epoch) => {
                     reporters.contains(&node) || image.broker(node).is_some_and(|known| known.epoch < epoch)
                 }
             };

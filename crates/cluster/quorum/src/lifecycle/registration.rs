@@ -11,7 +11,7 @@ use std::time::Duration;
 use uuid::Builder;
 
 /// Interval between log messages while the node waits for a controller.
-const REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before another attempt to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
 
@@ -23,7 +23,7 @@ impl Handle {
     ///
     /// # Errors
     /// The registration is refused, or the quorum has stopped. A missing controller is no error: the node waits for it.
-    pub async fn enter(&self) -> Result<(), Error> {
+    pub async fn register(&self) -> Result<(), Error> {
         let shared = self.shared();
         let fatal = |error: &dyn std::fmt::Display| Error::Stopped { reason: error.to_string() };
         let id = self.replica_id();
@@ -45,13 +45,17 @@ impl Handle {
             let stored = self.ask(brokers::FormCluster { cluster_id }).await?;
             crate::lifecycle::service::check_cluster(&shared.config.data_dir, &shared.identity, Some(stored))?;
         }
-        self.register(!is_alone).await?;
+        self.register_broker(!is_alone).await?;
         // The controller knows of the lost writes now.
-        shared.hard.update(|stored| stored.lost_writes = false).await.while_at("write", &shared.config.data_dir)?;
+        shared
+            .hard_state
+            .update(|stored| stored.lost_writes = false)
+            .await
+            .disk_context("write", &shared.config.data_dir)?;
         if shared.config.unfence == Unfence::AtStart {
             self.heartbeat(false).await?;
         }
-        shared.room.set_waits(true);
+        shared.free_space.set_waits(true);
         Ok(())
     }
 
@@ -65,13 +69,13 @@ impl Handle {
     }
 
     /// Registers the broker. With `waits`, a missing controller is no error.
-    async fn register(&self, waits: bool) -> Result<(), Error> {
+    async fn register_broker(&self, waits: bool) -> Result<(), Error> {
         let shared = self.shared();
         let clock = &*shared.runtime.clock;
         let random = Builder::from_random_bytes(shared.runtime.random.next_u128().to_be_bytes()).into_uuid();
         let request = brokers::Register {
             broker: self.node_id(),
-            incarnation: shared.past.process_id(random),
+            incarnation: shared.start_state.process_id(random),
             directory: self.directory_id(),
             listeners: shared.config.listeners.clone(),
             rack: shared.config.rack.clone(),
@@ -83,14 +87,14 @@ impl Handle {
         };
         if waits {
             let process = Some(request.incarnation);
-            let stored = shared.hard.update(|stored| stored.registering = process).await;
-            stored.while_at("write", &shared.config.data_dir)?;
+            let stored = shared.hard_state.update(|stored| stored.registering = process).await;
+            stored.disk_context("write", &shared.config.data_dir)?;
         }
         // A killed predecessor counts as alive until its session expires, so wait longer than that.
-        let patience = clock.elapsed() + shared.config.session_timeout * 2;
+        let session_deadline = clock.elapsed() + shared.config.session_timeout * 2;
         // A controller that has just regained its majority can need much longer to fence the predecessor of a new folder.
-        let fencing_patience = patience + shared.config.leader_wait;
-        let limit = if waits { REPORT } else { shared.config.leader_wait };
+        let fencing_deadline = session_deadline + shared.config.leader_wait;
+        let limit = if waits { REPORT_INTERVAL } else { shared.config.leader_wait };
         loop {
             match self.ask_within(request.clone(), limit).await {
                 // This node has applied other entries than the controller. The controller's next call reveals that.
@@ -100,7 +104,7 @@ impl Handle {
                     clock.sleep(REGISTER_RETRY).await;
                 }
                 Ok(epoch) => {
-                    self.confirm_majority();
+                    self.note_majority();
                     shared.broker_epoch.send_replace(Some(epoch));
                     return Ok(());
                 }
@@ -109,10 +113,10 @@ impl Handle {
                     self.report_waiting();
                     clock.sleep(REGISTER_RETRY).await;
                 }
-                Err(Error::Refused(Refusal::DirectoryChanged { .. })) if clock.elapsed() < fencing_patience => {
+                Err(Error::Refused(Refusal::DirectoryChanged { .. })) if clock.elapsed() < fencing_deadline => {
                     clock.sleep(REGISTER_RETRY).await;
                 }
-                Err(Error::Refused(Refusal::DuplicateBroker { .. })) if clock.elapsed() < patience => {
+                Err(Error::Refused(Refusal::DuplicateBroker { .. })) if clock.elapsed() < session_deadline => {
                     clock.sleep(REGISTER_RETRY).await;
                 }
                 Err(error) => return Err(error),
@@ -122,7 +126,7 @@ impl Handle {
 
     fn report_waiting(&self) {
         let state = self.state();
-        let (asked, voters) = (self.other_addresses().join(", "), join(&state.voters));
+        let (asked, voters) = (self.other_addresses().join(", "), node_list(&state.voters));
         match state.leader.filter(|leader| *leader != self.node_id()) {
             None if asked.is_empty() => {
                 tracing::warn!("this node knows no member of its cluster yet; start it with --join HOST:PORT of one");
@@ -137,6 +141,6 @@ impl Handle {
     }
 }
 
-fn join(nodes: &[BrokerId]) -> String {
+fn node_list(nodes: &[BrokerId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -1,18 +1,18 @@
 //! Startup of a quorum node: data folder, log and Raft library.
 
-use crate::controller::fencing::keep_sessions;
+use crate::controller::fencing::watch_sessions;
 use crate::controller::proposals::{Controller, QUEUE_LEN, propose};
-use crate::controller::reconfiguration::keep_members;
+use crate::controller::reconfiguration::reconcile_members;
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
-use crate::lifecycle::heartbeat::{return_when_fenced, send_heartbeats};
-use crate::lifecycle::identity::{Expected, establish, lock, renew};
-use crate::log::retrying_disk::{FreeSpace, PatientDisk};
+use crate::lifecycle::heartbeat::{send_heartbeats, unfence_when_fenced};
+use crate::lifecycle::identity::{ExpectedIdentity, load_or_create, lock, renew};
+use crate::log::retrying_disk::{FreeSpace, RetryingDisk};
 use crate::log::state_machine::{Published, StateMachine};
 use crate::log::store::LogStore;
 use crate::raft_types::{RaftRuntime, TypeConfig};
-use crate::restore::copied_folder::{FolderCheck, Returns};
-use crate::restore::member_check::{Past, forked, has_data};
+use crate::restore::copied_folder::{FolderCheck, StartRole};
+use crate::restore::member_check::{StartState, forked, has_data};
 use crate::rpc::network::Network;
 use crate::{Config, Error};
 use millstream_metadata::Image;
@@ -32,11 +32,11 @@ pub(crate) const FOLDER: &str = "metadata";
 pub struct Service;
 
 impl Service {
-    /// Starts the quorum and registers the broker: [`Service::open`] and [`Handle::enter`]. A node that forms its own
+    /// Starts the quorum and registers the broker: [`Service::open`] and [`Handle::register`]. A node that forms its own
     /// cluster is the controller when this returns.
     ///
     /// # Errors
-    /// As [`Service::open`] and [`Handle::enter`].
+    /// As [`Service::open`] and [`Handle::register`].
     pub async fn start(runtime: &Runtime, config: Config) -> Result<Handle, Error> {
         Self::start_with(runtime, config, |_| std::future::ready(Ok(()))).await
     }
@@ -53,7 +53,7 @@ impl Service {
         let handle = Self::open(runtime, config).await?;
         let entered = async {
             connect(handle.clone()).await?;
-            handle.enter().await.map_err(E::from)
+            handle.register().await.map_err(E::from)
         };
         if let Err(error) = entered.await {
             // The error of the start matters more than an error of this stop.
@@ -64,29 +64,29 @@ impl Service {
     }
 
     /// Opens the data folder and starts the Raft library. Calls of other members can be answered from here on, but the
-    /// broker is not registered before [`Handle::enter`].
+    /// broker is not registered before [`Handle::register`].
     ///
     /// # Errors
     /// The data folder belongs to another node, is in use, damaged or written by a newer version; the disk fails.
     pub async fn open(runtime: &Runtime, config: Config) -> Result<Handle, Error> {
         let dir = config.data_dir.join(FOLDER);
         let disk = &*runtime.disk;
-        disk.create_dir_durable(&dir).await.while_at("create", &dir)?;
+        disk.create_dir_durable(&dir).await.disk_context("create", &dir)?;
         let lock = lock(disk, &config.data_dir).await?;
-        let expected = Expected {
+        let expected = ExpectedIdentity {
             node_id: config.node_id,
             cluster_id: config.cluster_id,
             directory: config.directory,
             form: config.form,
         };
-        let identity = establish(disk, &*runtime.random, &config.data_dir, expected).await?;
+        let identity = load_or_create(disk, &*runtime.random, &config.data_dir, expected).await?;
         let tasks = runtime.tasks.child();
         match build(runtime, &tasks, config, (identity, lock)).await {
             Ok(handle) => {
                 tasks.spawn_until_stopped("metadata-heartbeats", send_heartbeats(handle.clone()));
-                tasks.spawn_until_stopped("metadata-return", return_when_fenced(handle.clone()));
-                tasks.spawn_until_stopped("metadata-sessions", keep_sessions(handle.clone()));
-                tasks.spawn_until_stopped("metadata-members", keep_members(handle.clone()));
+                tasks.spawn_until_stopped("metadata-return", unfence_when_fenced(handle.clone()));
+                tasks.spawn_until_stopped("metadata-sessions", watch_sessions(handle.clone()));
+                tasks.spawn_until_stopped("metadata-members", reconcile_members(handle.clone()));
                 Ok(handle)
             }
             Err(error) => {
@@ -104,22 +104,22 @@ async fn build(
     (stored, lock): (FolderIdentity, Arc<dyn DiskFile>),
 ) -> Result<Handle, Error> {
     let dir = config.data_dir.join(FOLDER);
-    let room = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
-    let patient = Arc::new(PatientDisk { disk: runtime.disk.clone(), room: room.clone() });
+    let free_space = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
+    let patient = Arc::new(RetryingDisk { disk: runtime.disk.clone(), free_space: free_space.clone() });
     let runtime = &Runtime { disk: patient, ..runtime.clone() };
     let empty = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
     let published = Published { image: watch::Sender::new(Arc::new(empty)), progress: watch::Sender::default() };
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
-    let (log_commands, reader, hard) = (log.commands(), log.reader(), log.hard());
-    let mut past = Past::read(&config, stored, &log, &machine).await;
-    note_boot(&config, &log).await?;
-    let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut past).await?;
+    let (log_commands, reader, hard_state) = (log.commands(), log.reader(), log.hard_state());
+    let mut start_state = StartState::read(&config, stored, &log, &machine).await;
+    store_boot_id(&config, &log).await?;
+    let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut start_state).await?;
     config.form &= identity.directory == stored.directory;
     let (settings, seed) = (Arc::new(raft_config(&config)?), runtime.random.next_u64());
     let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
-    let raft = RaftRuntime::scope(seed, Raft::new(past.own, settings, network, log, machine)).await;
+    let raft = RaftRuntime::scope(seed, Raft::new(start_state.own, settings, network, log, machine)).await;
     let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
     let (proposals, queue) = mpsc::channel(QUEUE_LEN);
     tasks.spawn_until_stopped("metadata-clock", tick_while_needed(raft.clone()));
@@ -134,10 +134,10 @@ async fn build(
         proposals,
         log: reader,
         log_commands,
-        room,
-        lost_writes: hard.get().await.lost_writes,
-        hard,
-        past,
+        free_space,
+        lost_writes: hard_state.get().await.lost_writes,
+        hard_state,
+        start_state,
         diverged: watch::Sender::new(false),
         forked: watch::Sender::new(false),
         is_active: watch::Sender::new(false),
@@ -153,21 +153,22 @@ async fn build(
     Ok(handle)
 }
 
-/// Returns the identity under which the node starts, and notes it in `past`. The identity is a new one if the folder may have
+/// Returns the identity under which the node starts, and notes it in `start_state`. The identity is a new one if the folder may have
 /// forgotten something.
 async fn check_folder(
     check: FolderCheck<'_>,
     stored: FolderIdentity,
-    past: &mut Past,
+    start_state: &mut StartState,
 ) -> Result<FolderIdentity, Error> {
     let FolderCheck { runtime, config, log } = check;
-    if log.hard().get().await.forked {
+    if log.hard_state().get().await.forked {
         return Err(forked(config));
     }
-    let is_new = has_lost_metadata(runtime, config, log).await? || check.wait(past).await? == Returns::AsNewMember;
+    let is_new =
+        has_lost_metadata(runtime, config, log).await? || check.wait(start_state).await? == StartRole::NewMember;
     let identity =
         if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
-    past.own.directory = identity.directory;
+    start_state.own.directory = identity.directory;
     check.finish().await.map(|()| identity)
 }
 
@@ -187,15 +188,15 @@ async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -
 
 /// Stores the boot id, and whether the logs may have lost their newest records in a failure of the machine. A killed process
 /// loses nothing, because its writes are in the page cache.
-async fn note_boot(config: &Config, log: &LogStore) -> Result<(), Error> {
+async fn store_boot_id(config: &Config, log: &LogStore) -> Result<(), Error> {
     let has_crashed = log.last_index().is_some() && !log.was_closed;
-    let hard = log.hard();
-    let update = hard.update(|stored| {
+    let hard_state = log.hard_state();
+    let update = hard_state.update(|stored| {
         let is_same_boot = config.boot_id.is_some() && stored.boot == config.boot_id;
         stored.lost_writes |= has_crashed && !is_same_boot;
         stored.boot.clone_from(&config.boot_id);
     });
-    update.await.while_at("write", &config.data_dir)
+    update.await.disk_context("write", &config.data_dir)
 }
 
 pub(crate) fn check_cluster(

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Pause between two checks of the disks.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without a check after which the node withdraws, because writes to a hanging disk have blocked its threads.
 const CHECK_OVERDUE: Duration = Duration::from_secs(20);
 
@@ -35,7 +35,7 @@ pub(crate) struct DiskCheck {
 }
 
 /// Returns whether the `healthy` nodes have a majority, and can lead each replicated partition that `own` is in sync for.
-fn can_do_without(own: BrokerId, healthy: &[BrokerId], voters: &[BrokerId], image: &Image) -> bool {
+fn can_fail_over(own: BrokerId, healthy: &[BrokerId], voters: &[BrokerId], image: &Image) -> bool {
     let partitions = image.topics().flat_map(|topic| &topic.partitions);
     let mut needed = partitions.filter(|partition| partition.replicas.len() > 1 && partition.isr.contains(&own));
     voters.iter().filter(|voter| healthy.contains(voter)).count() * 2 > voters.len()
@@ -49,10 +49,10 @@ impl Handle {
         self.until_several_brokers().await;
         loop {
             let (at, mut health) = (shared.runtime.clock.elapsed(), check());
-            health.blocks_metadata |= shared.room.is_full();
+            health.blocks_metadata |= shared.free_space.is_full();
             let earlier = shared.disk_check.lock().replace(DiskCheck { at, health: health.clone() });
             let is_lasting = health.blocks_metadata && earlier.is_some_and(|earlier| earlier.health.blocks_metadata);
-            let withdraws = is_lasting && self.others_can_do_without().await;
+            let withdraws = is_lasting && self.others_can_take_over().await;
             match (shared.is_withdrawn.send_replace(withdraws), withdraws) {
                 (false, true) => {
                     tracing::error!(
@@ -64,9 +64,9 @@ impl Handle {
                 _ => {}
             }
             if withdraws {
-                self.hand_over().await;
+                self.transfer_leadership().await;
             }
-            shared.runtime.clock.sleep(PAUSE).await;
+            shared.runtime.clock.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -88,12 +88,12 @@ impl Handle {
         }
     }
 
-    async fn others_can_do_without(&self) -> bool {
+    async fn others_can_take_over(&self) -> bool {
         let (image, own) = (self.image(), self.node_id());
         let others = image.brokers().filter(|broker| broker.id != own && !broker.fenced).map(|broker| broker.id);
         let healthy = async |node| self.health_of(node).await.filter(|one| !one.disks.blocks_metadata).map(|_| node);
         let healthy: Vec<BrokerId> = join_all(others.map(healthy)).await.into_iter().flatten().collect();
-        can_do_without(own, &healthy, &self.state().voters, &image)
+        can_fail_over(own, &healthy, &self.state().voters, &image)
     }
 
     pub(crate) fn disk_health(&self) -> DiskHealth {

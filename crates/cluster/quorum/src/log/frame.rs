@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_in_words() {
+    fn a_newer_format_is_refused() {
         let mut newer = header(MAGIC, 1).to_vec();
         newer[11] = 9;
         let error = read_header(Path::new("f"), &newer, MAGIC).unwrap_err();

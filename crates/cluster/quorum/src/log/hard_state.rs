@@ -20,7 +20,7 @@ use uuid::Uuid;
 pub(crate) const FILE: &str = "quorum-state";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct StoredState {
     version: u32,
     /// Last vote.
     pub vote: Option<Vote>,
@@ -48,7 +48,7 @@ pub(crate) struct Stored {
     birth: Option<u64>,
     /// Set from the moment that the folder is found to be a copy until the node may start on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied: Option<Copied>,
+    pub copied: Option<CopyState>,
     /// Set after the node has started on a copy without becoming a new member.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_served_as_copy: bool,
@@ -56,19 +56,19 @@ pub(crate) struct Stored {
 
 /// State of a data folder that is a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Copied {
+pub(crate) enum CopyState {
     /// The copy may have the newest state of its node.
     Unconfirmed,
     /// Another node has shown that the copy is old.
     Outdated,
 }
 
-impl Stored {
+impl StoredState {
     /// Notes that another member remembers more of this node than its disk has.
     pub(crate) fn note_outdated(&mut self) {
         // A snapshot of a whole disk may have served any number of times without being noticed.
         self.has_served_as_copy |= self.copied.is_none();
-        self.copied = Some(Copied::Outdated);
+        self.copied = Some(CopyState::Outdated);
     }
 
     fn content(&self) -> std::io::Result<Bytes> {
@@ -90,26 +90,26 @@ pub(crate) struct CleanEnd {
 pub(crate) struct HardState {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    stored: Mutex<Stored>,
+    stored: Mutex<StoredState>,
 }
 
 impl HardState {
     /// Reads the file, or starts with an empty state if it does not exist.
     pub(crate) async fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, Error> {
         let (mut stored, path) = (read(&*disk, dir).await?, dir.join(FILE));
-        if stored.birth.is_some() && stored.birth != disk.birth(&path).await.while_at("look at", &path)? {
+        if stored.birth.is_some() && stored.birth != disk.birth(&path).await.disk_context("look at", &path)? {
             // Every later write stores this, because the new file will not look like a copy.
-            stored.copied.get_or_insert(Copied::Unconfirmed);
+            stored.copied.get_or_insert(CopyState::Unconfirmed);
         }
         Ok(Self { disk, path, stored: Mutex::new(stored) })
     }
 
-    pub(crate) async fn get(&self) -> Stored {
+    pub(crate) async fn get(&self) -> StoredState {
         self.stored.lock().await.clone()
     }
 
     /// Changes the state and syncs it. After an error the state is unchanged.
-    pub(crate) async fn update(&self, change: impl FnOnce(&mut Stored)) -> std::io::Result<()> {
+    pub(crate) async fn update(&self, change: impl FnOnce(&mut StoredState)) -> std::io::Result<()> {
         let mut stored = self.stored.lock().await;
         let mut next = stored.clone();
         change(&mut next);
@@ -121,7 +121,7 @@ impl HardState {
     }
 
     /// Replaces the file by one that contains its own birth time.
-    async fn write(&self, next: &mut Stored) -> std::io::Result<()> {
+    async fn write(&self, next: &mut StoredState) -> std::io::Result<()> {
         let (disk, temporary) = (&*self.disk, self.path.with_extension("tmp"));
         if disk.exists(&temporary).await? {
             disk.remove_file(&temporary).await?;
@@ -141,12 +141,12 @@ impl HardState {
 }
 
 /// Reads the file. Returns an empty state if it does not exist.
-pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
+pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<StoredState, Error> {
     let path = dir.join(FILE);
-    if disk.exists(&path).await.while_at("look for", &path)? {
-        parse(&path, &disk.read(&path).await.while_at("read", &path)?)
+    if disk.exists(&path).await.disk_context("look for", &path)? {
+        parse(&path, &disk.read(&path).await.disk_context("read", &path)?)
     } else {
-        Ok(Stored {
+        Ok(StoredState {
             version: FORMAT,
             vote: None,
             purged: None,
@@ -163,7 +163,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<Stored, Error> {
     }
 }
 
-fn parse(path: &Path, content: &[u8]) -> Result<Stored, Error> {
+fn parse(path: &Path, content: &[u8]) -> Result<StoredState, Error> {
     let corrupt = |reason: String| Error::Corrupt { path: path.to_owned(), position: 0, reason };
     let text = std::str::from_utf8(content).map_err(|error| corrupt(error.to_string()))?;
     let mut lines = text.lines();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_refused_in_words() {
+    fn a_newer_version_is_refused() {
         let error = parse(Path::new("quorum-state"), &with_crc(r#"{"version":2,"vote":null,"shape":1}"#)).unwrap_err();
         assert!(matches!(error, Error::NewerFormat { found: 2, supported: 1, .. }), "{error}");
     }

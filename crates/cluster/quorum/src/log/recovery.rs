@@ -5,7 +5,7 @@ use crate::Error;
 use crate::error::DiskContext;
 use crate::log::entry_codec::{Body, decode};
 use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header, readable_after};
-use crate::log::hard_state::Stored;
+use crate::log::hard_state::StoredState;
 use crate::raft_types::{Entry, LogId};
 use bytes::Bytes;
 use millstream_runtime::{Disk, DiskFile, OpenMode};
@@ -43,7 +43,7 @@ pub(crate) fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:020}.log"))
 }
 
-pub(crate) async fn recover(disk: &dyn Disk, dir: &Path, stored: &Stored) -> Result<Recovered, Error> {
+pub(crate) async fn recover(disk: &dyn Disk, dir: &Path, stored: &StoredState) -> Result<Recovered, Error> {
     let mut replay = Replay { next: None, purged: stored.purged, found: Recovered::default() };
     let numbers = numbers(disk, dir).await?;
     for (place, number) in numbers.iter().enumerate() {
@@ -52,20 +52,20 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path, stored: &Stored) -> Res
             return Err(corrupt(&path, 0, format!("file {} of the log before it is missing", number - 1)));
         }
         let is_last = place + 1 == numbers.len();
-        let file = disk.open(&path, OpenMode::Append).await.while_at("open", &path)?;
+        let file = disk.open(&path, OpenMode::Append).await.disk_context("open", &path)?;
         let content =
-            file.read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX)).await.while_at("read", &path)?;
-        if is_last && stored.clean_end.is_none() && is_unborn(&path, &content) {
-            disk.remove_file(&path).await.while_at("remove", &path)?;
-            disk.sync_dir(dir).await.while_at("sync", dir)?;
+            file.read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX)).await.disk_context("read", &path)?;
+        if is_last && stored.clean_end.is_none() && has_torn_header(&path, &content) {
+            disk.remove_file(&path).await.disk_context("remove", &path)?;
+            disk.sync_dir(dir).await.disk_context("sync", dir)?;
             continue;
         }
         let end = replay.file(&path, *number, &content)?;
         check_end(&path, is_last, &content, (end, *number), stored)?;
         if end < content.len() {
             tracing::warn!(path = %path.display(), at = end, bytes = content.len() - end, "truncated a torn write after a crash");
-            file.truncate(end as u64).await.while_at("cut", &path)?;
-            file.sync().await.while_at("sync", &path)?;
+            file.truncate(end as u64).await.disk_context("cut", &path)?;
+            file.sync().await.disk_context("sync", &path)?;
         }
         replay.found.active = Some(file);
     }
@@ -73,14 +73,14 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path, stored: &Stored) -> Res
 }
 
 pub(crate) async fn numbers(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, Error> {
-    let names = disk.read_dir(dir).await.while_at("list", dir)?;
+    let names = disk.read_dir(dir).await.disk_context("list", dir)?;
     let number = |name: &str| name.strip_suffix(".log")?.parse().ok();
     // File names have leading zeros, so they sort by number.
     Ok(names.iter().filter_map(|(name, _)| number(name)).collect())
 }
 
 /// Returns whether a crash prevented the write of the file's header. Such a file cannot contain an entry.
-pub(crate) fn is_unborn(path: &Path, content: &Bytes) -> bool {
+pub(crate) fn has_torn_header(path: &Path, content: &Bytes) -> bool {
     match read_header(path, content, MAGIC) {
         Ok(_) | Err(Error::NewerFormat { .. }) => false,
         Err(_) => body_at(content, HEADER_LEN).is_none() && !readable_after(content, 0),
@@ -93,7 +93,7 @@ fn check_end(
     is_last: bool,
     content: &Bytes,
     (end, number): (usize, u64),
-    stored: &Stored,
+    stored: &StoredState,
 ) -> Result<(), Error> {
     let position = end as u64;
     if end < content.len() && (!is_last || readable_after(content, end)) {

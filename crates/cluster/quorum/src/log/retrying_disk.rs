@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Delay between two attempts of a write.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// State of the disk's free space, and whether writes wait for it.
 pub(crate) struct FreeSpace {
@@ -41,7 +41,7 @@ impl FreeSpace {
     }
 
     /// Waits until a write is blocked by a full disk.
-    pub(crate) async fn filled(&self) {
+    pub(crate) async fn until_full(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_full.subscribe().wait_for(|is_full| *is_full).await;
     }
@@ -70,7 +70,7 @@ impl FreeSpace {
             }
             tokio::select! {
                 _ = waits.changed() => {}
-                () = self.clock.sleep(RETRY) => {}
+                () = self.clock.sleep(RETRY_DELAY) => {}
             }
         }
     }
@@ -81,24 +81,24 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Disk adapter that retries writes: see the module documentation.
-pub(crate) struct PatientDisk {
+pub(crate) struct RetryingDisk {
     pub disk: Arc<dyn Disk>,
-    pub room: Arc<FreeSpace>,
+    pub free_space: Arc<FreeSpace>,
 }
 
 #[async_trait]
-impl Disk for PatientDisk {
+impl Disk for RetryingDisk {
     async fn run(&self, work: DiskWork) -> io::Result<()> {
         self.disk.run(work).await
     }
 
-    fn with_sync_here(&self, work: &mut dyn FnMut()) {
-        self.disk.with_sync_here(work);
+    fn with_inline_sync(&self, work: &mut dyn FnMut()) {
+        self.disk.with_inline_sync(work);
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.room.write(|| self.disk.open(path, mode)).await?;
-        Ok(Arc::new(PatientFile { file, room: self.room.clone() }))
+        let file = self.free_space.write(|| self.disk.open(path, mode)).await?;
+        Ok(Arc::new(RetryingFile { file, free_space: self.free_space.clone() }))
     }
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {
@@ -106,11 +106,11 @@ impl Disk for PatientDisk {
     }
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.room.write(|| self.disk.create_dir_all(path)).await
+        self.free_space.write(|| self.disk.create_dir_all(path)).await
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.room.write(|| self.disk.rename(from, to)).await
+        self.free_space.write(|| self.disk.rename(from, to)).await
     }
 
     async fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -142,16 +142,16 @@ impl Disk for PatientDisk {
     }
 }
 
-struct PatientFile {
+struct RetryingFile {
     file: Arc<dyn DiskFile>,
-    room: Arc<FreeSpace>,
+    free_space: Arc<FreeSpace>,
 }
 
 #[async_trait]
-impl DiskFile for PatientFile {
+impl DiskFile for RetryingFile {
     // A failed append leaves the file unchanged, so it can be retried.
     async fn append_at(&self, position: u64, buffers: &[Bytes]) -> io::Result<()> {
-        self.room.write(|| self.file.append_at(position, buffers)).await
+        self.free_space.write(|| self.file.append_at(position, buffers)).await
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {

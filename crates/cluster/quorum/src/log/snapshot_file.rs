@@ -88,9 +88,9 @@ pub(crate) async fn store(disk: &dyn Disk, dir: &Path, meta: &SnapshotMeta, file
 
 /// Loads the newest snapshot in `dir`, if there is one.
 pub(crate) async fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotMeta, Image, Bytes)>, Error> {
-    let names = disk.read_dir(dir).await.while_at("list", dir)?;
+    let names = disk.read_dir(dir).await.disk_context("list", dir)?;
     let Some(path) = newest(dir, names.iter().map(|(name, _)| name)) else { return Ok(None) };
-    let file = disk.read(&path).await.while_at("read", &path)?;
+    let file = disk.read(&path).await.disk_context("read", &path)?;
     let (meta, image) = from_bytes(&path, &file)?;
     Ok(Some((meta, image, file)))
 }

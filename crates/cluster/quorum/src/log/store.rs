@@ -38,7 +38,7 @@ pub(crate) struct Log {
 
 pub(crate) struct LogStore {
     log: SharedLog,
-    hard: Arc<HardState>,
+    hard_state: Arc<HardState>,
     commands: mpsc::Sender<Command>,
     /// Set if the last process closed the log.
     pub was_closed: bool,
@@ -53,8 +53,8 @@ impl LogStore {
         segment_bytes_max: u64,
     ) -> Result<Self, Error> {
         let disk = runtime.disk.clone();
-        let hard = Arc::new(HardState::open(disk.clone(), dir).await?);
-        let stored = hard.get().await;
+        let hard_state = Arc::new(HardState::open(disk.clone(), dir).await?);
+        let stored = hard_state.get().await;
         let Recovered { entries, committed, mut segments, active } = recover(&*disk, dir, &stored).await?;
         let active = match active {
             Some(active) => active,
@@ -64,20 +64,20 @@ impl LogStore {
             }
         };
         // The log is open from here on, so its stored clean end becomes invalid.
-        hard.update(|stored| stored.clean_end = None).await.while_at("write", dir)?;
+        hard_state.update(|stored| stored.clean_end = None).await.disk_context("write", dir)?;
         let log = Arc::new(Mutex::new(Log { entries, purged: stored.purged, committed, vote: stored.vote }));
         let (commands, queue) = mpsc::channel(QUEUE_LEN);
         let writer = Writer {
             disk,
             dir: dir.to_owned(),
-            hard: hard.clone(),
+            hard_state: hard_state.clone(),
             segments: segments.into(),
             active,
             segment_bytes_max,
             failed: None,
         };
         tasks.spawn("metadata-log", writer.run(queue));
-        Ok(Self { log, hard, commands, was_closed: stored.clean_end.is_some() })
+        Ok(Self { log, hard_state, commands, was_closed: stored.clean_end.is_some() })
     }
 
     /// Term of the last vote, or 0 before the first one.
@@ -86,8 +86,8 @@ impl LogStore {
     }
 
     /// The state file, for values that are not the Raft library's.
-    pub(crate) fn hard(&self) -> Arc<HardState> {
-        self.hard.clone()
+    pub(crate) fn hard_state(&self) -> Arc<HardState> {
+        self.hard_state.clone()
     }
 
     /// Last stored entry, or the last purged one.
@@ -200,7 +200,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.hard.update(|stored| stored.vote = Some(vote)).await?;
+        self.hard_state.update(|stored| stored.vote = Some(vote)).await?;
         self.log.lock().vote = Some(vote);
         Ok(())
     }

@@ -52,7 +52,7 @@ struct Batch {
 pub(crate) struct Writer {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
-    pub hard: Arc<HardState>,
+    pub hard_state: Arc<HardState>,
     pub segments: VecDeque<Segment>,
     pub active: Arc<dyn DiskFile>,
     pub segment_bytes_max: u64,
@@ -67,10 +67,10 @@ pub(crate) async fn create_segment(
     number: u64,
 ) -> Result<Arc<dyn DiskFile>, Error> {
     let path = segment_path(dir, number);
-    let file = disk.open(&path, OpenMode::CreateNew).await.while_at("create", &path)?;
-    file.append(&[header(MAGIC, number)]).await.while_at("write", &path)?;
-    file.sync().await.while_at("sync", &path)?;
-    disk.sync_dir(dir).await.while_at("sync", dir)?;
+    let file = disk.open(&path, OpenMode::CreateNew).await.disk_context("create", &path)?;
+    file.append(&[header(MAGIC, number)]).await.disk_context("write", &path)?;
+    file.sync().await.disk_context("sync", &path)?;
+    disk.sync_dir(dir).await.disk_context("sync", dir)?;
     Ok(file)
 }
 
@@ -171,7 +171,7 @@ impl Writer {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.hard.update(|stored| stored.purged = stored.purged.max(Some(upto))).await?;
+        self.hard_state.update(|stored| stored.purged = stored.purged.max(Some(upto))).await?;
         // Deletes files only from the front, because a later file may truncate entries of an earlier one.
         while self.segments.len() > 1 && self.segments[0].last_index.is_none_or(|last| last <= upto.index) {
             self.disk.remove_file(&segment_path(&self.dir, self.segments[0].number)).await?;
@@ -186,6 +186,6 @@ impl Writer {
         }
         let file = self.segments.back().map_or(0, |segment| segment.number);
         let len = self.active.len();
-        self.hard.update(|stored| stored.clean_end = Some(CleanEnd { file, len })).await
+        self.hard_state.update(|stored| stored.clean_end = Some(CleanEnd { file, len })).await
     }
 }

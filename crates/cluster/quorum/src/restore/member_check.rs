@@ -27,13 +27,13 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// Timeout for asking the other members. A node whose peers are unreachable starts this much later.
-const LIMIT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for asking a controller that another member has named. It runs, but may be busy.
-const CONTROLLER_LIMIT: Duration = Duration::from_secs(5);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Facts that one member remembers of another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Memory {
+pub(crate) struct KnownState {
     /// Term of the answering member's last vote, if that vote was for the member in question.
     candidate_in: Option<u64>,
     /// Last log entry that the member acknowledged to this leader.
@@ -44,9 +44,9 @@ pub(crate) struct Memory {
 
 /// Answer to a starting member.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Recalled {
+pub(crate) struct MemberCheckResponse {
     #[serde(flatten)]
-    memory: Memory,
+    known_state: KnownState,
     /// Address of the controller, if it is a third node.
     #[serde(default)]
     controller: Option<String>,
@@ -97,7 +97,7 @@ fn registrations(image: &Image, log: &LogReader) -> BTreeMap<BrokerId, Registrat
 
 /// Facts on the disk of a starting member.
 #[derive(Debug, Clone, Copy, Default)]
-struct Stored {
+struct LocalState {
     voted_term: u64,
     last_index: Option<u64>,
     registered: Option<BrokerEpoch>,
@@ -105,24 +105,24 @@ struct Stored {
     registering: Option<Uuid>,
 }
 
-impl Stored {
-    /// Returns whether `memory` contains a fact that should be on this disk but is missing.
-    fn has_forgotten(&self, memory: &Memory) -> bool {
-        let registration = memory.registered.filter(|(_, process)| !is_same_series(*process, self.registering));
-        memory.candidate_in > Some(self.voted_term)
-            || memory.acknowledged > self.last_index
+impl LocalState {
+    /// Returns whether `known_state` contains a fact that should be on this disk but is missing.
+    fn is_behind(&self, known_state: &KnownState) -> bool {
+        let registration = known_state.registered.filter(|(_, process)| !has_same_prefix(*process, self.registering));
+        known_state.candidate_in > Some(self.voted_term)
+            || known_state.acknowledged > self.last_index
             || registration.map(|(epoch, _)| epoch) > self.registered
     }
 }
 
-/// Returns whether two process ids have the same first half: see [`Past::process_id`].
-fn is_same_series(process: Uuid, other: Option<Uuid>) -> bool {
+/// Returns whether two process ids have the same first half: see [`StartState::process_id`].
+fn has_same_prefix(process: Uuid, other: Option<Uuid>) -> bool {
     other.is_some_and(|other| other.as_u64_pair().0 == process.as_u64_pair().0)
 }
 
 /// Returns whether the data folder has a partition, or the checkpoint that a node writes after its start.
 pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, Error> {
-    for (name, kind) in disk.read_dir(data_dir).await.while_at("list", data_dir)? {
+    for (name, kind) in disk.read_dir(data_dir).await.disk_context("list", data_dir)? {
         let topic_id = data_dir.join(&name).join("partition.metadata");
         // A folder that can't be read, such as `lost+found`, is no partition.
         let is_partition = kind == EntryKind::Directory && disk.exists(&topic_id).await.unwrap_or(false);
@@ -134,12 +134,12 @@ pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, E
 }
 
 /// State of a starting member according to its disk, and the members that it can ask.
-pub(crate) struct Past {
+pub(crate) struct StartState {
     pub own: ReplicaId,
-    stored: Stored,
+    local: LocalState,
     addresses: Vec<String>,
     /// Last process, if its registration is not on this disk.
-    unconfirmed: Option<Uuid>,
+    pending_process: Option<Uuid>,
     /// Set if the folder knows no other voter.
     is_only_voter: bool,
     /// Set if the folder has a log that names no other broker.
@@ -150,9 +150,9 @@ pub(crate) struct Past {
 
 /// Summary of the other members' answers.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Answers {
+pub(crate) struct MemberCheck {
     /// Set if a member remembers more than the disk.
-    pub has_forgotten: bool,
+    pub is_outdated: bool,
     /// Set if a controller has a majority without the asking node.
     pub has_controller: bool,
     /// Set if that controller needs the asking node to give some partition a leader.
@@ -161,7 +161,7 @@ pub(crate) struct Answers {
     pub is_only_voter: bool,
 }
 
-impl Past {
+impl StartState {
     pub(crate) async fn read(
         config: &Config,
         identity: FolderIdentity,
@@ -176,47 +176,47 @@ impl Past {
         let (registered, directory) = registration.as_ref().map(|own| (own.epoch, own.directory)).unzip();
         // With another directory id, the node is already on its way back into its cluster.
         let is_alone = brokers.is_empty() && directory == Some(own.directory);
-        let registering = log.hard().get().await.registering;
-        let stored = Stored { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
+        let registering = log.hard_state().get().await.registering;
+        let local = LocalState { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
         let mut addresses: Vec<String> = brokers.into_values().filter_map(|broker| broker.address).collect();
-        if stored.last_index.is_some() {
+        if local.last_index.is_some() {
             addresses.extend(config.seeds.iter().cloned());
         }
         addresses.sort_unstable();
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
-        let unconfirmed = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
-        Self { own, stored, addresses, unconfirmed, is_only_voter, is_alone, was_always_alone }
+        let pending_process = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
+        Self { own, local, addresses, pending_process, is_only_voter, is_alone, was_always_alone }
     }
 
     /// Last term of the previous process on this node. This process makes no decisions in it.
     pub(crate) const fn term(&self) -> u64 {
-        self.stored.voted_term
+        self.local.voted_term
     }
 
     /// Returns the id of this process. A process can die after it has registered, but before that entry has reached this disk.
     /// Its successors then keep the first half of its id, so that they recognize the registration as their own.
     pub(crate) fn process_id(&self, random: Uuid) -> Uuid {
-        Uuid::from_u64_pair(self.unconfirmed.unwrap_or(random).as_u64_pair().0, random.as_u64_pair().1)
+        Uuid::from_u64_pair(self.pending_process.unwrap_or(random).as_u64_pair().0, random.as_u64_pair().1)
     }
 
     /// Returns whether the folder has a registration of this node.
     pub(crate) const fn was_registered(&self) -> bool {
-        self.stored.registered.is_some()
+        self.local.registered.is_some()
     }
 
     /// Asks the other members before the Raft library starts.
-    pub(crate) async fn ask(&self, peers: &dyn Peers) -> Answers {
-        let answers = self.recall(peers).await;
+    pub(crate) async fn check_with_members(&self, peers: &dyn Peers) -> MemberCheck {
+        let answers = self.collect_responses(peers).await;
         // A node that is alone knows no third node that could be its controller.
         let misses_nodes = self.is_alone && answers.iter().any(|answer| answer.controller.is_some());
         // The only voter has stored every committed entry. On an old disk it would elect itself and overwrite the others.
-        let misses_entries = self.is_only_voter && answers.iter().any(|answer| answer.applied > self.stored.last_index);
+        let misses_entries = self.is_only_voter && answers.iter().any(|answer| answer.applied > self.local.last_index);
         let controller = answers.iter().find(|answer| answer.decides_without);
-        Answers {
-            has_forgotten: misses_nodes
+        MemberCheck {
+            is_outdated: misses_nodes
                 || misses_entries
-                || answers.iter().any(|answer| self.stored.has_forgotten(&answer.memory)),
+                || answers.iter().any(|answer| self.local.is_behind(&answer.known_state)),
             has_controller: controller.is_some(),
             is_only_voter: answers.iter().any(|answer| answer.voters == [self.own]),
             is_last_in_sync: controller.is_some_and(|answer| answer.is_last_in_sync),
@@ -224,20 +224,25 @@ impl Past {
     }
 
     /// Returns the answers of the other members, and of the controller that they name.
-    async fn recall(&self, peers: &dyn Peers) -> Vec<Recalled> {
-        let mut answers = memories(peers, &self.addresses, self.own, LIMIT).await;
+    async fn collect_responses(&self, peers: &dyn Peers) -> Vec<MemberCheckResponse> {
+        let mut answers = query_members(peers, &self.addresses, self.own, TIMEOUT).await;
         let named = answers.iter().find_map(|answer| answer.controller.clone());
         if let Some(named) = named.filter(|named| !self.addresses.contains(named)) {
-            answers.extend(memories(peers, &[named], self.own, CONTROLLER_LIMIT).await);
+            answers.extend(query_members(peers, &[named], self.own, CONTROLLER_TIMEOUT).await);
         }
         answers
     }
 }
 
 /// Returns the memories of the members that answer within `limit`.
-async fn memories(peers: &dyn Peers, addresses: &[String], own: ReplicaId, limit: Duration) -> Vec<Recalled> {
+async fn query_members(
+    peers: &dyn Peers,
+    addresses: &[String],
+    own: ReplicaId,
+    limit: Duration,
+) -> Vec<MemberCheckResponse> {
     let Ok(question) = wire::to_json(&own) else { return Vec::new() };
-    let calls = addresses.iter().map(|address| peers.call(address, wire::RECALL, question.clone(), limit));
+    let calls = addresses.iter().map(|address| peers.call(address, wire::MEMBER_CHECK, question.clone(), limit));
     let answers = join_all(calls).await;
     answers.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
 }
@@ -257,7 +262,7 @@ impl Handle {
             return Ok(());
         }
         if is_registered && !*shared.diverged.borrow() {
-            if let Err(error) = shared.hard.update(|stored| stored.diverged = true).await {
+            if let Err(error) = shared.hard_state.update(|stored| stored.diverged = true).await {
                 tracing::warn!(%error, "could not store that the data folder is an old copy");
             }
             shared.diverged.send_replace(true);
@@ -274,7 +279,7 @@ impl Handle {
         if !is_current || !ids.any(|id| shared.log.contradicts(id)) {
             return Ok(());
         }
-        if let Err(error) = shared.hard.update(|stored| stored.forked = true).await {
+        if let Err(error) = shared.hard_state.update(|stored| stored.forked = true).await {
             tracing::warn!(%error, "could not store that the cluster has overwritten committed entries of this node");
         }
         shared.forked.send_replace(true);
@@ -297,7 +302,8 @@ impl Handle {
 
     /// Returns whether another member knows that this node's registration in `epoch` has ended.
     pub(crate) async fn has_registration_ended(&self, epoch: BrokerEpoch) -> bool {
-        let answers = memories(&*self.shared().config.peers, &self.other_addresses(), self.replica_id(), LIMIT).await;
+        let answers =
+            query_members(&*self.shared().config.peers, &self.other_addresses(), self.replica_id(), TIMEOUT).await;
         answers.iter().any(|answer| answer.ended_below > Some(epoch))
     }
 
@@ -306,34 +312,34 @@ impl Handle {
     }
 
     /// Answers a starting member.
-    pub(crate) async fn recall(&self, member: ReplicaId) -> Recalled {
+    pub(crate) async fn answer_member_check(&self, member: ReplicaId) -> MemberCheckResponse {
         if member.node != self.node_id() && self.check_caller(member.node).await.is_err() {
-            return Recalled::default();
+            return MemberCheckResponse::default();
         }
         let shared = self.shared();
         let image = self.image();
         let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
         let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
         let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
-        let is_settled = self.leading_now().is_some() && !self.state().is_changing;
+        let is_settled = self.leader_term().is_some() && !self.state().is_changing;
         let applied = shared.published.progress.borrow().index;
-        Recalled {
+        MemberCheckResponse {
             ended_below: Some(image.broker(member.node).map_or(image.last_broker_epoch().next(), |known| known.epoch)),
-            memory: self.memory_of(member),
+            known_state: self.known_state_of(member),
             controller: third.and_then(|node| cluster_address(image.broker(node)?)),
-            decides_without: is_settled && self.hears_majority(Some(member.node)),
+            decides_without: is_settled && self.has_majority_contact(Some(member.node)),
             is_last_in_sync,
             applied,
             voters: shared.raft.voter_ids().collect(),
         }
     }
 
-    fn memory_of(&self, member: ReplicaId) -> Memory {
+    fn known_state_of(&self, member: ReplicaId) -> KnownState {
         let broker = registrations(&self.image(), &self.shared().log).remove(&member.node);
         let broker = broker.filter(|broker| broker.directory == member.directory);
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
-        Memory {
+        KnownState {
             candidate_in: (metrics.vote.leader_id.voted_for == member).then_some(metrics.vote.leader_id.term),
             acknowledged: metrics.replication.as_ref().and_then(|all| Some(all.get(&member)?.as_ref()?.index)),
             registered: broker.map(|broker| (broker.epoch, broker.process)),
@@ -346,28 +352,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_lacks_a_vote_an_entry_or_a_start_is_old() {
+    fn a_disk_that_lacks_a_vote_an_entry_or_a_registration_is_old() {
         let process = Uuid::from_u64_pair(5, 1);
-        let stored = Stored {
+        let local = LocalState {
             voted_term: 4,
             last_index: Some(10),
             registered: Some(BrokerEpoch(3)),
             registering: Some(process),
         };
-        let memory = Memory {
+        let known_state = KnownState {
             candidate_in: Some(4),
             acknowledged: Some(10),
             registered: Some((BrokerEpoch(3), Uuid::from_u128(1))),
         };
-        assert!(!stored.has_forgotten(&memory));
-        assert!(!stored.has_forgotten(&Memory::default()));
-        assert!(stored.has_forgotten(&Memory { candidate_in: Some(5), ..memory }));
-        assert!(stored.has_forgotten(&Memory { acknowledged: Some(11), ..memory }));
-        assert!(stored.has_forgotten(&Memory { registered: Some((BrokerEpoch(4), Uuid::from_u128(2))), ..memory }));
+        assert!(!local.is_behind(&known_state));
+        assert!(!local.is_behind(&KnownState::default()));
+        assert!(local.is_behind(&KnownState { candidate_in: Some(5), ..known_state }));
+        assert!(local.is_behind(&KnownState { acknowledged: Some(11), ..known_state }));
+        assert!(local.is_behind(&KnownState { registered: Some((BrokerEpoch(4), Uuid::from_u128(2))), ..known_state }));
         // The process, or one before it, ended before its registration had reached this disk.
         assert!(
-            !stored.has_forgotten(&Memory { registered: Some((BrokerEpoch(4), Uuid::from_u64_pair(5, 0))), ..memory })
+            !local.is_behind(&KnownState {
+                registered: Some((BrokerEpoch(4), Uuid::from_u64_pair(5, 0))),
+                ..known_state
+            })
         );
-        assert!(!stored.has_forgotten(&Memory { registered: Some((BrokerEpoch(4), process)), ..memory }));
+        assert!(!local.is_behind(&KnownState { registered: Some((BrokerEpoch(4), process)), ..known_state }));
     }
 }

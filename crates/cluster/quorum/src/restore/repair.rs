@@ -6,7 +6,7 @@ use crate::error::DiskContext;
 use crate::lifecycle::service::FOLDER;
 use crate::log::entry_codec::{encode_entries, encode_entry};
 use crate::log::frame::{frame, header};
-use crate::log::hard_state::{self, HardState, Stored};
+use crate::log::hard_state::{self, HardState, StoredState};
 use crate::log::recovery::{MAGIC, numbers, segment_path};
 use crate::log::snapshot_file;
 use crate::raft_types::{
@@ -42,7 +42,7 @@ pub struct ClosedMetadata {
     identity: ReplicaId,
     snapshot: Option<(SnapshotMeta, Image)>,
     numbers: Vec<u64>,
-    stored: Option<Stored>,
+    stored: Option<StoredState>,
     scanned: Scanned,
     /// Damage of the snapshot and of the state file.
     others: Vec<MetadataDamage>,
@@ -55,19 +55,19 @@ impl ClosedMetadata {
     /// Disk errors; a newer version has written the files.
     pub async fn open(runtime: &Runtime, data_dir: &Path) -> Result<Option<Self>, Error> {
         let (disk, dir) = (&*runtime.disk, data_dir.join(FOLDER));
-        if !disk.exists(&dir).await.while_at("look for", &dir)? {
+        if !disk.exists(&dir).await.disk_context("look for", &dir)? {
             return Ok(None);
         }
         let meta = data_dir.join(FolderIdentity::FILE);
-        let content = disk.read(&meta).await.while_at("read", &meta)?;
+        let content = disk.read(&meta).await.disk_context("read", &meta)?;
         let identity = FolderIdentity::parse(&content).map_err(|error| Error::Corrupt {
             path: meta,
             position: 0,
             reason: error.to_string(),
         })?;
         let mut others = Vec::new();
-        let stored = unless_damaged(hard_state::read(disk, &dir).await, &mut others)?;
-        let snapshot = unless_damaged(snapshot_file::load(disk, &dir).await, &mut others)?.flatten();
+        let stored = collect_damage(hard_state::read(disk, &dir).await, &mut others)?;
+        let snapshot = collect_damage(snapshot_file::load(disk, &dir).await, &mut others)?.flatten();
         let numbers = numbers(disk, &dir).await?;
         let clean_end = stored.as_ref().and_then(|stored| stored.clean_end);
         let mut scanned = Scanned::default();
@@ -77,7 +77,7 @@ impl ClosedMetadata {
                 let problem = format!("file {} of the log before it is missing", number - 1);
                 scanned.damages.push(MetadataDamage { path: path.clone(), position: 0, bytes: 0, problem });
             }
-            let content = disk.read(&path).await.while_at("read", &path)?;
+            let content = disk.read(&path).await.disk_context("read", &path)?;
             let is_last = place + 1 == numbers.len();
             scanned.read(&File { path: &path, number: *number, content: &content, clean_end, is_last })?;
         }
@@ -95,7 +95,7 @@ impl ClosedMetadata {
     /// Describes what a repair loses, one sentence per line. `found` are the topics in the data folder.
     ///
     /// # Errors
-    /// [`Error::Beyond`] if no repair is possible.
+    /// [`Error::Unrepairable`] if no repair is possible.
     pub fn losses(&self, found: &[FoundTopic]) -> Result<Vec<String>, Error> {
         let salvaged = self.salvage()?;
         let mut losses = Vec::new();
@@ -126,24 +126,24 @@ impl ClosedMetadata {
         self.restore_membership(&mut salvaged);
         let last = salvaged.entries.last().map(|entry| entry.log_id).or(purged);
         if let Some(last) = last {
-            let created = self.created_again(last, lost(found, &salvaged.image));
+            let created = self.recreation_entry(last, lost(found, &salvaged.image));
             salvaged.entries.extend(created);
         }
         let disk = &*runtime.disk;
         let number = self.numbers.last().map_or(1, |last| last + 1);
         let path = segment_path(&self.dir, number);
-        let content = file(number, &salvaged.entries).while_at("encode", &path)?;
-        disk.write_atomic(&path, content.freeze()).await.while_at("write", &path)?;
+        let content = file(number, &salvaged.entries).disk_context("encode", &path)?;
+        disk.write_atomic(&path, content.freeze()).await.disk_context("write", &path)?;
         let old = self.numbers.iter().map(|number| segment_path(&self.dir, *number));
         let mut kept = Vec::new();
         for path in old.chain(self.others.iter().map(|damage| damage.path.clone())) {
             let mut copy = path.clone().into_os_string();
             copy.push(".damaged");
             let copy = PathBuf::from(copy);
-            disk.rename(&path, &copy).await.while_at("rename", &path)?;
+            disk.rename(&path, &copy).await.disk_context("rename", &path)?;
             kept.push(copy);
         }
-        disk.sync_dir(&self.dir).await.while_at("sync", &self.dir)?;
+        disk.sync_dir(&self.dir).await.disk_context("sync", &self.dir)?;
         let term = last.map_or(0, |last| last.leader_id.term);
         let vote = self.stored.as_ref().and_then(|stored| stored.vote);
         let state = HardState::open(runtime.disk.clone(), &self.dir).await?;
@@ -151,16 +151,16 @@ impl ClosedMetadata {
             stored.vote = vote.or_else(|| Some(Vote::new(term, self.identity)));
             (stored.purged, stored.clean_end) = (purged, None);
         });
-        update.await.while_at("write", &self.dir)?;
+        update.await.disk_context("write", &self.dir)?;
         Ok(kept)
     }
 
     fn salvage(&self) -> Result<Salvaged, Error> {
-        let beyond = |reason: &'static str| Error::Beyond { path: self.dir.clone(), reason };
+        let unrepairable = |reason: &'static str| Error::Unrepairable { path: self.dir.clone(), reason };
         let is_whole = self.scanned.entries.keys().next().is_none_or(|first| *first == 0);
         let has_purged = self.stored.as_ref().map_or(!is_whole, |stored| stored.purged.is_some());
         if self.snapshot.is_none() && has_purged {
-            return Err(beyond("no snapshot is readable, and the log has only the decisions after it"));
+            return Err(unrepairable("no snapshot is readable, and the log has only the decisions after it"));
         }
         let (first, term) = match self.snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id) {
             Some(last) => (last.index + 1, last.leader_id.term),
@@ -169,7 +169,7 @@ impl ClosedMetadata {
         let image = self.snapshot.as_ref().map(|(_, image)| image.clone()).unwrap_or_default();
         let salvaged = Salvaged::of(self.scanned.entries.clone(), (first, term), image);
         if self.membership(&salvaged).is_some_and(|members| members.voter_ids().count() > 1) {
-            return Err(beyond(
+            return Err(unrepairable(
                 "the quorum has other nodes, which have the metadata: remove this node and add it again",
             ));
         }
@@ -199,7 +199,7 @@ impl ClosedMetadata {
     }
 
     /// Creates an entry that creates lost topics again.
-    fn created_again<'a>(&self, last: LogId, lost: impl Iterator<Item = &'a FoundTopic>) -> Option<Entry> {
+    fn recreation_entry<'a>(&self, last: LogId, lost: impl Iterator<Item = &'a FoundTopic>) -> Option<Entry> {
         let mut records = Vec::new();
         for topic in lost {
             records.push(Record::Topic(TopicRecord { id: topic.id, name: topic.name.clone() }));
@@ -240,7 +240,7 @@ fn lost<'a>(found: &'a [FoundTopic], image: &'a Image) -> impl Iterator<Item = &
 }
 
 /// Separates damage from other errors.
-fn unless_damaged<T>(read: Result<T, Error>, damages: &mut Vec<MetadataDamage>) -> Result<Option<T>, Error> {
+fn collect_damage<T>(read: Result<T, Error>, damages: &mut Vec<MetadataDamage>) -> Result<Option<T>, Error> {
     match read {
         Ok(content) => Ok(Some(content)),
         Err(Error::Corrupt { path, position, reason }) => {

@@ -9,7 +9,7 @@ use crate::Error;
 use crate::log::entry_codec::{Body, decode};
 use crate::log::frame::{FRAME_HEAD_LEN, HEADER_LEN, body_at, read_header};
 use crate::log::hard_state::CleanEnd;
-use crate::log::recovery::{MAGIC, is_unborn};
+use crate::log::recovery::{MAGIC, has_torn_header};
 use crate::log::state_machine::controller_epoch;
 use crate::raft_types::{Entry, Payload, log_id};
 use bytes::Bytes;
@@ -57,7 +57,7 @@ impl File<'_> {
 impl Scanned {
     /// Reads the next file of the log.
     pub(crate) fn read(&mut self, file: &File<'_>) -> Result<(), Error> {
-        if file.is_last && file.clean_end.is_none() && is_unborn(file.path, file.content) {
+        if file.is_last && file.clean_end.is_none() && has_torn_header(file.path, file.content) {
             return Ok(());
         }
         match read_header(file.path, file.content, MAGIC) {

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Time that the controller has to answer.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a node has to show that it runs.
-const PROBE_LIMIT: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same for a node that may be busy with its start.
-const STARTING_PROBE_LIMIT: Duration = Duration::from_secs(1);
+const STARTING_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of session timeouts within which the voters replace a controller that has become unreachable.
 const FAILOVER_SESSIONS: u32 = 2;
 
@@ -58,7 +58,7 @@ impl QuorumDescription {
 
 /// State of another node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Process {
+pub(crate) enum ProcessState {
     Absent,
     Starting,
     Registered(BrokerEpoch),
@@ -69,27 +69,33 @@ impl Handle {
     /// no other members.
     pub async fn describe(&self) -> QuorumDescription {
         let controller = self.controller().filter(|controller| *controller != self.node_id());
-        let Some(controller) = controller else { return self.describe_here() };
-        self.describe_at(controller, LIMIT).await.unwrap_or_else(|error| {
+        let Some(controller) = controller else { return self.describe_locally() };
+        self.describe_at(controller, TIMEOUT).await.unwrap_or_else(|error| {
             tracing::debug!(%controller, %error, "the controller did not describe the quorum");
-            self.describe_here()
+            self.describe_locally()
         })
     }
 
     /// Calls the node with this id. Returns `None` if it does not answer within half a second.
     pub async fn health_of(&self, node: BrokerId) -> Option<NodeHealth> {
         if node == self.node_id() {
-            return Some(self.describe_here().health);
+            return Some(self.describe_locally().health);
         }
-        self.describe_at(node, PROBE_LIMIT).await.ok().filter(|answer| answer.is_from(node)).map(|answer| answer.health)
+        self.describe_at(node, PROBE_TIMEOUT)
+            .await
+            .ok()
+            .filter(|answer| answer.is_from(node))
+            .map(|answer| answer.health)
     }
 
-    pub(crate) async fn process_of(&self, node: BrokerId) -> Process {
-        match self.describe_at(node, STARTING_PROBE_LIMIT).await {
-            Ok(answer) if answer.is_from(node) => answer.broker_epoch.map_or(Process::Starting, Process::Registered),
+    pub(crate) async fn process_state_of(&self, node: BrokerId) -> ProcessState {
+        match self.describe_at(node, STARTING_PROBE_TIMEOUT).await {
+            Ok(answer) if answer.is_from(node) => {
+                answer.broker_epoch.map_or(ProcessState::Starting, ProcessState::Registered)
+            }
             // The node has accepted the call, but its quorum does not run yet.
-            Err(CallError::Failed(_)) => Process::Starting,
-            Ok(_) | Err(_) => Process::Absent,
+            Err(CallError::Failed(_)) => ProcessState::Starting,
+            Ok(_) | Err(_) => ProcessState::Absent,
         }
     }
 
@@ -127,27 +133,27 @@ impl Handle {
     }
 
     /// Notes that a controller has a majority now.
-    pub(crate) fn confirm_majority(&self) {
+    pub(crate) fn note_majority(&self) {
         *self.shared().confirmed_at.lock() = self.shared().runtime.clock.elapsed();
     }
 
     /// Returns whether a majority of the voters, not counting the node `without`, has recently answered this node.
-    pub(crate) fn hears_majority(&self, without: Option<BrokerId>) -> bool {
-        let QuorumDescription { state, members, .. } = self.describe_here();
+    pub(crate) fn has_majority_contact(&self, without: Option<BrokerId>) -> bool {
+        let QuorumDescription { state, members, .. } = self.describe_locally();
         let timeout = self.shared().config.session_timeout;
         let heard = members.iter().filter(|member| member.silence < timeout && Some(member.node) != without);
         heard.filter(|member| state.voters.contains(&member.node)).count() * 2 > state.voters.len()
     }
 
     fn time_without_majority(&self) -> Duration {
-        if self.hears_majority(None) {
+        if self.has_majority_contact(None) {
             return Duration::ZERO;
         }
         let confirmed_at = *self.shared().confirmed_at.lock();
         self.shared().runtime.clock.elapsed().saturating_sub(confirmed_at)
     }
 
-    pub(crate) fn describe_here(&self) -> QuorumDescription {
+    pub(crate) fn describe_locally(&self) -> QuorumDescription {
         let state = self.state();
         let own = MemberProgress { node: self.node_id(), log_end: state.log_end, silence: Duration::ZERO };
         let metrics = self.shared().raft.metrics();

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Pause before the next attempt to reach a controller.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Time after which a node that knows no controller sends its command through another member.
-const LOOK_AROUND: Duration = Duration::from_millis(500);
+const RELAY_AFTER: Duration = Duration::from_millis(500);
 
 /// A command from another node.
 #[derive(Serialize, Deserialize)]
@@ -79,12 +79,12 @@ impl Handle {
         let begun = clock.elapsed();
         for attempt in 0.. {
             let left = limit.saturating_sub(clock.elapsed() - begun);
-            let place = tokio::select! {
+            let location = tokio::select! {
                 biased;
-                place = self.place(attempt) => place?,
+                location = self.locate_controller(attempt) => location?,
                 () = clock.sleep(left) => return Err(Error::NoLeader { waited: limit }),
             };
-            let outcome = match place {
+            let outcome = match location {
                 ControllerLocation::Here => {
                     self.wait_for_fencing_before_registration().await;
                     self.decide(|image| command.decide(image)).await
@@ -94,7 +94,7 @@ impl Handle {
             match outcome {
                 // A leader without a majority also gives this answer.
                 Err(Error::NotLeader { .. } | Error::Superseded) if clock.elapsed() - begun < limit => {
-                    clock.sleep(RETRY).await;
+                    clock.sleep(RETRY_DELAY).await;
                 }
                 Err(Error::NotLeader { .. } | Error::Superseded) => break,
                 outcome => return outcome,
@@ -105,20 +105,21 @@ impl Handle {
 
     /// Waits until a controller is known. If none is known or earlier attempts failed, returns another member, which
     /// passes the command on.
-    async fn place(&self, attempt: usize) -> Result<ControllerLocation, Error> {
+    async fn locate_controller(&self, attempt: usize) -> Result<ControllerLocation, Error> {
         let shared = self.shared();
         // `as_leader` reads these metrics. The Raft library updates `server_metrics` earlier, so waiting on `server_metrics` could miss
         // the election.
         let mut leaders = shared.raft.metrics();
         let is_member = leaders.borrow_watched().membership_config.membership().nodes().next().is_some();
-        let patience = if is_member || attempt > 0 { LOOK_AROUND } else { Duration::ZERO };
+        let relay_after = if is_member || attempt > 0 { RELAY_AFTER } else { Duration::ZERO };
         // The metrics change at every tick of the library, which must not restart this timer.
-        let mut waited = shared.runtime.clock.sleep(patience);
-        let doubted = self.known_place().filter(|place| attempt % 4 == 3 && *place != ControllerLocation::Here);
+        let mut waited = shared.runtime.clock.sleep(relay_after);
+        let suspect =
+            self.known_controller().filter(|location| attempt % 4 == 3 && *location != ControllerLocation::Here);
         loop {
             self.health()?;
-            if let Some(place) = self.known_place().filter(|place| Some(place) != doubted.as_ref()) {
-                return Ok(place);
+            if let Some(location) = self.known_controller().filter(|location| Some(location) != suspect.as_ref()) {
+                return Ok(location);
             }
             tokio::select! {
                 biased;
@@ -133,17 +134,19 @@ impl Handle {
                 let drawn = usize::try_from(shared.runtime.random.next_u64() % others.len() as u64);
                 return Ok(ControllerLocation::At(others.swap_remove(drawn.unwrap_or(0))));
             }
-            if let Some(place) = self.known_place() {
-                return Ok(place);
+            if let Some(location) = self.known_controller() {
+                return Ok(location);
             }
-            waited = shared.runtime.clock.sleep(RETRY);
+            waited = shared.runtime.clock.sleep(RETRY_DELAY);
         }
     }
 
-    pub(crate) fn known_place(&self) -> Option<ControllerLocation> {
+    pub(crate) fn known_controller(&self) -> Option<ControllerLocation> {
         let other = match self.shared().raft.as_leader() {
             // A former controller seems to lead at its start. If it was removed, no successor ever calls it.
-            Ok(own) => return (own.leader_id().term > self.shared().past.term()).then_some(ControllerLocation::Here),
+            Ok(own) => {
+                return (own.leader_id().term > self.shared().start_state.term()).then_some(ControllerLocation::Here);
+            }
             Err(other) => other,
         };
         // A restored data folder may name this node as the leader, under its former directory id.
@@ -165,7 +168,7 @@ impl Handle {
     }
 
     async fn forward<C: Command>(&self, address: &str, command: C, limit: Duration) -> Result<C::Answer, Error> {
-        let member = self.shared().past.was_registered().then(|| self.node_id());
+        let member = self.shared().start_state.was_registered().then(|| self.node_id());
         let forwarded = Forwarded { request: command.into_request(), relayed: false, member };
         match self.call_controller(address, &forwarded, limit).await {
             Reply::Decided { answer, index } => {
@@ -211,8 +214,8 @@ impl Handle {
         {
             return Reply::NoController;
         }
-        match self.known_place() {
-            Some(ControllerLocation::Here) => self.decide_for_another(forwarded.request).await,
+        match self.known_controller() {
+            Some(ControllerLocation::Here) => self.decide_forwarded(forwarded.request).await,
             Some(ControllerLocation::At(address)) if !forwarded.relayed => {
                 forwarded.relayed = true;
                 self.call_controller(&address, &forwarded, self.shared().config.leader_wait).await
@@ -221,9 +224,9 @@ impl Handle {
         }
     }
 
-    async fn decide_for_another(&self, mut request: Request) -> Reply {
+    async fn decide_forwarded(&self, mut request: Request) -> Reply {
         // A failure before this point means that nothing was decided. If the node stops after this point, the outcome is unknown.
-        if self.leading_term().await.is_err() {
+        if self.wait_for_leader_term().await.is_err() {
             return Reply::NoController;
         }
         // The joining node asks again when the first node has formed the cluster.

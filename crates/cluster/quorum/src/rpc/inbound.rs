@@ -4,7 +4,7 @@ use crate::Handle;
 use crate::lifecycle::heartbeat::BrokerHeartbeat;
 use crate::raft_types::{Snapshot, TypeConfig, Vote};
 use crate::rpc::forward::Forwarded;
-use crate::rpc::wire::{self, Part, decode_append, decode_part, from_json, to_json};
+use crate::rpc::wire::{self, SnapshotPart, decode_append, decode_part, from_json, to_json};
 use bytes::{Bytes, BytesMut};
 use openraft::raft::{SnapshotResponse, VoteRequest};
 use serde::Serialize;
@@ -14,9 +14,9 @@ use serde::Serialize;
 pub struct Inbound(pub(crate) Handle);
 
 /// A snapshot of which some parts have arrived.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     /// Next part that is expected.
-    next: Part,
+    next: SnapshotPart,
     content: BytesMut,
 }
 
@@ -27,8 +27,8 @@ impl Inbound {
     /// Returns a message for the log of the caller if this member has stopped, or can't read the request.
     pub async fn handle(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.shared().raft;
-        if wire::is_between_members(api) {
-            self.check_takes_part()?;
+        if wire::is_member_call(api) {
+            self.check_participates()?;
         }
         let body = if api < wire::FORWARD { self.for_this_member(api, &body).await? } else { body };
         match api {
@@ -50,14 +50,14 @@ impl Inbound {
                 let beat: BrokerHeartbeat = from_json(&body)?;
                 answer(self.0.note_heartbeat(beat))
             }
-            wire::RECALL => answer(Ok::<_, String>(self.0.recall(from_json(&body)?).await)),
-            wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_here())),
+            wire::MEMBER_CHECK => answer(Ok::<_, String>(self.0.answer_member_check(from_json(&body)?).await)),
+            wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_locally())),
             wire::READ_INDEX => answer(self.0.read_index().await),
             _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
         }
     }
 
-    fn check_takes_part(&self) -> Result<(), String> {
+    fn check_participates(&self) -> Result<(), String> {
         let shared = self.0.shared();
         if *shared.forked.borrow() {
             return Err("it has committed changes that the cluster has lost; its log says what to do".to_owned());
@@ -99,10 +99,10 @@ impl Inbound {
     }
 
     /// Returns the snapshot if this is its last part.
-    fn collect(&self, part: &Part, content: &[u8]) -> Result<Option<Bytes>, String> {
+    fn collect(&self, part: &SnapshotPart, content: &[u8]) -> Result<Option<Bytes>, String> {
         let mut slot = self.0.shared().incoming.lock();
         if part.position == 0 {
-            *slot = Some(Incoming { next: part.clone(), content: BytesMut::new() });
+            *slot = Some(IncomingSnapshot { next: part.clone(), content: BytesMut::new() });
         }
         let incoming = slot.as_mut().filter(|incoming| incoming.next == *part);
         let incoming =

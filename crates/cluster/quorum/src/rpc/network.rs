@@ -1,7 +1,7 @@
 //! Port for calls to other members, and its adapter for the Raft library.
 
 use crate::raft_types::{Peer, ReplicaId, Snapshot, TypeConfig, Vote};
-use crate::rpc::wire::{self, Part};
+use crate::rpc::wire::{self, SnapshotPart};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Listener};
@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Maximum duration of a call that carries log entries or a part of a snapshot, including the write on the other side.
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum duration of a vote.
-const VOTE_LIMIT: Duration = Duration::from_secs(1);
+const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Calls to other members.
 #[async_trait]
@@ -80,10 +80,10 @@ pub(crate) struct Network {
     pub peers: Arc<dyn Peers>,
     pub image: watch::Receiver<Arc<Image>>,
     /// Members to which the log cannot be replicated at the moment.
-    pub lost: Lost,
+    pub lost: UnreachableMembers,
 }
 
-type Lost = Arc<Mutex<BTreeSet<ReplicaId>>>;
+type UnreachableMembers = Arc<Mutex<BTreeSet<ReplicaId>>>;
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
@@ -97,7 +97,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct Connection {
     peers: Arc<dyn Peers>,
     image: watch::Receiver<Arc<Image>>,
-    lost: Lost,
+    lost: UnreachableMembers,
     target: ReplicaId,
     peer: Peer,
 }
@@ -143,9 +143,10 @@ impl Connection {
         let mut position = 0;
         loop {
             let end = (position + wire::PART_BYTES).min(snapshot.len());
-            let part = Part { vote, meta: meta.clone(), position, len: snapshot.len() };
+            let part = SnapshotPart { vote, meta: meta.clone(), position, len: snapshot.len() };
             let body = wire::encode_part(&part, &snapshot[position..end]);
-            let installed: Option<SnapshotResponse<TypeConfig>> = self.call(wire::SNAPSHOT, body, WRITE_LIMIT).await?;
+            let installed: Option<SnapshotResponse<TypeConfig>> =
+                self.call(wire::SNAPSHOT, body, WRITE_TIMEOUT).await?;
             if let Some(installed) = installed {
                 return Ok(installed);
             }
@@ -165,7 +166,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let appended = self.call(wire::APPEND, wire::encode_append(&rpc), WRITE_LIMIT).await;
+        let appended = self.call(wire::APPEND, wire::encode_append(&rpc), WRITE_TIMEOUT).await;
         self.log_change(appended.as_ref().err());
         Ok(appended?)
     }
@@ -175,7 +176,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(wire::VOTE, wire::to_json(&rpc), VOTE_LIMIT).await?)
+        Ok(self.call(wire::VOTE, wire::to_json(&rpc), VOTE_TIMEOUT).await?)
     }
 
     // The library's default grants every pre-vote, which would make pre-votes useless.
@@ -184,7 +185,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(wire::PRE_VOTE, wire::to_json(&rpc), VOTE_LIMIT).await?)
+        Ok(self.call(wire::PRE_VOTE, wire::to_json(&rpc), VOTE_TIMEOUT).await?)
     }
 
     async fn full_snapshot(
@@ -206,6 +207,6 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         req: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(wire::TRANSFER, wire::to_json(&req), VOTE_LIMIT).await?)
+        Ok(self.call(wire::TRANSFER, wire::to_json(&req), VOTE_TIMEOUT).await?)
     }
 }

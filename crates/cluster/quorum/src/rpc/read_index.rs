@@ -33,7 +33,7 @@ impl Handle {
 
     /// Waits until the image has every entry that was committed before this call.
     async fn catch_up(&self) -> Result<(), String> {
-        let index = match self.known_place().ok_or("this node knows no controller")? {
+        let index = match self.known_controller().ok_or("this node knows no controller")? {
             ControllerLocation::Here => self.read_index().await?,
             ControllerLocation::At(address) => {
                 let answer = self.shared().config.peers.call(&address, wire::READ_INDEX, Bytes::new(), TIMEOUT).await;

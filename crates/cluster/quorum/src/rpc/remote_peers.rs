@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 
 /// Timeout for probing a port. A host that does not answer in time may only be busy.
-const LOOK_LIMIT: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Peers that are reached over TCP.
 pub struct RemotePeers(pub Client);
@@ -22,7 +22,7 @@ impl Peers for RemotePeers {
     }
 
     async fn is_dead(&self, address: &str) -> bool {
-        tokio::time::timeout(LOOK_LIMIT, refuses(address)).await.unwrap_or(false)
+        tokio::time::timeout(PROBE_TIMEOUT, refuses(address)).await.unwrap_or(false)
     }
 
     fn separate(&self) -> Arc<dyn Peers> {

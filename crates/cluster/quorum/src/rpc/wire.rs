@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! append     length u32 | JSON of vote and previous log id | entries and commit index as `entry_codec` writes them
-//! snapshot   length u32 | JSON of `Part` | bytes of the snapshot file
+//! snapshot   length u32 | JSON of `SnapshotPart` | bytes of the snapshot file
 //! ```
 //!
 //! Calls of the Raft library begin with the id of the member that they are for: node i32, directory u128. A node that
@@ -29,13 +29,13 @@ pub(crate) const TRANSFER: u16 = 4;
 pub(crate) const SNAPSHOT: u16 = 10;
 pub(crate) const FORWARD: u16 = 20;
 pub(crate) const HEARTBEAT: u16 = 21;
-pub(crate) const RECALL: u16 = 22;
+pub(crate) const MEMBER_CHECK: u16 = 22;
 pub(crate) const DESCRIBE: u16 = 23;
 pub(crate) const READ_INDEX: u16 = 24;
 
 /// Returns whether the sender of this call regards the receiver as a member of its quorum.
-pub(crate) const fn is_between_members(api: u16) -> bool {
-    api < FORWARD || api == RECALL
+pub(crate) const fn is_member_call(api: u16) -> bool {
+    api < FORWARD || api == MEMBER_CHECK
 }
 
 /// Size of the member id at the start of a call.
@@ -87,7 +87,7 @@ pub(crate) fn caller_vote(api: u16, body: &Bytes) -> Option<Vote> {
 
 /// Position of a part in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct SnapshotPart {
     pub vote: Vote,
     pub meta: SnapshotMeta,
     pub position: usize,
@@ -95,12 +95,12 @@ pub(crate) struct Part {
     pub len: usize,
 }
 
-pub(crate) fn encode_part(part: &Part, content: &[u8]) -> io::Result<Bytes> {
+pub(crate) fn encode_part(part: &SnapshotPart, content: &[u8]) -> io::Result<Bytes> {
     with_head(part, content)
 }
 
 /// Decodes a part and its content.
-pub(crate) fn decode_part(body: &Bytes) -> Result<(Part, Bytes), String> {
+pub(crate) fn decode_part(body: &Bytes) -> Result<(SnapshotPart, Bytes), String> {
     split(body)
 }
 
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn parts_round_trip() {
         let vote = Vote::new_committed(3, ReplicaId::from(2));
-        let part = Part { vote, meta: SnapshotMeta::default(), position: 7, len: 12 };
+        let part = SnapshotPart { vote, meta: SnapshotMeta::default(), position: 7, len: 12 };
         let (decoded, content) = decode_part(&encode_part(&part, b"bytes").unwrap()).unwrap();
         assert_eq!((decoded, &content[..]), (part, &b"bytes"[..]));
     }

@@ -1,7 +1,7 @@
 //! Random kills, restarts and cut connections. Every acknowledged change must survive on all nodes.
 
 use super::network::{Net, kill, settings, start_node};
-use super::{life, topic};
+use super::{run_process, topic};
 use crate::{Error, Handle, Service};
 use futures::future::join_all;
 use millstream_metadata::Image;
@@ -17,7 +17,7 @@ const SEEDS: u64 = 8;
 
 /// A running node, or the disk of a stopped node.
 enum Node {
-    Runs(Handle, Arc<SimDisk>),
+    Running(Handle, Arc<SimDisk>),
     Dead(Arc<SimDisk>),
 }
 
@@ -30,37 +30,37 @@ struct Chaos<'a> {
 
 impl Chaos<'_> {
     /// Starts the process of a node. It enters the cluster when it can.
-    async fn start(&mut self, place: usize) {
-        let Node::Dead(disk) = &self.nodes[place] else { return };
-        let settings = settings(&self.net, number(place));
+    async fn start(&mut self, index: usize) {
+        let Node::Dead(disk) = &self.nodes[index] else { return };
+        let settings = settings(&self.net, number(index));
         let own = Runtime { disk: disk.clone(), tasks: Tasks::new(), ..self.runtime.clone() };
         let handle = Service::open(&own, settings).await.unwrap();
-        self.net.connect(number(place), &handle);
+        self.net.connect(number(index), &handle);
         let entering = handle.clone();
         self.runtime.tasks.spawn("enter", async move {
             // The node may be killed before it has entered.
-            let _ = entering.enter().await;
+            let _ = entering.register().await;
         });
-        self.nodes[place] = Node::Runs(handle, disk.clone());
+        self.nodes[index] = Node::Running(handle, disk.clone());
     }
 
-    async fn kill(&mut self, place: usize) {
-        let disk = match &self.nodes[place] {
-            Node::Runs(handle, disk) => kill(&self.net, handle.clone(), disk).await,
+    async fn kill(&mut self, index: usize) {
+        let disk = match &self.nodes[index] {
+            Node::Running(handle, disk) => kill(&self.net, handle.clone(), disk).await,
             Node::Dead(disk) => disk.clone(),
         };
-        self.nodes[place] = Node::Dead(disk);
+        self.nodes[index] = Node::Dead(disk);
     }
 
     /// Asks all running nodes for one change each.
     async fn change(&mut self, step: u32) {
-        let asked = self.nodes.iter().enumerate().filter_map(|(place, node)| match node {
-            Node::Runs(handle, _) => Some((place, handle.clone())),
+        let asked = self.nodes.iter().enumerate().filter_map(|(index, node)| match node {
+            Node::Running(handle, _) => Some((index, handle.clone())),
             Node::Dead(_) => None,
         });
-        let asked = asked.map(|(place, handle)| async move {
-            let name = format!("topic-{step}-{place}");
-            let id = u128::from(step) * 10 + place as u128;
+        let asked = asked.map(|(index, handle)| async move {
+            let name = format!("topic-{step}-{index}");
+            let id = u128::from(step) * 10 + index as u128;
             match handle.ask_within(topic(&name, id), Duration::from_secs(2)).await {
                 Ok(_) => {
                     assert!(handle.image().topic_named(&name).is_some(), "the node does not see its own change");
@@ -76,12 +76,12 @@ impl Chaos<'_> {
 
     async fn step(&mut self, step: u32) {
         let random = &*self.runtime.random;
-        let place = usize::try_from(random.below(NODES as u64)).unwrap();
+        let index = usize::try_from(random.below(NODES as u64)).unwrap();
 
         match random.below(6) {
-            0 | 1 => self.kill(place).await,
-            2 | 3 => self.start(place).await,
-            4 => self.net.isolate(number(place)),
+            0 | 1 => self.kill(index).await,
+            2 | 3 => self.start(index).await,
+            4 => self.net.isolate(number(index)),
             _ => self.net.heal(),
         }
         self.change(step).await;
@@ -89,8 +89,8 @@ impl Chaos<'_> {
     }
 }
 
-fn number(place: usize) -> i32 {
-    i32::try_from(place).unwrap() + 1
+fn number(index: usize) -> i32 {
+    i32::try_from(index).unwrap() + 1
 }
 
 #[test]
@@ -98,32 +98,32 @@ fn acknowledged_changes_survive_kills_and_cut_connections() {
     let mut total = 0;
     for seed in 0..SEEDS {
         let disk = Arc::new(SimDisk::new());
-        life(seed, &disk, async |runtime| {
+        run_process(seed, &disk, async |runtime| {
             let mut chaos = Chaos {
                 runtime: &runtime,
                 net: Arc::new(Net::default()),
                 nodes: Vec::new(),
                 acknowledged: BTreeSet::new(),
             };
-            for place in 0..NODES {
+            for index in 0..NODES {
                 let disk = Arc::new(SimDisk::new());
-                let settings = settings(&chaos.net, number(place));
+                let settings = settings(&chaos.net, number(index));
                 let handle = start_node(&runtime, &chaos.net, settings, &disk).await;
-                chaos.nodes.push(Node::Runs(handle, disk));
+                chaos.nodes.push(Node::Running(handle, disk));
             }
             for step in 0..STEPS {
                 chaos.step(step).await;
             }
             chaos.net.heal();
-            for place in 0..NODES {
-                chaos.start(place).await;
+            for index in 0..NODES {
+                chaos.start(index).await;
             }
             let complete = |image: &Image| {
                 image.brokers().all(|broker| !broker.fenced)
                     && chaos.acknowledged.iter().all(|name| image.topic_named(name).is_some())
             };
             for node in &chaos.nodes {
-                let Node::Runs(handle, _) = node else { panic!("every node was started") };
+                let Node::Running(handle, _) = node else { panic!("every node was started") };
                 let mut watch = handle.watch();
                 let seen = tokio::time::timeout(Duration::from_secs(60), watch.wait_for(|image| complete(image))).await;
                 assert!(

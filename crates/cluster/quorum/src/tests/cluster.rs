@@ -2,7 +2,7 @@
 //! decisions.
 
 use super::network::{Net, address, kill, settings, start_node};
-use super::{create, life, look, topic, topic_names};
+use super::{create, read_topics, run_process, topic, topic_names};
 use crate::{Config, Error, Handle, QuorumState};
 use millstream_metadata::{AUTOMATIC, Image, Join, brokers, topics};
 use millstream_runtime::{Clock, Runtime, SimDisk};
@@ -16,14 +16,14 @@ pub struct Cluster {
 }
 
 /// A node with data, which two others join.
-pub async fn three(runtime: &Runtime, disks: &[Arc<SimDisk>; 3]) -> Cluster {
+pub async fn three_nodes(runtime: &Runtime, disks: &[Arc<SimDisk>; 3]) -> Cluster {
     let net = Arc::new(Net::default());
     let mut nodes = Vec::new();
     for (node, disk) in (1..).zip(disks) {
         nodes.push(start_node(runtime, &net, settings(&net, node), disk).await);
     }
     let cluster = Cluster { net, nodes };
-    cluster.has_voters(runtime, &[1, 2, 3]).await;
+    cluster.until_voters(runtime, &[1, 2, 3]).await;
     cluster
 }
 
@@ -32,7 +32,7 @@ impl Cluster {
     async fn leader_among(&self, runtime: &Runtime, nodes: &[usize]) -> usize {
         for _ in 0..600 {
             for node in nodes {
-                if self.nodes[*node].decide(look).await.is_ok() {
+                if self.nodes[*node].decide(read_topics).await.is_ok() {
                     return *node;
                 }
             }
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes know these voters.
-    pub async fn has_voters(&self, runtime: &Runtime, voters: &[i32]) {
+    pub async fn until_voters(&self, runtime: &Runtime, voters: &[i32]) {
         let expected: Vec<BrokerId> = voters.iter().copied().map(BrokerId).collect();
         for _ in 0..600 {
             let is_settled = |state: QuorumState| state.voters == expected && !state.is_changing;
@@ -69,7 +69,7 @@ pub async fn until(runtime: &Runtime, handle: &Handle, expected: impl Fn(&Image)
 }
 
 /// Waits until the node has these topics.
-pub async fn has(runtime: &Runtime, handle: &Handle, names: &[&str]) {
+pub async fn until_topics(runtime: &Runtime, handle: &Handle, names: &[&str]) {
     until(runtime, handle, |image| topic_names(image) == names).await;
 }
 
@@ -80,7 +80,7 @@ pub fn disks() -> [Arc<SimDisk>; 3] {
 #[test]
 fn two_nodes_join_one_with_data() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
+    run_process(1, &disks[0], async |runtime| {
         let net = Arc::new(Net::default());
         // The node is from a release whose nodes had no cluster listener.
         let mut old = settings(&net, 1);
@@ -97,15 +97,15 @@ fn two_nodes_join_one_with_data() {
             assert!(image.broker(BrokerId(node)).is_some());
             nodes.push(joined);
         }
-        Cluster { net, nodes }.has_voters(&runtime, &[1, 2, 3]).await;
+        Cluster { net, nodes }.until_voters(&runtime, &[1, 2, 3]).await;
     });
 }
 
 #[test]
 fn a_new_node_gets_its_id_from_any_member() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         let peers = settings(&cluster.net, 4).peers;
         let directory = DirectoryId(uuid::Uuid::from_u128(9));
         let request = Join { directory, cluster_address: address(4), node: None };
@@ -125,8 +125,8 @@ fn a_new_node_gets_its_id_from_any_member() {
 #[test]
 fn a_new_node_gets_the_address_of_another_only_after_that_one_is_fenced() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let (peers, seeds) = (settings(&cluster.net, 4).peers, [address(1)]);
         let request =
             Join { directory: DirectoryId(uuid::Uuid::from_u128(9)), cluster_address: address(3), node: None };
@@ -141,7 +141,7 @@ fn a_new_node_gets_the_address_of_another_only_after_that_one_is_fenced() {
 #[test]
 fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let net = Arc::new(Net::default());
         let first = crate::Service::open(&runtime, settings(&net, 1)).await.unwrap();
         net.connect(1, &first);
@@ -154,7 +154,7 @@ fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
             runtime.clock.sleep(Duration::from_secs(2)).await;
             first.ask(brokers::FormCluster { cluster_id: first.cluster_id() }).await.unwrap();
             runtime.clock.sleep(Duration::from_secs(2)).await;
-            first.enter().await.unwrap();
+            first.register().await.unwrap();
         });
         assert_eq!(joined.unwrap().unwrap().node, BrokerId(2));
     });
@@ -163,13 +163,13 @@ fn a_node_that_joins_while_the_cluster_forms_waits_for_an_id_of_its_own() {
 #[test]
 fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let copy = Arc::new(disks[2].after_power_cut(|len| len));
         cluster.nodes[2].ask(topic("since", 1)).await.unwrap();
         runtime.clock.sleep(Duration::from_secs(1)).await;
         kill(&cluster.net, cluster.nodes.pop().unwrap(), &disks[2]).await;
-        *cluster.net.deaf_to.lock() = Some(crate::rpc::wire::RECALL);
+        *cluster.net.lost_responses.lock() = Some(crate::rpc::wire::MEMBER_CHECK);
         cluster.net.reboot(3);
         let started = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy);
         let returned = tokio::time::timeout(Duration::from_secs(60), started).await.unwrap();
@@ -198,13 +198,13 @@ impl Clock for WrongClock {
 #[test]
 fn clocks_that_are_minutes_off_fence_only_a_silent_broker() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
+    run_process(1, &disks[0], async |runtime| {
         let mut cluster = Cluster { net: Arc::default(), nodes: Vec::new() };
         for ((node, minutes), disk) in (1..).zip([0, -10, 10]).zip(&disks) {
             let own = Runtime { clock: Arc::new(WrongClock(runtime.clock.clone(), minutes)), ..runtime.clone() };
             cluster.nodes.push(start_node(&own, &cluster.net, settings(&cluster.net, node), disk).await);
         }
-        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+        cluster.until_voters(&runtime, &[1, 2, 3]).await;
         let before = cluster.nodes[0].state().log_end;
         runtime.clock.sleep(Duration::from_secs(20)).await;
         assert_eq!(cluster.nodes[0].state().log_end, before);
@@ -216,7 +216,7 @@ fn clocks_that_are_minutes_off_fence_only_a_silent_broker() {
 #[test]
 fn topics_grow_with_the_cluster() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
+    run_process(1, &disks[0], async |runtime| {
         let net = Arc::new(Net::default());
         let first = start_node(&runtime, &net, settings(&net, 1), &disks[0]).await;
         let automatic = topics::Layout::Counts { partitions: 2, replication_factor: AUTOMATIC, draw: 0 };
@@ -235,13 +235,13 @@ fn topics_grow_with_the_cluster() {
 #[test]
 fn a_removed_node_leaves_the_quorum() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let gone = cluster.nodes.pop().unwrap();
         kill(&cluster.net, gone, &disks[2]).await;
         until(&runtime, &cluster.nodes[1], |image| !image.is_alive(BrokerId(3))).await;
         cluster.nodes[1].ask(brokers::Unregister { broker: BrokerId(3) }).await.unwrap();
-        cluster.has_voters(&runtime, &[1, 2]).await;
+        cluster.until_voters(&runtime, &[1, 2]).await;
         cluster.nodes[1].ask(topic("after", 1)).await.unwrap();
     });
 }
@@ -249,12 +249,12 @@ fn a_removed_node_leaves_the_quorum() {
 #[test]
 fn a_removed_controller_joins_again_without_delay() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let disk = kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
         until(&runtime, &cluster.nodes[0], |image| !image.is_alive(BrokerId(1))).await;
         cluster.nodes[0].ask(brokers::Unregister { broker: BrokerId(1) }).await.unwrap();
-        cluster.has_voters(&runtime, &[2, 3]).await;
+        cluster.until_voters(&runtime, &[2, 3]).await;
         let begun = runtime.clock.elapsed();
         start_node(&runtime, &cluster.net, settings(&cluster.net, 1), &disk).await;
         let took = runtime.clock.elapsed() - begun;
@@ -266,22 +266,22 @@ fn a_removed_controller_joins_again_without_delay() {
 fn a_node_returns_with_an_empty_disk() {
     let disks = disks();
     for lost in [1, 3] {
-        life(1, &disks[0], async |runtime| {
+        run_process(1, &disks[0], async |runtime| {
             let disks = [(); 3].map(|()| Arc::new(SimDisk::new()));
-            let mut cluster = three(&runtime, &disks).await;
+            let mut cluster = three_nodes(&runtime, &disks).await;
             cluster.nodes[0].ask(topic("kept", 1)).await.unwrap();
-            let place = usize::try_from(lost).unwrap() - 1;
-            let gone = cluster.nodes.remove(place);
+            let index = usize::try_from(lost).unwrap() - 1;
+            let gone = cluster.nodes.remove(index);
             let old = gone.replica_id();
-            kill(&cluster.net, gone, &disks[place]).await;
+            kill(&cluster.net, gone, &disks[index]).await;
             // The first node must not form a new cluster now.
             let other = cluster.nodes[0].node_id().0;
             let own = Config { form: false, seeds: vec![address(other)], ..settings(&cluster.net, lost) };
             let returned = start_node(&runtime, &cluster.net, own, &Arc::new(SimDisk::new())).await;
             assert_ne!(returned.replica_id(), old);
             assert_eq!(topic_names(&returned.image()), ["kept"]);
-            cluster.nodes.insert(place, returned);
-            cluster.has_voters(&runtime, &[1, 2, 3]).await;
+            cluster.nodes.insert(index, returned);
+            cluster.until_voters(&runtime, &[1, 2, 3]).await;
             let members = cluster.nodes[0].shared().raft.voter_ids().collect::<Vec<_>>();
             assert!(!members.contains(&old), "{members:?}");
         });
@@ -291,11 +291,11 @@ fn a_node_returns_with_an_empty_disk() {
 #[test]
 fn a_node_with_an_old_copy_of_its_disk_returns_as_a_new_member() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let copy = Arc::new(disks[2].after_power_cut(|len| len));
         cluster.nodes[0].ask(topic("since", 1)).await.unwrap();
-        has(&runtime, &cluster.nodes[2], &["since"]).await;
+        until_topics(&runtime, &cluster.nodes[2], &["since"]).await;
         let gone = cluster.nodes.pop().unwrap();
         let old = gone.replica_id();
         let current = kill(&cluster.net, gone, &disks[2]).await;
@@ -303,7 +303,7 @@ fn a_node_with_an_old_copy_of_its_disk_returns_as_a_new_member() {
         assert_ne!(returned.replica_id(), old, "it would have forgotten an entry that it had acknowledged");
         assert_eq!(topic_names(&returned.image()), ["since"]);
         cluster.nodes.push(returned);
-        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+        cluster.until_voters(&runtime, &[1, 2, 3]).await;
         drop(current);
     });
 }
@@ -311,8 +311,8 @@ fn a_node_with_an_old_copy_of_its_disk_returns_as_a_new_member() {
 #[test]
 fn every_node_knows_the_progress_of_all() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         let leader = cluster.leader_among(&runtime, &[0, 1, 2]).await;
         create(&cluster.nodes[leader], "topic", 1).await.unwrap();
         for node in &cluster.nodes {
@@ -335,8 +335,8 @@ fn every_node_knows_the_progress_of_all() {
 #[test]
 fn every_node_forwards_commands_and_sees_their_result() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         for (number, node) in (1..).zip(&cluster.nodes) {
             let name = format!("topic-{number}");
             let created = node.ask(topic(&name, number)).await.unwrap();
@@ -345,7 +345,7 @@ fn every_node_forwards_commands_and_sees_their_result() {
             assert!(matches!(refused, Err(Error::Refused(millstream_metadata::Error::TopicExists { .. }))));
         }
         for node in &cluster.nodes {
-            has(&runtime, node, &["topic-1", "topic-2", "topic-3"]).await;
+            until_topics(&runtime, node, &["topic-1", "topic-2", "topic-3"]).await;
             assert_eq!(node.image().cluster_id(), cluster.nodes[0].image().cluster_id());
         }
         let refused = create(&cluster.nodes[1], "local", 4).await;
@@ -356,13 +356,13 @@ fn every_node_forwards_commands_and_sees_their_result() {
 #[test]
 fn a_command_whose_answer_is_lost_is_not_repeated() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
-        *cluster.net.deaf_to.lock() = Some(crate::rpc::wire::FORWARD);
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
+        *cluster.net.lost_responses.lock() = Some(crate::rpc::wire::FORWARD);
         let lost = cluster.nodes[1].ask(topic("made", 1)).await;
         assert!(matches!(lost, Err(Error::Unknown)), "{lost:?}");
-        *cluster.net.deaf_to.lock() = None;
-        has(&runtime, &cluster.nodes[1], &["made"]).await;
+        *cluster.net.lost_responses.lock() = None;
+        until_topics(&runtime, &cluster.nodes[1], &["made"]).await;
     });
 }
 
@@ -370,8 +370,8 @@ fn a_command_whose_answer_is_lost_is_not_repeated() {
 fn the_death_of_the_controller_is_noticed_within_a_second() {
     for seed in 0..20 {
         let disks = disks();
-        life(seed, &disks[0], async |runtime| {
-            let mut cluster = three(&runtime, &disks).await;
+        run_process(seed, &disks[0], async |runtime| {
+            let mut cluster = three_nodes(&runtime, &disks).await;
             let begun = runtime.clock.elapsed();
             let dead = cluster.nodes.remove(0);
             kill(&cluster.net, dead, &disks[0]).await;
@@ -390,10 +390,10 @@ fn the_death_of_the_controller_is_noticed_within_a_second() {
 }
 
 #[test]
-fn without_a_majority_a_change_is_refused_in_words_and_reads_go_on() {
+fn without_a_majority_changes_fail_and_reads_continue() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         cluster.nodes[0].ask(topic("before", 1)).await.unwrap();
         cluster.net.isolate(2);
         cluster.net.isolate(3);
@@ -406,13 +406,13 @@ fn without_a_majority_a_change_is_refused_in_words_and_reads_go_on() {
 #[test]
 fn a_missing_majority_is_reported_but_a_failover_is_not() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         for node in [4, 5] {
             let (own, disk) = (settings(&cluster.net, node), Arc::new(SimDisk::new()));
             cluster.nodes.push(start_node(&runtime, &cluster.net, own, &disk).await);
         }
-        cluster.has_voters(&runtime, &[1, 2, 3, 4, 5]).await;
+        cluster.until_voters(&runtime, &[1, 2, 3, 4, 5]).await;
         kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
         for step in 0..400 {
             if step == 200 {
@@ -440,18 +440,18 @@ fn a_missing_majority_is_reported_but_a_failover_is_not() {
 fn members_restart_in_any_order() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let disks = disks();
-        life(3, &disks[0], async |runtime| {
-            let Cluster { net, nodes } = three(&runtime, &disks).await;
+        run_process(3, &disks[0], async |runtime| {
+            let Cluster { net, nodes } = three_nodes(&runtime, &disks).await;
             nodes[0].ask(topic("kept", 1)).await.unwrap();
             let mut killed = Vec::new();
             for (node, disk) in nodes.into_iter().zip(&disks) {
                 killed.push(kill(&net, node, disk).await);
             }
-            let starts = (0u64..).zip(order).map(|(delay, place)| {
-                let (runtime, net, disk) = (&runtime, &net, &killed[place]);
+            let starts = (0u64..).zip(order).map(|(delay, index)| {
+                let (runtime, net, disk) = (&runtime, &net, &killed[index]);
                 async move {
                     runtime.clock.sleep(Duration::from_secs(delay * 3)).await;
-                    let node = i32::try_from(place).unwrap() + 1;
+                    let node = i32::try_from(index).unwrap() + 1;
                     start_node(runtime, net, settings(net, node), disk).await
                 }
             });
@@ -461,7 +461,7 @@ fn members_restart_in_any_order() {
                 node.ask(topic(&format!("new-{number}"), 10 + number)).await.unwrap();
             }
             for node in &nodes {
-                has(&runtime, node, &["kept", "new-1", "new-2", "new-3"]).await;
+                until_topics(&runtime, node, &["kept", "new-1", "new-2", "new-3"]).await;
                 until(&runtime, node, |image| image.brokers().all(|broker| !broker.fenced)).await;
             }
         });
@@ -469,24 +469,24 @@ fn members_restart_in_any_order() {
 }
 
 #[test]
-fn a_partition_with_two_replicas_continues_if_all_were_killed_and_one_stays_away() {
+fn two_replicas_suffice_if_one_killed_node_stays_down() {
     for (seed, away, is_silent) in (0..24).map(|seed: i32| (u64::from(seed.unsigned_abs()), seed % 3, seed >= 6)) {
         let disks = disks();
-        life(seed, &disks[0], async |runtime| {
-            let Cluster { net, nodes } = three(&runtime, &disks).await;
+        run_process(seed, &disks[0], async |runtime| {
+            let Cluster { net, nodes } = three_nodes(&runtime, &disks).await;
             let pairs = [[1, 2], [2, 3], [3, 1]].map(|pair| pair.map(BrokerId).to_vec());
             let layout = topics::Layout::Assigned((0..).zip(pairs).collect());
             nodes[0].ask(topics::Create { layout, ..topic("pairs", 1) }).await.unwrap();
             for node in &nodes {
-                has(&runtime, node, &["pairs"]).await;
+                until_topics(&runtime, node, &["pairs"]).await;
             }
             let killed = nodes.into_iter().zip(&disks).map(|(node, disk)| kill(&net, node, disk));
             let killed = futures::future::join_all(killed).await;
             if is_silent {
                 net.cut.lock().insert(address(away + 1));
             }
-            let returning = (0..3).zip(&killed).filter(|(place, _)| *place != away);
-            let starts = returning.map(|(place, disk)| start_node(&runtime, &net, settings(&net, place + 1), disk));
+            let returning = (0..3).zip(&killed).filter(|(index, _)| *index != away);
+            let starts = returning.map(|(index, disk)| start_node(&runtime, &net, settings(&net, index + 1), disk));
             let nodes = futures::future::join_all(starts).await;
             until(&runtime, &nodes[0], |image| {
                 let mut partitions = image.topic_named("pairs").unwrap().partitions.iter();
@@ -498,11 +498,11 @@ fn a_partition_with_two_replicas_continues_if_all_were_killed_and_one_stays_away
 }
 
 #[test]
-fn a_controller_that_is_cut_off_decides_nothing_and_learns_what_was_decided() {
+fn an_isolated_controller_decides_nothing_and_catches_up() {
     for seed in 0..20 {
         let disks = disks();
-        life(seed, &disks[0], async |runtime| {
-            let cluster = three(&runtime, &disks).await;
+        run_process(seed, &disks[0], async |runtime| {
+            let cluster = three_nodes(&runtime, &disks).await;
             create(&cluster.nodes[0], "before", 1).await.unwrap();
             cluster.net.isolate(1);
             let old = cluster.nodes[0].clone();
@@ -516,14 +516,14 @@ fn a_controller_that_is_cut_off_decides_nothing_and_learns_what_was_decided() {
                 "seed {seed}: {lost:?}"
             );
             for node in &cluster.nodes {
-                has(&runtime, node, &["after", "before"]).await;
+                until_topics(&runtime, node, &["after", "before"]).await;
             }
             let leader = cluster.leader_among(&runtime, &[0, 1, 2]).await;
             create(&cluster.nodes[leader], "lost", 4).await.expect("the name was never taken");
-            has(&runtime, &cluster.nodes[0], &["after", "before", "lost"]).await;
+            until_topics(&runtime, &cluster.nodes[0], &["after", "before", "lost"]).await;
         });
         // The old controller's log contains truncated entries and must still be readable.
-        life(seed, &disks[0], async |runtime| {
+        run_process(seed, &disks[0], async |runtime| {
             let settings = settings(&Arc::new(Net::default()), 1);
             let own = Runtime { disk: disks[0].clone(), ..runtime.clone() };
             let node = crate::Service::open(&own, settings).await.unwrap();
@@ -535,8 +535,8 @@ fn a_controller_that_is_cut_off_decides_nothing_and_learns_what_was_decided() {
 #[test]
 fn a_broker_that_was_cut_off_is_fenced_and_returns() {
     let disks = disks();
-    life(4, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(4, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         cluster.net.isolate(3);
         let cut = runtime.clock.elapsed();
         until(&runtime, &cluster.nodes[0], |image| !image.is_alive(BrokerId(3))).await;
@@ -552,8 +552,8 @@ fn a_broker_that_was_cut_off_is_fenced_and_returns() {
 #[test]
 fn a_returning_broker_gets_a_whole_session() {
     let disks = disks();
-    life(4, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(4, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         let (broker, epoch) = (BrokerId(3), cluster.nodes[2].broker_epoch().unwrap());
         cluster.net.isolate(3);
         until(&runtime, &cluster.nodes[0], |image| !image.is_alive(broker)).await;
@@ -567,8 +567,8 @@ fn a_returning_broker_gets_a_whole_session() {
 #[test]
 fn a_node_that_was_away_for_long_catches_up_from_a_snapshot() {
     let disks = disks();
-    life(5, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(5, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         cluster.net.isolate(3);
         for number in 0..150 {
             create(&cluster.nodes[0], &format!("topic-{number:03}"), number).await.unwrap();
@@ -576,12 +576,12 @@ fn a_node_that_was_away_for_long_catches_up_from_a_snapshot() {
         runtime.clock.sleep(Duration::from_secs(5)).await;
         cluster.net.heal();
         let names: Vec<String> = (0..150).map(|number| format!("topic-{number:03}")).collect();
-        has(&runtime, &cluster.nodes[2], &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        until_topics(&runtime, &cluster.nodes[2], &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
         let snapshots =
             disks[2].files().into_iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "snapshot"));
         assert!(snapshots.count() > 0, "it should have been sent a snapshot");
     });
-    life(6, &disks[2], async |runtime| {
+    run_process(6, &disks[2], async |runtime| {
         let node = crate::Service::open(&runtime, settings(&Arc::new(Net::default()), 3)).await.unwrap();
         assert!(node.image().topic_count() >= 100, "the received snapshot survives a restart");
     });

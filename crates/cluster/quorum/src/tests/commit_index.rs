@@ -1,6 +1,6 @@
 //! The log stores a commit index with its entries. A member must start again with whatever was stored.
 
-use super::life;
+use super::run_process;
 use crate::log::store::LogStore;
 use crate::log::writer::Command;
 use crate::raft_types::{Entry, Payload, log_id};
@@ -25,7 +25,7 @@ fn log_len(disk: &SimDisk) -> u64 {
 #[test]
 fn a_member_killed_between_two_writes_starts_again() {
     let disk = Arc::new(SimDisk::slow());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         runtime.disk.create_dir_durable(Path::new(DIR)).await.unwrap();
         let mut log = LogStore::open(&runtime, &Tasks::new(), Path::new(DIR), 1 << 20).await.unwrap();
         let begin = log_len(&disk);
@@ -40,7 +40,7 @@ fn a_member_killed_between_two_writes_starts_again() {
             tokio::task::yield_now().await;
         }
     });
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let mut log = LogStore::open(&runtime, &Tasks::new(), Path::new(DIR), 1 << 20).await.unwrap();
         assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(log_id(1, 0)));
     });

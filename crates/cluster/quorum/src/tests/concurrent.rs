@@ -1,6 +1,6 @@
 //! Concurrent decisions: they have one order and one winner, and do not wait for each other's commits.
 
-use super::{DATA, config, create, life, look, start, topic, topic_names};
+use super::{DATA, config, create, read_topics, run_process, start, topic, topic_names};
 use crate::{Error, Service};
 use millstream_metadata::topics;
 use millstream_runtime::{Runtime, SimDisk};
@@ -30,7 +30,7 @@ async fn one_concurrent_create_of_a_name_wins() {
 #[test]
 fn callers_read_their_own_writes() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         let mut watch = handle.watch();
         for number in 0..50 {
@@ -45,10 +45,10 @@ fn callers_read_their_own_writes() {
 #[test]
 fn a_no_op_decision_waits_for_earlier_ones_to_commit() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         let (created, seen) = tokio::join!(create(&handle, "flights", 1), async {
-            let seen = handle.decide(look).await.unwrap();
+            let seen = handle.decide(read_topics).await.unwrap();
             assert_eq!(seen, topic_names(&handle.image()), "answered before it was committed");
             seen
         });
@@ -60,7 +60,7 @@ fn a_no_op_decision_waits_for_earlier_ones_to_commit() {
 #[test]
 fn a_refused_decision_leaves_nothing_behind() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         assert!(matches!(create(&handle, "no/name", 1).await, Err(Error::Refused(_))));
         create(&handle, "name", 1).await.unwrap();
@@ -69,9 +69,9 @@ fn a_refused_decision_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_caller_that_goes_away_harms_nobody() {
+fn a_cancelled_caller_affects_no_other() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         for number in 0..20 {
             let request = topic(&format!("dropped-{number}"), number);
@@ -115,7 +115,7 @@ async fn ten_thousand_topics_are_made_in_seconds() {
 #[test]
 fn decisions_fail_after_a_stop() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = Service::start(&runtime, config(DATA)).await.unwrap();
         handle.stop().await.unwrap();
         assert!(matches!(create(&handle, "late", 1).await, Err(Error::Stopped { .. })));

@@ -1,8 +1,8 @@
 //! Nodes that start on copies of their data folders.
 
-use super::cluster::{Cluster, disks, has, three};
+use super::cluster::{Cluster, disks, three_nodes, until_topics};
 use super::network::{Net, address, kill, settings, start_node};
-use super::{DATA, life, topic, topic_names};
+use super::{DATA, run_process, topic, topic_names};
 use crate::rpc::wire;
 use crate::{Config, Error, Service, accept_copy, mark_restored};
 use millstream_runtime::{Runtime, SimDisk, Tasks};
@@ -23,7 +23,7 @@ async fn try_open(runtime: &Runtime, config: Config, disk: &Arc<SimDisk>) -> Opt
 }
 
 /// Returns the disk after the end of a process that has only waited.
-fn released(disk: &SimDisk) -> Arc<SimDisk> {
+fn after_kill(disk: &SimDisk) -> Arc<SimDisk> {
     Arc::new(disk.after_power_cut(|len| len))
 }
 
@@ -31,12 +31,12 @@ fn released(disk: &SimDisk) -> Arc<SimDisk> {
 async fn grown_after_a_snapshot(runtime: &Runtime) -> (Cluster, Arc<SimDisk>) {
     let (net, disks) = (Arc::new(Net::default()), disks());
     let mut nodes = vec![start_node(runtime, &net, settings(&net, 1), &disks[0]).await];
-    let snapshot = released(&disks[0]);
+    let snapshot = after_kill(&disks[0]);
     for (node, disk) in (2..).zip(&disks[1..]) {
         nodes.push(start_node(runtime, &net, settings(&net, node), disk).await);
     }
     let mut cluster = Cluster { net, nodes };
-    cluster.has_voters(runtime, &[1, 2, 3]).await;
+    cluster.until_voters(runtime, &[1, 2, 3]).await;
     kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
     cluster.net.reboot(1);
     cluster.nodes[0].ask(topic("since", 1)).await.unwrap();
@@ -46,8 +46,8 @@ async fn grown_after_a_snapshot(runtime: &Runtime) -> (Cluster, Arc<SimDisk>) {
 #[test]
 fn a_copy_that_reaches_nobody_has_no_vote() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let copy = Arc::new(disks[2].copied());
         // Only the nodes 1 and 3 have this entry. With the vote of the copy, node 2 would lead without it.
         cluster.net.isolate(2);
@@ -60,25 +60,25 @@ fn a_copy_that_reaches_nobody_has_no_vote() {
         assert!(try_open(&runtime, settings(&cluster.net, 3), &copy).await.is_none());
 
         // The first start has rewritten the state file. The folder is still a copy.
-        let copy = released(&copy);
+        let copy = after_kill(&copy);
         assert!(try_open(&runtime, settings(&cluster.net, 3), &copy).await.is_none());
         cluster.net.heal();
-        let returned = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &released(&copy)).await;
+        let returned = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &after_kill(&copy)).await;
         assert_ne!(returned.replica_id(), old);
         assert_eq!(topic_names(&returned.image()), ["since"]);
         cluster.nodes.push(returned);
-        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+        cluster.until_voters(&runtime, &[1, 2, 3]).await;
     });
 }
 
 #[test]
 fn all_nodes_start_from_backups_once_a_majority_is_accepted() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let Cluster { net, nodes } = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let Cluster { net, nodes } = three_nodes(&runtime, &disks).await;
         nodes[0].ask(topic("kept", 1)).await.unwrap();
         for node in &nodes {
-            has(&runtime, node, &["kept"]).await;
+            until_topics(&runtime, node, &["kept"]).await;
         }
         let copies: Vec<Arc<SimDisk>> = disks.iter().map(|disk| Arc::new(disk.copied())).collect();
         let old: Vec<_> = nodes.iter().map(crate::Handle::replica_id).collect();
@@ -95,14 +95,14 @@ fn all_nodes_start_from_backups_once_a_majority_is_accepted() {
         let kept: Vec<bool> = nodes.iter().zip(old).map(|(node, old)| node.replica_id() == old).collect();
         assert_eq!(kept, [true, true, false]);
         assert!(nodes.iter().all(|node| topic_names(&node.image()) == ["kept"]));
-        Cluster { net: net.clone(), nodes }.has_voters(&runtime, &[1, 2, 3]).await;
+        Cluster { net: net.clone(), nodes }.until_voters(&runtime, &[1, 2, 3]).await;
     });
 }
 
 #[test]
 fn the_backup_of_a_single_node_needs_acceptance_only_if_it_expects_members() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let net = Arc::new(Net::default());
         let first = start_node(&runtime, &net, settings(&net, 1), &disk).await;
         first.ask(topic("kept", 1)).await.unwrap();
@@ -113,7 +113,7 @@ fn the_backup_of_a_single_node_needs_acceptance_only_if_it_expects_members() {
         let expecting = || Config { may_have_members: true, ..settings(&net, 1) };
         let copy = Arc::new(backup.copied());
         assert!(try_open(&runtime, expecting(), &copy).await.is_none());
-        let copy = released(&copy);
+        let copy = after_kill(&copy);
         accept_copy(&*copy, Path::new(DATA)).await.unwrap();
         let accepted = start_node(&runtime, &net, expecting(), &copy).await;
         assert_eq!(topic_names(&accepted.image()), ["kept"]);
@@ -125,15 +125,15 @@ fn the_backup_of_a_single_node_needs_acceptance_only_if_it_expects_members() {
 
 #[test]
 fn a_backup_from_before_the_cluster_does_not_serve_after_a_member_has_called() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
         let (copy, called) = (Arc::new(snapshot.copied()), settings(&cluster.net, 1));
         called.early_calls.note(wire::APPEND);
         assert!(try_open(&runtime, called, &copy).await.is_none());
-        let copy = released(&copy);
+        let copy = after_kill(&copy);
         assert!(try_open(&runtime, settings(&cluster.net, 1), &copy).await.is_none(), "it remembers the call");
         let joining = Config { seeds: vec![address(3)], ..settings(&cluster.net, 1) };
-        let returned = start_node(&runtime, &cluster.net, joining, &released(&copy)).await;
+        let returned = start_node(&runtime, &cluster.net, joining, &after_kill(&copy)).await;
         assert_eq!(topic_names(&returned.image()), ["since"]);
     });
 }
@@ -141,7 +141,7 @@ fn a_backup_from_before_the_cluster_does_not_serve_after_a_member_has_called() {
 #[test]
 fn a_folder_that_has_served_alone_is_kept_out_of_its_old_cluster() {
     for is_file_copy in [true, false] {
-        life(1, &Arc::new(SimDisk::new()), async |runtime| {
+        run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
             let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
             let disk = if is_file_copy { Arc::new(snapshot.copied()) } else { snapshot };
             let apart = Arc::new(Net::default());
@@ -151,11 +151,11 @@ fn a_folder_that_has_served_alone_is_kept_out_of_its_old_cluster() {
             let joining = || Config { seeds: vec![address(2)], ..settings(&cluster.net, 1) };
             let refused = try_open(&runtime, joining(), &disk).await;
             assert!(matches!(refused, Some(Err(Error::OldCopy { .. }))), "{refused:?}");
-            let disk = released(&disk);
+            let disk = after_kill(&disk);
             let refused = try_open(&runtime, settings(&apart, 1), &disk).await;
             assert!(matches!(refused, Some(Err(Error::OldCopy { .. }))), "{refused:?}");
 
-            let disk = released(&disk);
+            let disk = after_kill(&disk);
             accept_copy(&*disk, Path::new(DATA)).await.unwrap();
             let read = start_node(&runtime, &apart, settings(&apart, 1), &disk).await;
             assert_eq!(topic_names(&read.image()), ["alone"]);
@@ -165,12 +165,12 @@ fn a_folder_that_has_served_alone_is_kept_out_of_its_old_cluster() {
 
 #[test]
 fn a_snapshot_that_serves_alone_stops_at_a_call_for_its_successor() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (mut cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
         let empty = Arc::new(SimDisk::new());
         let own = Config { form: false, seeds: vec![address(2)], ..settings(&cluster.net, 1) };
         cluster.nodes.push(start_node(&runtime, &cluster.net, own, &empty).await);
-        cluster.has_voters(&runtime, &[1, 2, 3]).await;
+        cluster.until_voters(&runtime, &[1, 2, 3]).await;
         kill(&cluster.net, cluster.nodes.pop().unwrap(), &empty).await;
         let apart = Arc::new(Net::default());
         let alone = start_node(&runtime, &apart, settings(&apart, 1), &snapshot).await;
@@ -184,8 +184,8 @@ fn a_snapshot_that_serves_alone_stops_at_a_call_for_its_successor() {
 /// the third disk is a snapshot from before it.
 async fn killed_with_a_snapshot(runtime: &Runtime) -> (Arc<Net>, [Arc<SimDisk>; 3]) {
     let disks = disks();
-    let Cluster { net, mut nodes } = three(runtime, &disks).await;
-    let snapshot = released(&disks[2]);
+    let Cluster { net, mut nodes } = three_nodes(runtime, &disks).await;
+    let snapshot = after_kill(&disks[2]);
     let second = kill(&net, nodes.remove(1), &disks[1]).await;
     nodes[0].ask(topic("since", 1)).await.unwrap();
     kill(&net, nodes.remove(1), &disks[2]).await;
@@ -196,7 +196,7 @@ async fn killed_with_a_snapshot(runtime: &Runtime) -> (Arc<Net>, [Arc<SimDisk>; 
 
 #[test]
 fn a_marked_snapshot_waits_for_the_node_with_the_newest_log() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (net, disks) = killed_with_a_snapshot(&runtime).await;
         mark_restored(disks[2].clone(), Path::new(DATA)).await.unwrap();
         let starts =
@@ -211,13 +211,13 @@ fn a_marked_snapshot_waits_for_the_node_with_the_newest_log() {
 
 #[test]
 fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (cluster, snapshot) = grown_after_a_snapshot(&runtime).await;
         let own = Config { may_have_members: true, ..settings(&cluster.net, 1) };
         let calls = own.early_calls.clone();
         let (opened, ()) = tokio::join!(try_open(&runtime, own, &snapshot), async {
             runtime.clock.sleep(Duration::from_secs(1)).await;
-            calls.note(wire::RECALL);
+            calls.note(wire::MEMBER_CHECK);
         });
         assert!(opened.is_none());
     });
@@ -226,8 +226,8 @@ fn a_snapshot_from_before_the_cluster_listens_for_members_before_it_serves() {
 #[test]
 fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let mut cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let mut cluster = three_nodes(&runtime, &disks).await;
         let (net, second) = (cluster.net.clone(), kill(&cluster.net, cluster.nodes.remove(1), &disks[1]).await);
         let mut moved = settings(&net, 4);
         // Node 3 moves to an address that node 2 has never seen.
@@ -237,7 +237,7 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
         let third = Service::open(&own, moved).await.unwrap();
         net.connect(4, &third);
         kill(&net, cluster.nodes.remove(0), &disks[0]).await;
-        let starts = async { tokio::join!(start_node(&runtime, &net, settings(&net, 2), &second), third.enter()) };
+        let starts = async { tokio::join!(start_node(&runtime, &net, settings(&net, 2), &second), third.register()) };
         tokio::time::timeout(MINUTE, starts).await.unwrap().1.unwrap();
     });
 }
@@ -245,13 +245,13 @@ fn a_restarted_member_votes_for_a_candidate_at_an_unknown_address() {
 #[test]
 fn a_node_whose_committed_entries_a_snapshot_has_overwritten_stays_out() {
     for seed in 0..4 {
-        life(seed, &Arc::new(SimDisk::new()), async |runtime| {
+        run_process(seed, &Arc::new(SimDisk::new()), async |runtime| {
             let disks = disks();
-            let Cluster { net, mut nodes } = three(&runtime, &disks).await;
-            let snapshot = released(&disks[2]);
+            let Cluster { net, mut nodes } = three_nodes(&runtime, &disks).await;
+            let snapshot = after_kill(&disks[2]);
             let second = kill(&net, nodes.remove(1), &disks[1]).await;
             nodes[0].ask(topic("since", 1)).await.unwrap();
-            has(&runtime, &nodes[0], &["since"]).await;
+            until_topics(&runtime, &nodes[0], &["since"]).await;
             kill(&net, nodes.remove(1), &disks[2]).await;
             net.isolate(1);
             net.reboot(3);

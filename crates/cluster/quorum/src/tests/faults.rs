@@ -1,6 +1,6 @@
 //! Disk faults: torn writes, flipped bits, full disks and foreign folders, with their error messages.
 
-use super::{DATA, config, create, life, start, start_error, topic_names};
+use super::{DATA, config, create, run_process, start, start_error, topic_names};
 use crate::{Config, Error, Service};
 use millstream_runtime::{Disk, Fault, OpenMode, Runtime, SimDisk, fill_reserve};
 use millstream_types::{BrokerId, ErrorKind};
@@ -18,7 +18,7 @@ fn len(disk: &SimDisk, path: &Path) -> u64 {
 /// Disk of a killed node with the topics `a` and `b`, and the start and end of the frame of `a`.
 fn two_topics() -> (Arc<SimDisk>, usize, usize) {
     let disk = Arc::new(SimDisk::new());
-    let (begin, end) = life(1, &disk, async |runtime| {
+    let (begin, end) = run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         let begin = len(&disk, &log_path());
         create(&handle, "a", 1).await.unwrap();
@@ -34,23 +34,23 @@ fn a_torn_tail_is_cut_and_the_rest_kept() {
     for garbage in [&[0u8; 3][..], &[0; 700], &[0, 0, 0, 50, 1, 2, 3, 4, 5], b"\x00\x00\x00\x04 not a frame at all"] {
         let (disk, ..) = two_topics();
         let whole = len(&disk, &log_path());
-        life(2, &disk, async |_| {
+        run_process(2, &disk, async |_| {
             let file = disk.open(&log_path(), OpenMode::Append).await.unwrap();
             file.append(&[bytes::Bytes::copy_from_slice(garbage)]).await.unwrap();
             file.sync().await.unwrap();
         });
-        life(3, &disk, async |runtime| {
+        run_process(3, &disk, async |runtime| {
             let handle = start(&runtime).await;
             assert_eq!(topic_names(&handle.image()), ["a", "b"]);
             create(&handle, "c", 3).await.unwrap();
         });
-        life(4, &disk, async |runtime| assert_eq!(topic_names(&start(&runtime).await.image()), ["a", "b", "c"]));
+        run_process(4, &disk, async |runtime| assert_eq!(topic_names(&start(&runtime).await.image()), ["a", "b", "c"]));
         assert!(len(&disk, &log_path()) > whole);
     }
 }
 
 #[test]
-fn a_flipped_byte_in_the_middle_is_reported_with_its_place() {
+fn a_flipped_byte_is_reported_with_its_position() {
     let (_, begin, end) = two_topics();
     for at in begin..end {
         let (disk, ..) = two_topics();
@@ -67,7 +67,7 @@ fn a_flipped_byte_in_the_middle_is_reported_with_its_place() {
 #[test]
 fn a_corrupt_last_byte_is_detected_after_a_clean_stop() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| start(&runtime).await.stop().await.unwrap());
+    run_process(1, &disk, async |runtime| start(&runtime).await.stop().await.unwrap());
     let last = usize::try_from(len(&disk, &log_path())).unwrap() - 1;
     assert!(disk.flip(&log_path(), last, 1));
     assert!(matches!(start_error(&disk), Error::Corrupt { .. }));
@@ -76,7 +76,7 @@ fn a_corrupt_last_byte_is_detected_after_a_clean_stop() {
 #[test]
 fn a_flipped_byte_of_a_snapshot_or_of_the_state_is_reported() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         create(&handle, "a", 1).await.unwrap();
         handle.snapshot().await.unwrap();
@@ -94,13 +94,13 @@ fn a_flipped_byte_of_a_snapshot_or_of_the_state_is_reported() {
         assert!(matches!(start_error(&disk), Error::Corrupt { path: named, .. } if named == path));
         assert!(disk.flip(&path, at, 2));
     }
-    life(2, &disk, async |runtime| assert_eq!(topic_names(&start(&runtime).await.image()), ["a"]));
+    run_process(2, &disk, async |runtime| assert_eq!(topic_names(&start(&runtime).await.image()), ["a"]));
 }
 
 #[test]
 fn a_missing_file_of_the_log_is_reported() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = Service::start(&runtime, Config { segment_bytes_max: 1 << 10, ..config(DATA) }).await.unwrap();
         for number in 0..20 {
             create(&handle, &format!("topic-{number}"), number).await.unwrap();
@@ -112,7 +112,7 @@ fn a_missing_file_of_the_log_is_reported() {
 }
 
 #[test]
-fn a_newer_format_is_refused_in_words() {
+fn a_newer_format_is_refused() {
     let (disk, ..) = two_topics();
     assert!(disk.flip(&log_path(), 11, 1 ^ 2));
     let error = start_error(&disk);
@@ -123,7 +123,7 @@ fn a_newer_format_is_refused_in_words() {
 #[test]
 fn another_nodes_folder_is_refused() {
     let (disk, ..) = two_topics();
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let error = Service::start(&runtime, Config { node_id: BrokerId(2), ..config(DATA) }).await.err().unwrap();
         assert!(
             matches!(&error, Error::WrongFolder { what: "node", stored, given, .. } if stored == "1" && given == "2"),
@@ -137,7 +137,7 @@ fn another_nodes_folder_is_refused() {
 #[test]
 fn a_log_whose_owner_is_unknown_is_refused() {
     let (disk, ..) = two_topics();
-    life(2, &disk, async |_| disk.remove_file(&Path::new(DATA).join("meta.properties")).await.unwrap());
+    run_process(2, &disk, async |_| disk.remove_file(&Path::new(DATA).join("meta.properties")).await.unwrap());
     assert!(matches!(start_error(&disk), Error::Corrupt { path, .. } if path.ends_with("meta.properties")));
 }
 
@@ -156,7 +156,7 @@ async fn a_folder_in_use_is_refused_until_it_is_free() {
 #[test]
 fn a_full_disk_refuses_decisions_until_there_is_room() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         create(&handle, "before", 1).await.unwrap();
         disk.set_fault(Some(Fault::Full));
@@ -171,7 +171,7 @@ fn a_full_disk_refuses_decisions_until_there_is_room() {
         create(&handle, "after", 4).await.unwrap();
         handle.health().unwrap();
     });
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let handle = start(&runtime).await;
         let mut names = topic_names(&handle.image());
         names.sort_unstable();
@@ -184,25 +184,25 @@ fn a_full_disk_refuses_decisions_until_there_is_room() {
 }
 
 #[test]
-fn a_full_disk_takes_metadata_while_its_reserve_lasts() {
+fn a_full_disk_stores_metadata_in_its_reserve() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         fill_reserve(&*disk, Path::new(DATA)).await.unwrap();
         disk.set_fault(Some(Fault::FullUntilTruncated));
         create(&handle, "while", 1).await.unwrap();
     });
     disk.set_fault(Some(Fault::FullUntilTruncated));
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let handle = start(&runtime).await;
         assert_eq!(topic_names(&handle.image()), ["while"], "the node starts on a full disk");
     });
 }
 
 #[test]
-fn a_new_node_that_forms_no_cluster_must_know_its_own() {
+fn a_joining_node_needs_a_cluster_id() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let error = Service::start(&runtime, Config { form: false, ..config(DATA) }).await.err().unwrap();
         assert!(matches!(error, Error::NoClusterId { .. }), "{error}");
     });

@@ -1,7 +1,7 @@
 //! Compares the log with a model: appends, truncations, purges and votes in any order, with a power failure after every
 //! few steps.
 
-use super::life;
+use super::run_process;
 use crate::log::store::LogStore;
 use crate::raft_types::{Entry, Payload, Proposal, ReplicaId, Vote, log_id};
 use millstream_metadata::Record;
@@ -125,7 +125,7 @@ proptest! {
         let mut model = Model::default();
         let crashes = |step: &Step| matches!(step, Step::Crash { .. });
         for (number, steps) in (0..).zip(steps.split_inclusive(crashes)) {
-            life(number, &disk, async |runtime| {
+            run_process(number, &disk, async |runtime| {
                 let dir = Path::new("/metadata");
                 runtime.disk.create_dir_durable(dir).await.unwrap();
                 let mut log = LogStore::open(&runtime, &Tasks::new(), dir, 600).await.unwrap();

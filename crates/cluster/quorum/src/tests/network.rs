@@ -21,14 +21,14 @@ pub struct Net {
     /// Number of processes so far, the latest process of each address, and the killed ones.
     processes: Mutex<(u64, BTreeMap<String, u64>, BTreeSet<u64>)>,
     /// Calls whose answers get lost.
-    pub deaf_to: Mutex<Option<u16>>,
+    pub lost_responses: Mutex<Option<u16>>,
     /// Number of reboots of each node's machine.
     reboots: Mutex<BTreeMap<i32, u32>>,
 }
 
 /// Connection of one process to the network.
 #[derive(Clone)]
-struct Wire {
+struct Endpoint {
     net: Arc<Net>,
     own: String,
     process: u64,
@@ -52,12 +52,12 @@ impl Net {
         self.nodes.lock().insert(address(node), handle.inbound());
     }
 
-    fn wire(self: &Arc<Self>, own: String) -> Wire {
+    fn wire(self: &Arc<Self>, own: String) -> Endpoint {
         let mut processes = self.processes.lock();
         processes.0 += 1;
         let process = processes.0;
         processes.1.insert(own.clone(), process);
-        Wire { net: self.clone(), own, process }
+        Endpoint { net: self.clone(), own, process }
     }
 
     /// Changes the boot id of a machine whose node does not run.
@@ -81,7 +81,7 @@ impl Net {
 }
 
 #[async_trait]
-impl Peers for Wire {
+impl Peers for Endpoint {
     async fn call(&self, to: &str, api: u16, body: Bytes, limit: Duration) -> Result<Bytes, CallError> {
         let late = async {
             tokio::time::sleep(limit).await;
@@ -98,7 +98,7 @@ impl Peers for Wire {
             answer = node.handle(api, body) => answer.map_err(CallError::Failed),
             late = late => late,
         };
-        if net.is_cut([own, to]) || *net.deaf_to.lock() == Some(api) {
+        if net.is_cut([own, to]) || *net.lost_responses.lock() == Some(api) {
             return Err(CallError::Lost { address: to.to_owned(), reason: "the connection ended".to_owned() });
         }
         answer

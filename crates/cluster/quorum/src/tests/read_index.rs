@@ -1,7 +1,7 @@
 //! Confirmation of a partition's leader by a majority.
 
-use super::cluster::{disks, has, three, until};
-use super::{life, start, topic};
+use super::cluster::{disks, three_nodes, until, until_topics};
+use super::{run_process, start, topic};
 use crate::Handle;
 use millstream_metadata::topics;
 use millstream_runtime::SimDisk;
@@ -18,7 +18,7 @@ async fn create_on(node: &Handle, replicas: &[i32]) -> (TopicPartition, LeaderEp
 
 #[test]
 fn a_single_node_confirms_only_the_current_epoch() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let node = start(&runtime).await;
         let (partition, epoch) = create_on(&node, &[1]).await;
         assert!(node.confirm_leadership(partition, epoch).await);
@@ -29,8 +29,8 @@ fn a_single_node_confirms_only_the_current_epoch() {
 #[test]
 fn a_follower_of_the_quorum_confirms_through_the_controller() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         let (partition, epoch) = create_on(&cluster.nodes[0], &[2]).await;
         assert!(cluster.nodes[1].confirm_leadership(partition, epoch).await);
         assert!(!cluster.nodes[2].confirm_leadership(partition, epoch).await);
@@ -42,11 +42,11 @@ fn a_follower_of_the_quorum_confirms_through_the_controller() {
 #[test]
 fn a_controller_that_is_cut_off_confirms_nothing() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         let old = &cluster.nodes[0];
         let (partition, epoch) = create_on(old, &[1, 2, 3]).await;
-        has(&runtime, &cluster.nodes[1], &["tiered"]).await;
+        until_topics(&runtime, &cluster.nodes[1], &["tiered"]).await;
         assert!(old.confirm_leadership(partition, epoch).await);
         cluster.net.isolate(1);
         assert!(!old.confirm_leadership(partition, epoch).await);

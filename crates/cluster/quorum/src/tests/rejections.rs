@@ -1,7 +1,7 @@
 //! A controller that loses its majority for a moment, and continues in the same term.
 
-use super::cluster::{disks, has, three};
-use super::{create, life};
+use super::cluster::{disks, three_nodes, until_topics};
+use super::{create, run_process};
 use crate::Error;
 use futures::FutureExt;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 #[test]
 fn later_decisions_see_the_accepted_proposals_and_no_rejected_one() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         let (controller, term) = (&cluster.nodes[0], cluster.nodes[0].state().term);
         [2, 3].into_iter().for_each(|node| cluster.net.isolate(node));
         assert!(create(controller, "accepted", 1).now_or_never().is_none());
@@ -20,15 +20,18 @@ fn later_decisions_see_the_accepted_proposals_and_no_rejected_one() {
         assert!(matches!(create(controller, "rejected", 2).await, Err(Error::Superseded)));
         assert!(matches!(create(controller, "accepted", 3).await, Err(Error::Refused(_))));
         assert!(create(controller, "cancelled", 4).now_or_never().is_none());
-        assert!(matches!(controller.decide(super::look).await, Err(Error::Superseded)), "it has seen a void decision");
+        assert!(
+            matches!(controller.decide(super::read_topics).await, Err(Error::Superseded)),
+            "it has seen a void decision"
+        );
 
         for node in &cluster.nodes[1..] {
             node.shared().raft.runtime_config().elect(false);
         }
         cluster.net.heal();
-        has(&runtime, controller, &["accepted"]).await;
+        until_topics(&runtime, controller, &["accepted"]).await;
         create(controller, "cancelled", 5).await.unwrap();
         assert_eq!(controller.state().term, term);
-        has(&runtime, &cluster.nodes[1], &["accepted", "cancelled"]).await;
+        until_topics(&runtime, &cluster.nodes[1], &["accepted", "cancelled"]).await;
     });
 }

@@ -1,6 +1,6 @@
 //! Repair of damaged metadata: every readable decision is kept, and the node starts again.
 
-use super::{DATA, config, create, life, start, start_error, topic, topic_names};
+use super::{DATA, config, create, run_process, start, start_error, topic, topic_names};
 use crate::{ClosedMetadata, Config, Error, FoundTopic, Service};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_types::{LeaderEpoch, PartitionIndex};
@@ -19,9 +19,9 @@ fn files(disk: &SimDisk, ending: &str) -> Vec<(PathBuf, usize)> {
 }
 
 /// Runs a node that creates the topics, in several log files if they are `small`.
-fn filled(is_clean: bool, small: bool, snapshot: bool) -> Arc<SimDisk> {
+fn disk_with_topics(is_clean: bool, small: bool, snapshot: bool) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let segment_bytes_max = if small { 1 << 10 } else { 16 << 20 };
         let handle = Service::start(&runtime, Config { segment_bytes_max, ..config(DATA) }).await.unwrap();
         for (number, name) in (0..).zip(TOPICS) {
@@ -54,12 +54,12 @@ async fn open(runtime: &Runtime) -> ClosedMetadata {
 }
 
 #[test]
-fn sound_metadata_have_no_damage() {
+fn intact_metadata_have_no_damage() {
     for (is_clean, small, snapshot) in
         [(true, false, false), (false, true, false), (true, true, true), (false, false, true)]
     {
-        let disk = filled(is_clean, small, snapshot);
-        life(2, &disk, async |runtime| {
+        let disk = disk_with_topics(is_clean, small, snapshot);
+        run_process(2, &disk, async |runtime| {
             let metadata = open(&runtime).await;
             assert_eq!(metadata.damages(), []);
             assert_eq!(metadata.losses(&found()).unwrap(), [] as [String; 0]);
@@ -73,13 +73,13 @@ fn a_node_with_a_damaged_log_starts_after_a_repair() {
     for (is_clean, small, snapshot) in
         [(true, false, false), (false, true, false), (true, true, true), (false, false, true)]
     {
-        let logs = files(&filled(is_clean, small, snapshot), ".log");
+        let logs = files(&disk_with_topics(is_clean, small, snapshot), ".log");
         for (path, len) in logs {
             for at in (0..len).step_by(len / 14 + 1) {
-                let disk = filled(is_clean, small, snapshot);
+                let disk = disk_with_topics(is_clean, small, snapshot);
                 assert!(disk.flip(&path, at, 0x20));
                 let case = format!("{} byte {at}, {is_clean} {small} {snapshot}", path.display());
-                let damages = life(2, &disk, async |runtime| open(&runtime).await.damages());
+                let damages = run_process(2, &disk, async |runtime| open(&runtime).await.damages());
                 if damages.is_empty() {
                     // The last write counts as unfinished if no clean shutdown followed.
                     assert!(!is_clean, "{case}");
@@ -88,7 +88,7 @@ fn a_node_with_a_damaged_log_starts_after_a_repair() {
                 assert!(damages.iter().all(|damage| damage.path.starts_with(DATA)), "{case}: {damages:?}");
                 let error = start_error(&disk);
                 assert!(error.to_string().contains("`millstream log repair /data`"), "{case}: {error}");
-                life(3, &disk, async |runtime| {
+                run_process(3, &disk, async |runtime| {
                     let metadata = open(&runtime).await;
                     assert!(!metadata.losses(&found()).unwrap().is_empty() || at < 24 || snapshot, "{case}");
                     let kept = metadata.repair(&runtime, &found()).await.unwrap();
@@ -99,7 +99,7 @@ fn a_node_with_a_damaged_log_starts_after_a_repair() {
                     assert_eq!(open(&runtime).await.damages(), [], "{case}");
                 });
                 for seed in 4..6 {
-                    life(seed, &disk, async |runtime| {
+                    run_process(seed, &disk, async |runtime| {
                         let handle = start(&runtime).await;
                         let mut names = topic_names(&handle.image());
                         names.retain(|name| TOPICS.contains(&name.as_str()));
@@ -115,11 +115,11 @@ fn a_node_with_a_damaged_log_starts_after_a_repair() {
 
 #[test]
 fn without_partitions_only_unreadable_topics_are_lost() {
-    let disk = filled(true, false, false);
+    let disk = disk_with_topics(true, false, false);
     let [(path, len)] = <[_; 1]>::try_from(files(&disk, ".log")).unwrap();
     // The frames of the topics are at the end of the file.
     assert!(disk.flip(&path, len - len / 4, 1));
-    life(3, &disk, async |runtime| {
+    run_process(3, &disk, async |runtime| {
         drop(open(&runtime).await.repair(&runtime, &[]).await.unwrap());
         let names = topic_names(&start(&runtime).await.image());
         assert_eq!(names.len(), TOPICS.len() - 1, "{names:?}");
@@ -129,13 +129,13 @@ fn without_partitions_only_unreadable_topics_are_lost() {
 #[test]
 fn a_damaged_state_file_is_replaced() {
     for snapshot in [false, true] {
-        let disk = filled(true, false, snapshot);
+        let disk = disk_with_topics(true, false, snapshot);
         assert!(disk.flip(&Path::new(DATA).join("metadata/quorum-state"), 20, 2));
-        life(2, &disk, async |runtime| {
+        run_process(2, &disk, async |runtime| {
             assert_eq!(open(&runtime).await.damages().len(), 1);
             open(&runtime).await.repair(&runtime, &found()).await.unwrap();
         });
-        life(3, &disk, async |runtime| {
+        run_process(3, &disk, async |runtime| {
             let handle = start(&runtime).await;
             assert_eq!(topic_names(&handle.image()), TOPICS);
             create(&handle, "new", 9).await.unwrap();
@@ -145,14 +145,14 @@ fn a_damaged_state_file_is_replaced() {
 
 #[test]
 fn a_damaged_snapshot_is_set_aside_if_the_log_has_everything() {
-    let disk = filled(true, false, true);
+    let disk = disk_with_topics(true, false, true);
     let (path, _) = files(&disk, ".snapshot").remove(0);
     assert!(disk.flip(&path, 60, 2));
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         assert_eq!(open(&runtime).await.damages()[0].path, path);
         match open(&runtime).await.repair(&runtime, &found()).await {
             Ok(_) => assert_eq!(topic_names(&start(&runtime).await.image()), TOPICS),
-            Err(error) => assert!(matches!(error, Error::Beyond { .. }), "{error}"),
+            Err(error) => assert!(matches!(error, Error::Unrepairable { .. }), "{error}"),
         }
     });
 }

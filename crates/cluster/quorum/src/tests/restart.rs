@@ -1,6 +1,6 @@
 //! Decisions survive every kind of restart.
 
-use super::{DATA, config, create, life, start, topic_names};
+use super::{DATA, config, create, run_process, start, topic_names};
 use crate::{Config, Service};
 use async_trait::async_trait;
 use millstream_metadata::{Image, configs, producer_ids};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// State that must survive a restart: everything except epochs, which each start increases.
-fn lasting(image: &Image) -> (Vec<String>, i64, Vec<Vec<BrokerId>>) {
+fn durable_state(image: &Image) -> (Vec<String>, i64, Vec<Vec<BrokerId>>) {
     let replicas =
         image.topics().flat_map(|topic| topic.partitions.iter().map(|partition| partition.replicas.clone())).collect();
     (topic_names(image), image.next_producer_id().0, replicas)
@@ -21,7 +21,7 @@ fn lasting(image: &Image) -> (Vec<String>, i64, Vec<Vec<BrokerId>>) {
 #[test]
 fn a_first_start_forms_a_cluster_and_leads_it_at_once() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let before = runtime.clock.elapsed();
         let handle = start(&runtime).await;
         let image = handle.image();
@@ -43,7 +43,7 @@ fn only_a_failure_of_the_machine_loses_writes() {
     // Boot id, whether the node stops cleanly, and whether the start finds lost writes.
     let starts = [("a", false, false), ("a", false, false), ("b", true, true), ("c", false, false), ("d", false, true)];
     for (number, (boot, stops, expected)) in (0..).zip(starts) {
-        life(number, &disk, async |runtime| {
+        run_process(number, &disk, async |runtime| {
             let settings = Config { boot_id: Some(boot.to_owned()), ..config(DATA) };
             let handle = Service::start(&runtime, settings).await.unwrap();
             assert_eq!(handle.shared().lost_writes, expected, "start {number}");
@@ -58,9 +58,9 @@ fn only_a_failure_of_the_machine_loses_writes() {
 fn lost_writes_are_remembered_until_the_registration() {
     let disk = Arc::new(SimDisk::new());
     let settings = |boot: &str| Config { boot_id: Some(boot.to_owned()), ..config(DATA) };
-    life(1, &disk, async |runtime| drop(Service::start(&runtime, settings("a")).await.unwrap()));
-    life(2, &disk, async |runtime| drop(Service::open(&runtime, settings("b")).await.unwrap()));
-    assert!(life(3, &disk, async |runtime| Service::start(&runtime, settings("b"))
+    run_process(1, &disk, async |runtime| drop(Service::start(&runtime, settings("a")).await.unwrap()));
+    run_process(2, &disk, async |runtime| drop(Service::open(&runtime, settings("b")).await.unwrap()));
+    assert!(run_process(3, &disk, async |runtime| Service::start(&runtime, settings("b"))
         .await
         .unwrap()
         .shared()
@@ -68,10 +68,10 @@ fn lost_writes_are_remembered_until_the_registration() {
 }
 
 /// A clock that counts its timers.
-struct Counting(Arc<dyn Clock>, AtomicUsize);
+struct CountingClock(Arc<dyn Clock>, AtomicUsize);
 
 #[async_trait]
-impl Clock for Counting {
+impl Clock for CountingClock {
     fn now(&self) -> TimestampMs {
         self.0.now()
     }
@@ -89,8 +89,8 @@ impl Clock for Counting {
 #[test]
 fn an_idle_node_without_others_has_no_timers() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
-        let clock = Arc::new(Counting(runtime.clock.clone(), AtomicUsize::new(0)));
+    run_process(1, &disk, async |runtime| {
+        let clock = Arc::new(CountingClock(runtime.clock.clone(), AtomicUsize::new(0)));
         let handle = start(&Runtime { clock: clock.clone(), ..runtime.clone() }).await;
         runtime.clock.sleep(Duration::from_secs(10)).await;
         let before = clock.1.load(Ordering::Relaxed);
@@ -103,7 +103,7 @@ fn an_idle_node_without_others_has_no_timers() {
 #[test]
 fn a_stop_and_a_start_keep_everything() {
     let disk = Arc::new(SimDisk::new());
-    let before = life(1, &disk, async |runtime| {
+    let before = run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         create(&handle, "flights", 1).await.unwrap();
         let (broker, epoch) = (handle.node_id(), handle.broker_epoch().unwrap());
@@ -112,10 +112,10 @@ fn a_stop_and_a_start_keep_everything() {
         handle.stop().await.unwrap();
         handle.image()
     });
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let handle = start(&runtime).await;
         let image = handle.image();
-        assert_eq!(lasting(&image), lasting(&before));
+        assert_eq!(durable_state(&image), durable_state(&before));
         assert_eq!(handle.cluster_id(), before.cluster_id().unwrap());
         assert!(image.controller_epoch() > before.controller_epoch());
         assert!(handle.broker_epoch().unwrap() > before.last_broker_epoch());
@@ -123,15 +123,15 @@ fn a_stop_and_a_start_keep_everything() {
 }
 
 #[test]
-fn a_restart_bumps_the_leader_epoch_as_a_fencing_and_an_election_do() {
+fn a_restart_bumps_the_leader_epoch() {
     let disk = Arc::new(SimDisk::new());
     let epoch = |image: &Image| image.topic_named("flights").unwrap().partitions[0].leader_epoch;
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         create(&handle, "flights", 1).await.unwrap();
         assert_eq!(epoch(&handle.image()), LeaderEpoch(0));
     });
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let handle = start(&runtime).await;
         assert_eq!(epoch(&handle.image()), LeaderEpoch(2));
         assert_eq!(handle.image().topic_named("flights").unwrap().partitions[0].leader, BrokerId(1));
@@ -139,11 +139,11 @@ fn a_restart_bumps_the_leader_epoch_as_a_fencing_and_an_election_do() {
 }
 
 #[test]
-fn a_broker_that_is_to_wait_leads_when_it_is_told() {
+fn a_fenced_broker_leads_after_its_request() {
     let disk = Arc::new(SimDisk::new());
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle =
-            Service::start(&runtime, Config { unfence: crate::Unfence::WhenTold, ..config(DATA) }).await.unwrap();
+            Service::start(&runtime, Config { unfence: crate::Unfence::OnRequest, ..config(DATA) }).await.unwrap();
         assert!(handle.image().broker(BrokerId(1)).unwrap().fenced);
         assert!(create(&handle, "early", 1).await.is_err(), "every broker is fenced");
         assert!(!handle.heartbeat(false).await.unwrap());
@@ -154,11 +154,11 @@ fn a_broker_that_is_to_wait_leads_when_it_is_told() {
 }
 
 #[test]
-fn a_restart_from_a_snapshot_keeps_everything_and_lets_old_files_go() {
+fn a_restart_from_a_snapshot_keeps_state_and_deletes_old_files() {
     let disk = Arc::new(SimDisk::new());
     let small = || Config { snapshot_entries: 50, kept_entries: 10, segment_bytes_max: 8 << 10, ..config(DATA) };
     for round in 0..4u64 {
-        let before = life(round, &disk, async |runtime| {
+        let before = run_process(round, &disk, async |runtime| {
             let handle = Service::start(&runtime, small()).await.unwrap();
             for number in 0..100 {
                 create(&handle, &format!("topic-{round}-{number}"), u128::from(round) << 64 | number).await.unwrap();
@@ -167,9 +167,9 @@ fn a_restart_from_a_snapshot_keeps_everything_and_lets_old_files_go() {
             runtime.clock.sleep(std::time::Duration::from_secs(5)).await;
             handle.image()
         });
-        life(100 + round, &disk, async |runtime| {
+        run_process(100 + round, &disk, async |runtime| {
             let handle = Service::start(&runtime, small()).await.unwrap();
-            assert_eq!(lasting(&handle.image()), lasting(&before));
+            assert_eq!(durable_state(&handle.image()), durable_state(&before));
             assert_eq!(handle.image().topic_count(), 100 * (usize::try_from(round).unwrap() + 1));
         });
     }
@@ -188,7 +188,7 @@ fn a_power_cut_keeps_everything_acknowledged() {
         let mut acknowledged: Vec<String> = Vec::new();
         for round in 0..3u64 {
             let settings = Config { snapshot_entries: 20, kept_entries: 4, segment_bytes_max: 4 << 10, ..config(DATA) };
-            let wave = life(seed * 10 + round, &disk, async |runtime| {
+            let wave = run_process(seed * 10 + round, &disk, async |runtime| {
                 let handle = Service::start(&runtime, settings)
                     .await
                     .unwrap_or_else(|error| panic!("seed {seed} round {round}: {error}"));
@@ -225,14 +225,14 @@ fn a_power_cut_keeps_everything_acknowledged() {
 fn a_seed_gives_the_same_files_again() {
     let run = || {
         let disk = Arc::new(SimDisk::new());
-        life(7, &disk, async |runtime| {
+        run_process(7, &disk, async |runtime| {
             let handle = start(&runtime).await;
             for number in 0..20 {
                 create(&handle, &format!("topic-{number}"), number).await.unwrap();
             }
             handle.stop().await.unwrap();
         });
-        life(8, &disk, async |_| {
+        run_process(8, &disk, async |_| {
             let mut contents = Vec::new();
             for (path, _) in disk.files() {
                 contents.push((path.clone(), disk.read(&path).await.unwrap()));
@@ -265,14 +265,14 @@ fn options_survive_with_their_parsed_form() {
         let change = configs::Alter { name: name.into(), operation: configs::Operation::Set(value.into()) };
         move |image: &Image| configs::incremental_alter(image, &resource, std::slice::from_ref(&change), false)
     };
-    life(1, &disk, async |runtime| {
+    run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
         create(&handle, "flights", 1).await.unwrap();
         let topic = configs::Resource::Topic(millstream_metadata::topics::TopicRef::Name("flights".into()));
         handle.decide(alter(topic, "retention.ms", "5000")).await.unwrap();
         handle.decide(alter(configs::Resource::Broker(None), "log.segment.bytes", "4096")).await.unwrap();
     });
-    life(2, &disk, async |runtime| {
+    run_process(2, &disk, async |runtime| {
         let image = start(&runtime).await.image();
         let config = &image.topic_named("flights").unwrap().config;
         assert_eq!((config.retention_ms, config.segment_bytes), (5000, 4096));

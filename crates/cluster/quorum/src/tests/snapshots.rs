@@ -1,7 +1,7 @@
 //! Reboots, and restored disk snapshots that nobody has marked.
 
 use super::network::{Net, address, settings};
-use super::{life, topic};
+use super::{run_process, topic};
 use crate::{Error, Handle, Service};
 use millstream_runtime::{Runtime, SimDisk, Tasks};
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ struct Machines {
     /// Further `--join` addresses of all nodes.
     seeds: Vec<String>,
     acknowledged: BTreeSet<String>,
-    asked: u128,
+    requests: u128,
 }
 
 fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
@@ -37,10 +37,16 @@ fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
 }
 
 fn with_new_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
-    life(seed, &Arc::new(SimDisk::new()), async |runtime| {
+    run_process(seed, &Arc::new(SimDisk::new()), async |runtime| {
         let all = [(); 3].map(|()| Machine { disk: Arc::new(SimDisk::new()), process: None });
-        let mut machines =
-            Machines { runtime, net: Arc::default(), all, seeds: Vec::new(), acknowledged: BTreeSet::new(), asked: 0 };
+        let mut machines = Machines {
+            runtime,
+            net: Arc::default(),
+            all,
+            seeds: Vec::new(),
+            acknowledged: BTreeSet::new(),
+            requests: 0,
+        };
         test(&mut machines).await;
     });
 }
@@ -104,13 +110,13 @@ impl Machines {
 
     /// Asks a node for a new topic. Returns whether the change was acknowledged within `limit`.
     async fn change(&mut self, node: i32, limit: Duration) -> bool {
-        self.asked += 1;
-        let (name, id) = (format!("topic-{}", self.asked), self.asked);
+        self.requests += 1;
+        let (name, id) = (format!("topic-{}", self.requests), self.requests);
         let deadline = self.runtime.clock.elapsed() + limit;
         while self.runtime.clock.elapsed() < deadline {
             if let Some(handle) = self.handle(node).filter(|handle| handle.broker_epoch().is_some()) {
-                let asked = tokio::time::timeout(limit, handle.ask(topic(&name, id))).await;
-                return matches!(asked, Ok(Ok(_))) && self.acknowledged.insert(name);
+                let created = tokio::time::timeout(limit, handle.ask(topic(&name, id))).await;
+                return matches!(created, Ok(Ok(_))) && self.acknowledged.insert(name);
             }
             self.pause(100).await;
         }

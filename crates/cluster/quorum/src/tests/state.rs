@@ -1,6 +1,6 @@
 //! Unit test of the state machine: an entry has no effect if its term differs from the term of its decision.
 
-use super::life;
+use super::run_process;
 use crate::log::state_machine::{Progress, Published, StateMachine};
 use crate::raft_types::{Entry, Payload, Proposal, log_id};
 use millstream_metadata::{Image, Record};
@@ -35,8 +35,8 @@ async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) -> std::io::Resu
 }
 
 #[test]
-fn what_was_decided_in_another_term_changes_nothing() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+fn a_proposal_of_another_term_changes_nothing() {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (mut machine, published) = machine(&runtime).await;
         let entries = vec![entry(2, 0, 2, block(1000)), entry(2, 1, 1, block(9000)), entry(3, 2, 3, block(2000))];
         apply(&mut machine, entries).await.unwrap();
@@ -47,8 +47,8 @@ fn what_was_decided_in_another_term_changes_nothing() {
 }
 
 #[test]
-fn an_entry_that_contradicts_is_an_error_and_changes_nothing() {
-    life(1, &Arc::new(SimDisk::new()), async |runtime| {
+fn an_inapplicable_entry_fails_and_changes_nothing() {
+    run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (mut machine, published) = machine(&runtime).await;
         apply(&mut machine, vec![entry(1, 0, 1, block(1000))]).await.unwrap();
         let error =

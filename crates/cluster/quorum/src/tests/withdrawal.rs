@@ -1,7 +1,7 @@
 //! Nodes whose metadata disks fail while their processes run.
 
-use super::cluster::{disks, three, until};
-use super::{life, topic};
+use super::cluster::{disks, three_nodes, until};
+use super::{run_process, topic};
 use crate::{DiskHealth, Error};
 use millstream_runtime::Fault;
 use millstream_types::BrokerId;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[test]
-fn a_node_with_a_failed_disk_is_fenced_while_the_others_can_do_without_it() {
+fn a_node_with_a_failed_disk_is_fenced_if_others_can_take_over() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let (cluster, failed) = (three(&runtime, &disks).await, Arc::new(Mutex::new(vec![1])));
+    run_process(1, &disks[0], async |runtime| {
+        let (cluster, failed) = (three_nodes(&runtime, &disks).await, Arc::new(Mutex::new(vec![1])));
         for node in cluster.nodes.clone() {
             let failed = failed.clone();
             runtime.tasks.spawn_until_stopped("disks", async move {
@@ -43,8 +43,8 @@ fn a_node_with_a_failed_disk_is_fenced_while_the_others_can_do_without_it() {
 #[test]
 fn a_member_stops_after_a_failed_write_of_metadata() {
     let disks = disks();
-    life(1, &disks[0], async |runtime| {
-        let cluster = three(&runtime, &disks).await;
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
         disks[2].set_fault(Some(Fault::WriteError));
         cluster.nodes[0].ask(topic("orders", 1)).await.unwrap();
         let excluded = tokio::time::timeout(Duration::from_secs(10), cluster.nodes[2].until_excluded()).await;

@@ -6,7 +6,7 @@ use crate::port::{FetchPosition, ReplicaRecords, ReplicaRefused};
 use crate::written::Written;
 use crate::{Error, folder_health, producers, upkeep, writer};
 use millstream_record::{Batch, check_stored};
-use millstream_runtime::{release_for_deletion, take_back_reserve};
+use millstream_runtime::{release_for_deletion, restore_reserve};
 use millstream_storage::{EpochEnd, Error as LogError};
 use millstream_types::{LeaderEpoch, Offset};
 use std::sync::Arc;
@@ -236,7 +236,7 @@ async fn reset(partition: &Partition, log_start: Offset) -> Result<(), LogError>
     let is_released =
         folder.refusal().is_some() && release_for_deletion(disk, &folder.path, partition.log.size()).await;
     let outcome = partition.log.reset(log_start).await;
-    take_back_reserve(disk, &folder.path, is_released.into()).await;
+    restore_reserve(disk, &folder.path, is_released.into()).await;
     outcome
 }
 

@@ -123,7 +123,7 @@ async fn records_of_an_earlier_process_are_verified_once() {
     cluster.run(A).await;
     let mut reads = Vec::new();
     for _ in 0..2 {
-        cluster.disk(A).watch_reads();
+        cluster.disk(A).record_reads();
         cluster.on(A, T).read(ReadRequest::new(Offset(0), 1 << 20)).await.unwrap();
         reads.push(cluster.disk(A).take_reads().iter().filter(|(path, _)| *path == segment(0)).count());
     }

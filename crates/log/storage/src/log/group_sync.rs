@@ -171,7 +171,7 @@ impl<'a> Turn<'a> {
 
     async fn write(&mut self) -> Result<(), Error> {
         for (path, content) in &self.files {
-            let written = self.log.runtime.disk.write_beside(path, content.clone()).await;
+            let written = self.log.runtime.disk.write_temporary(path, content.clone()).await;
             self.temporary.push(written.map_err(Error::io("write", path))?);
         }
         Ok(())

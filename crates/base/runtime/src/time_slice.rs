@@ -6,18 +6,18 @@ const SHORTEST_NS: u64 = 100_000;
 /// Requests short time slices for the current thread. Its share of the CPU does not change, but after a wakeup it runs
 /// before threads with longer slices. This reduces latency for threads that mostly wait for requests or the disk. Linux
 /// 6.12 and later support it; older versions ignore it.
-pub fn take_short_turns() {
+pub fn use_short_time_slice() {
     // If the system forbids the change, the thread keeps its default slice.
-    let _ = set_turn(SHORTEST_NS);
+    let _ = set_time_slice(SHORTEST_NS);
 }
 
-/// Reverts [`take_short_turns`] on a thread that inherited the short time slice from the thread that started it.
-pub(crate) fn take_ordinary_turns() {
-    let _ = set_turn(0);
+/// Reverts [`use_short_time_slice`] on a thread that inherited the short time slice from the thread that started it.
+pub(crate) fn use_default_time_slice() {
+    let _ = set_time_slice(0);
 }
 
 /// Changes only the time slice in this thread's scheduling attributes.
-fn set_turn(ns: u64) -> Option<()> {
+fn set_time_slice(ns: u64) -> Option<()> {
     let attributes = libc::sched_attr { sched_runtime: ns, ..attributes()? };
     #[expect(unsafe_code, reason = "no library has this call")]
     // SAFETY: the structure contains its own size and outlives the call, which only reads it; 0 is the calling thread.
@@ -49,10 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_keeps_its_priority_with_short_turns() {
+    fn a_short_time_slice_keeps_the_priority() {
         rustix::process::nice(3).unwrap();
         let before = attributes().unwrap();
-        set_turn(SHORTEST_NS).unwrap();
+        set_time_slice(SHORTEST_NS).unwrap();
         let after = attributes().unwrap();
         assert_eq!((after.sched_policy, after.sched_nice), (before.sched_policy, before.sched_nice));
         assert!(after.sched_runtime == SHORTEST_NS || after.sched_runtime == before.sched_runtime, "{after:?}");
