@@ -1,5 +1,5 @@
 //! Rows of the system tables. The schema of a table is derived from its row struct, so that a column without a value
-//! does not compile.
+//! does not compile. The doc comments of tables and columns become `docs/reference/system-tables.md`.
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use millstream_schema::UTC;
@@ -9,13 +9,24 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
+/// A column of a system table, as the reference shows it.
+#[derive(Debug, Clone)]
+pub struct ColumnDescription {
+    pub name: String,
+    pub sql_type: String,
+    pub description: &'static str,
+}
+
 /// Defines [`SystemTable`] and one row struct per table.
 macro_rules! system_tables {
-    ($($(#[$doc:meta])* $table:ident $name:literal $row:ident { $($column:ident: $kind:ty,)* })*) => {
+    ($(
+        $(#[doc = $doc:literal])+
+        $table:ident $name:literal $row:ident { $($(#[doc = $column_doc:literal])+ $column:ident: $kind:ty,)* }
+    )*) => {
         /// A table of the schema `system`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum SystemTable {
-            $($(#[$doc])* $table,)*
+            $($(#[doc = $doc])+ $table,)*
         }
 
         impl SystemTable {
@@ -26,6 +37,26 @@ macro_rules! system_tables {
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$table => $name,)*
+                }
+            }
+
+            /// Returns the description for users.
+            #[must_use]
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $(Self::$table => concat!($($doc),+),)*
+                }
+            }
+
+            /// Describes the columns for users.
+            #[must_use]
+            pub fn columns(self) -> Vec<ColumnDescription> {
+                match self {
+                    $(Self::$table => vec![$(ColumnDescription {
+                        name: column_name(stringify!($column)),
+                        sql_type: <$kind>::sql_type(),
+                        description: concat!($($column_doc),+),
+                    },)*],)*
                 }
             }
 
@@ -42,7 +73,7 @@ macro_rules! system_tables {
             #[doc = concat!("Row of `system.", $name, "`.")]
             #[derive(Debug, Clone)]
             pub struct $row {
-                $(pub $column: $kind,)*
+                $($(#[doc = $column_doc])+ pub $column: $kind,)*
             }
 
             impl From<$row> for Map<String, Value> {
@@ -55,157 +86,271 @@ macro_rules! system_tables {
 }
 
 system_tables! {
-    /// Topics.
+    /// Topics of the cluster.
     Topics "topics" TopicRow {
+        /// Name of the topic.
         name: String,
+        /// Topic id in Kafka's text format.
         id: String,
+        /// Number of partitions.
         partitions: i32,
+        /// True for internal topics.
         internal: bool,
+        /// Id of the latest schema of the subject `<topic>-value`.
         schema_id: Option<i32>,
+        /// Offsets between log start and high watermark, summed over the partitions.
         records: i64,
+        /// Size on the local disk in bytes.
         bytes: u64,
+        /// Options that are set on the topic, as a JSON object. NULL without the permission to read them.
         configs: Option<String>,
     }
     /// Partitions of the topics.
     Partitions "partitions" PartitionRow {
+        /// Name of the topic.
         topic: String,
+        /// Partition number.
         partition: i32,
+        /// Node id of the leader, or -1 if there is none.
         leader: i32,
+        /// Leader epoch.
         leader_epoch: i32,
+        /// Node ids of the replicas.
         replicas: Vec<i32>,
+        /// Node ids of the in-sync replicas.
         isr: Vec<i32>,
+        /// Node ids of the eligible leader replicas: not in sync, but with all committed records (KIP-966).
         elr: Vec<i32>,
+        /// First offset.
         log_start: Option<i64>,
+        /// Offset after the last committed record.
         high_watermark: Option<i64>,
+        /// Size on the local disk in bytes.
         local_bytes: Option<u64>,
+        /// Size in the object store in bytes.
         remote_bytes: u64,
     }
     /// Replicas of the partitions. The lag is NULL for a leader, and for a follower that has not fetched from it yet.
     Replicas "replicas" ReplicaRow {
+        /// Name of the topic.
         topic: String,
+        /// Partition number.
         partition: i32,
+        /// Id of the node that holds the replica.
         node: i32,
+        /// True for the leader.
         is_leader: bool,
+        /// True if the replica is in sync.
         in_sync: bool,
+        /// True if the node is registered and not fenced.
         alive: bool,
+        /// Records that the follower does not have yet.
         lag_records: Option<i64>,
+        /// Approximate size of these records in bytes.
         lag_bytes: Option<u64>,
+        /// Seconds since the follower had all records of its leader.
         lag_seconds: Option<f64>,
     }
     /// Nodes of the cluster.
     Nodes "nodes" NodeRow {
+        /// `node.id`.
         node: i32,
+        /// Address of the first advertised listener.
         address: String,
+        /// True for the home node, which leads the partitions and runs tasks and queries.
         home: bool,
+        /// True for the active controller.
         controller: bool,
+        /// True if the node votes in elections of the controller.
         voter: bool,
+        /// True if the controller has fenced the node: it is stopped, silent or starting.
         fenced: bool,
+        /// Number of partitions that the node leads.
         partitions: usize,
+        /// Number of replicas on the node.
         replicas: usize,
+        /// Number of its replicas that are not in sync.
         out_of_sync: usize,
+        /// Loss to the cluster if this node died now. Empty if other nodes could take over everything.
         at_risk: String,
     }
     /// Local and remote segments of the partitions.
     Segments "segments" SegmentRow {
+        /// Name of the topic.
         topic: String,
+        /// Partition number.
         partition: i32,
+        /// First offset.
         base_offset: i64,
+        /// Offset after the last record.
         next_offset: i64,
+        /// Size of the log file in bytes.
         bytes: u64,
+        /// Largest timestamp of a record.
         max_timestamp: Option<TimestampMs>,
+        /// `hot` (on the local disk), `cold` (in the object store) or `both`.
         state: String,
+        /// Path of the log file in the object store.
         object: Option<String>,
     }
     /// Deployed functions.
     Functions "functions" FunctionRow {
+        /// Name of the function.
         name: String,
+        /// Running generation (version) of the settings.
         generation: u32,
+        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
         state: State,
+        /// Input topics.
         inputs: Vec<String>,
+        /// Output topics.
         outputs: Vec<String>,
+        /// Number of tasks.
         tasks: usize,
+        /// Records read since the tasks started.
         records_in: u64,
+        /// Records written since the tasks started.
         records_out: u64,
+        /// Records that could not be processed since the tasks started.
         failures: u64,
+        /// Input records that are not processed yet.
         lag: Option<u64>,
+        /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
     /// Deployed connectors.
     Connectors "connectors" ConnectorRow {
+        /// Name of the connector.
         name: String,
+        /// Connector type, such as `file`.
         r#type: Option<String>,
+        /// `source` or `sink`.
         direction: Option<String>,
+        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
         state: State,
+        /// Number of tasks.
         tasks: usize,
+        /// Records read since the tasks started.
         records_in: u64,
+        /// Records written since the tasks started.
         records_out: u64,
+        /// Records that could not be processed since the tasks started.
         failures: u64,
+        /// Remaining work: records for a sink, and a unit of its type for a source, such as bytes of a file.
         lag: Option<u64>,
+        /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
-    /// Consumer groups, with one row per partition with a committed offset.
+    /// Consumer groups. Each partition with a committed offset is one row.
     Groups "groups" GroupRow {
+        /// Group id.
         name: String,
+        /// State of the group, with Kafka's names.
         state: String,
+        /// Protocol type; `consumer` for groups of consumers.
         protocol: String,
+        /// Number of members.
         members: usize,
+        /// Name of the topic.
         topic: String,
+        /// Partition number.
         partition: i32,
+        /// Committed offset.
         committed: i64,
+        /// High watermark of the partition.
         end_offset: Option<i64>,
+        /// Records between `committed` and `end_offset`.
         lag: Option<i64>,
     }
-    /// Continuous queries.
+    /// Streams, which are continuous queries.
     Streams "streams" StreamRow {
+        /// Name of the stream.
         name: String,
+        /// Running generation (version) of the settings.
         generation: u32,
+        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
         state: State,
+        /// Statement that defines the stream.
         sql: Option<String>,
+        /// Input topics.
         inputs: Vec<String>,
+        /// Output topics.
         outputs: Vec<String>,
+        /// Records read since the tasks started.
         records_in: u64,
+        /// Records written since the tasks started.
         records_out: u64,
+        /// Records that could not be processed since the tasks started.
         failures: u64,
+        /// Input records that are not processed yet.
         lag: Option<u64>,
+        /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
     /// Materialized views. They are also rows of `system.streams`, which has their counters.
     MaterializedViews "materialized_views" MaterializedViewRow {
+        /// Name of the view.
         name: String,
+        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
         state: State,
+        /// Statement that defines the view.
         sql: String,
+        /// Input topics.
         inputs: Vec<String>,
+        /// Columns of the record key in the view's topic.
         key_columns: Vec<String>,
+        /// Topic for records that arrive too late for their window.
         late_topic: Option<String>,
+        /// Size of the view's state in bytes.
         state_bytes: Option<u64>,
+        /// Input records that are not processed yet.
         lag: Option<u64>,
+        /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
     /// Views of `CREATE VIEW`.
     Views "views" ViewRow {
+        /// Name of the view.
         name: String,
+        /// Query of the view.
         query: String,
+        /// `CREATE VIEW` statement that creates the view again.
         sql: String,
     }
     /// Running queries.
     Queries "queries" QueryRow {
+        /// Id for `CANCEL QUERY`.
         id: u64,
+        /// User who started the query.
         user_name: String,
+        /// `http` or `postgres`.
         protocol: String,
+        /// Start time.
         started: TimestampMs,
+        /// Rows read so far.
         rows_read: u64,
+        /// Text of the query.
         sql: String,
     }
     /// Rules of event buses.
     Rules "rules" RuleRow {
+        /// Name of the rule.
         name: String,
+        /// Bus with the events. NULL for a rule that reads a topic.
         bus: Option<String>,
+        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
         state: State,
+        /// Event pattern as JSON.
         pattern: Option<String>,
+        /// Targets, each as JSON.
         targets: Vec<String>,
+        /// Events forwarded since the tasks started.
         matched: u64,
+        /// Events that could not be processed since the tasks started.
         failures: u64,
+        /// Events that are not processed yet.
         lag: Option<u64>,
+        /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
 }
@@ -217,34 +362,48 @@ fn column_name(field: &str) -> String {
 /// Rust type of a column.
 trait Column: Serialize {
     fn data_type() -> DataType;
+
+    fn sql_type() -> String;
 }
 
 macro_rules! columns {
-    ($($($kind:ty),* => $data_type:expr;)*) => {
+    ($($($kind:ty),* => $sql_type:literal, $data_type:expr;)*) => {
         $($(impl Column for $kind {
             fn data_type() -> DataType {
                 $data_type
+            }
+
+            fn sql_type() -> String {
+                $sql_type.to_owned()
             }
         })*)*
     };
 }
 
 columns! {
-    String, State => DataType::Utf8;
-    i32, u32, i64, u64, usize => DataType::Int64;
-    f64 => DataType::Float64;
-    bool => DataType::Boolean;
-    TimestampMs => DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into()));
+    String, State => "text", DataType::Utf8;
+    i32, u32, i64, u64, usize => "bigint", DataType::Int64;
+    f64 => "double precision", DataType::Float64;
+    bool => "boolean", DataType::Boolean;
+    TimestampMs => "timestamptz", DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into()));
 }
 
 impl<T: Column> Column for Option<T> {
     fn data_type() -> DataType {
         T::data_type()
     }
+
+    fn sql_type() -> String {
+        T::sql_type()
+    }
 }
 
 impl<T: Column> Column for Vec<T> {
     fn data_type() -> DataType {
         DataType::new_list(T::data_type(), true)
+    }
+
+    fn sql_type() -> String {
+        format!("{}[]", T::sql_type())
     }
 }
