@@ -4,6 +4,11 @@ use crate::commands;
 use crate::output::Format;
 use clap::{Args as ClapArgs, Parser, Subcommand};
 
+/// Heading in `--help` of the options in [`Node`].
+const CONNECTION_HEADING: &str = "Connection and output";
+/// Heading in `--help` of `--output`, for commands without `--http`.
+pub const OUTPUT_HEADING: &str = "Output";
+
 #[derive(Parser)]
 #[command(
     name = "millstream",
@@ -19,51 +24,30 @@ pub struct Args {
     pub command: Command,
 }
 
+// The help text of a command is the doc comment of its struct. A doc comment on a variant would replace it.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Run a node.
     Serve(commands::serve::Serve),
-    /// Run every part of the platform on real data, in one process.
     Demo(commands::demo::Demo),
-    /// Topics: create, list, describe, alter, delete, produce, consume.
     Topic(commands::topic::Topic),
-    /// Consumer groups: list, describe, reset, delete.
     Group(commands::group::Group),
-    /// Wasm functions: new, build, test, deploy and operate.
     Function(commands::function::Function),
-    /// Connectors: types, validate, create and operate.
     Connector(commands::connector::Connector),
-    /// Continuous SQL: create and operate streams.
     Stream(commands::stream::Stream),
-    /// Query topics in SQL: at a prompt, with one query, or from a file.
     Sql(commands::sql::Sql),
-    /// Event buses: create, list, describe, put, delete.
     Bus(commands::bus::Bus),
-    /// Rules over events: create, test and operate.
     Rule(commands::rule::Rule),
-    /// Schemas: register, list, show, check, delete.
     Schema(commands::schema::Schema),
-    /// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss.
     Cluster(commands::cluster::Cluster),
-    /// Cold storage: status, offload, recover.
     Tier(commands::tier::Tier),
-    /// Users: create, list, alter, delete.
     User(commands::user::User),
-    /// Access control lists: create, list, delete.
     Acl(commands::acl::Acl),
-    /// Quotas of Kafka clients: set, list, delete.
     Quota(commands::quota::Quota),
-    /// API tokens for programs: create, list, delete.
     Token(commands::token::Token),
-    /// Logins to nodes: login, list, use, logout.
     Profile(commands::profile::Profile),
-    /// Logs on this machine's disk: check, repair.
     Log(commands::log::Log),
-    /// Check this machine and its data folders, and suggest remedies.
     Doctor(commands::doctor::Doctor),
-    /// Print every option with its default, unit and effect.
     Config(commands::config::Config),
-    /// Print a completion script for a shell.
     Completions(commands::completions::Completions),
     /// Print the version.
     Version,
@@ -73,9 +57,89 @@ pub enum Command {
 #[derive(ClapArgs, Clone)]
 pub struct Node {
     /// The node's HTTP address, with https:// for TLS. `millstream profile` changes the default.
-    #[arg(long, global = true, env = "MILLSTREAM_HTTP", hide_env_values = true, default_value_t = crate::profiles::default_address(), value_name = "HOST:PORT")]
+    #[arg(long, global = true, value_name = "HOST:PORT", help_heading = CONNECTION_HEADING)]
+    #[arg(env = "MILLSTREAM_HTTP", hide_env_values = true, default_value_t = crate::profiles::default_address())]
     pub http: String,
-    /// The output format: a table, one JSON object per line, or CSV.
-    #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table)]
+    /// The output format.
+    #[arg(long, short, global = true, value_enum, default_value_t = Format::Table)]
+    #[arg(value_name = "FORMAT", help_heading = CONNECTION_HEADING)]
     pub output: Format,
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    /// Returns all commands except `help`, each before its subcommands.
+    pub fn all_commands() -> Vec<clap::Command> {
+        let mut root = Args::command();
+        root.build();
+        let mut pending = vec![&root];
+        let mut all = Vec::new();
+        while let Some(command) = pending.pop() {
+            let subcommands: Vec<_> = command.get_subcommands().filter(|one| one.get_name() != "help").collect();
+            pending.extend(subcommands.into_iter().rev());
+            all.push(command.clone());
+        }
+        all
+    }
+
+    #[test]
+    fn help_lists_own_options_before_shared_ones() {
+        let commands = all_commands();
+        assert!(commands.len() > 60);
+        for mut command in commands {
+            for help in [command.render_help().to_string(), command.render_long_help().to_string()] {
+                let (_, options) = help.split_once("\nOptions:\n").unwrap();
+                // The first line without indentation is the next heading.
+                let own: Vec<&str> =
+                    options.lines().take_while(|line| line.is_empty() || line.starts_with(' ')).collect();
+                for option in command.get_arguments().filter(|argument| !argument.is_positional()) {
+                    let name = format!("--{}", option.get_long().unwrap());
+                    // Lines of descriptions are indented further.
+                    let is_listed_first = own
+                        .iter()
+                        .any(|line| line.get(6..).is_some_and(|rest| rest.split(' ').next() == Some(name.as_str())));
+                    let is_shared = option.is_global_set() || name == "--output";
+                    assert_eq!(is_listed_first, !is_shared, "{name} in:\n{help}");
+                    assert!(options.contains(&name), "{name} in:\n{help}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn every_command_and_argument_has_a_description() {
+        for command in all_commands() {
+            let name = command.get_bin_name();
+            assert!(command.get_about().is_some(), "{name:?}");
+            for argument in command.get_arguments() {
+                assert!(argument.get_help().is_some_and(|help| !help.to_string().is_empty()), "{name:?} {argument}");
+            }
+        }
+    }
+
+    #[test]
+    fn examples_are_valid_command_lines() {
+        for command in all_commands() {
+            let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            for line in examples.replace("\\\n", "").lines().filter(|line| line.starts_with("  ")) {
+                for call in line.split("millstream ").skip(1) {
+                    let words = ["millstream".to_owned()].into_iter().chain(shell_words(call));
+                    assert_eq!(Args::try_parse_from(words).err().map(|error| error.to_string()), None, "{line}");
+                }
+            }
+        }
+    }
+
+    /// Splits a command into words, up to a pipe, a redirection or a comment.
+    fn shell_words(call: &str) -> Vec<String> {
+        let mut words = Vec::new();
+        for (index, part) in call.split('\'').enumerate() {
+            let is_quoted = index % 2 == 1;
+            words.extend(if is_quoted { vec![part] } else { part.split_whitespace().collect() });
+        }
+        words.into_iter().take_while(|word| !["|", "<", ">", "#"].contains(word)).map(str::to_owned).collect()
+    }
 }

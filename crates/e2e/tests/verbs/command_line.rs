@@ -12,6 +12,8 @@ type Verb = Vec<String>;
 
 /// Options that all commands share. They only need to be used with one command.
 const EVERYWHERE: [&str; 2] = ["--http", "--output"];
+/// Headings of the options, except [`BROKERS`].
+const HEADINGS: [&str; 3] = ["Options:", "Connection and output:", "Output:"];
 /// Heading of the options that all `topic` and `group` commands share. They too need to be used with only one.
 const BROKERS: &str = "Any Kafka cluster:";
 /// Options that only print text.
@@ -38,7 +40,7 @@ impl CommandLine {
             let (by_word, below): (Vec<Verb>, Vec<Verb>) = below.partition(|verb| verb.ends_with(&["help".to_owned()]));
             verbs.extend(by_word.into_iter().map(|verb| (verb, BTreeMap::new())));
             if below.is_empty() {
-                let mut known = options(&help, "Options:");
+                let mut known: BTreeMap<_, _> = HEADINGS.iter().flat_map(|heading| options(&help, heading)).collect();
                 known.extend(
                     options(&help, BROKERS).into_iter().map(|(name, long)| (name, format!("{BROKERS} {long}"))),
                 );

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 use std::io::Read;
 use std::path::PathBuf;
 
-/// Event buses: create, list, describe, put, delete. Events are CloudEvents 1.0.
+/// Event buses: create, list, describe, put, delete.
+///
+/// Events are CloudEvents 1.0.
 #[derive(Args)]
 pub struct Bus {
     #[command(flatten)]

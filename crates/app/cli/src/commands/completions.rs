@@ -5,8 +5,12 @@ use crate::error::Error;
 use clap::{Args as ClapArgs, CommandFactory};
 use clap_complete::Shell;
 
-/// Print a completion script, for example `millstream completions bash > /etc/bash_completion.d/millstream`.
+const EXAMPLES: &str = r"Example:
+  millstream completions bash > /etc/bash_completion.d/millstream";
+
+/// Print a completion script for a shell.
 #[derive(ClapArgs)]
+#[command(after_help = EXAMPLES)]
 pub struct Completions {
     /// The shell.
     #[arg(value_enum)]

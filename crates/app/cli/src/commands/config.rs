@@ -1,5 +1,6 @@
 //! `millstream config`: prints every option from its definition, with default and effect.
 
+use crate::args::OUTPUT_HEADING;
 use crate::error::Error;
 use crate::output::{Format, print};
 use clap::{Args, ValueEnum};
@@ -16,7 +17,9 @@ enum Scope {
     Topic,
 }
 
-/// Print every option with its default, range and effect. Set one with `--set NAME=VALUE`, as MILLSTREAM_NAME, or in a file.
+/// Print every option with its default, range and effect.
+///
+/// Set an option of a node with `millstream serve --set NAME=VALUE`, as the variable MILLSTREAM_NAME, or in a file.
 #[derive(Args)]
 pub struct Config {
     /// The options to print.
@@ -27,6 +30,7 @@ pub struct Config {
     name: String,
     /// The output format.
     #[arg(long, short, value_enum, default_value_t = Format::Table)]
+    #[arg(value_name = "FORMAT", help_heading = OUTPUT_HEADING)]
     output: Format,
 }
 

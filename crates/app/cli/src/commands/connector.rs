@@ -14,6 +14,10 @@ use serde_json::{Map, Value, json};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+const CREATE_EXAMPLES: &str = r"Examples:
+  millstream connector create people --type file --topic people --set path=/data/people.csv
+  millstream connector create lake --type object-store --topic orders --set url=s3://lake/raw";
+
 /// Connectors: types, validate, create and operate.
 #[derive(Args)]
 pub struct Connector {
@@ -33,6 +37,7 @@ enum Verb {
     /// Check settings without creating anything.
     Validate(Settings),
     /// Create a connector, or change its settings with --replace.
+    #[command(after_help = CREATE_EXAMPLES)]
     Create {
         #[command(flatten)]
         settings: Settings,

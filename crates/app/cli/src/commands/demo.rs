@@ -15,8 +15,10 @@ use millstream_server::{Node, Settings, Sources};
 use show::Show;
 use std::path::{Path, PathBuf};
 
-/// Run every part of the platform on real data, in one process: a connector reads all departures from New York in 2013, a Wasm function checks
-/// and routes them, a continuous query, a view and a rule process the result, closed segments move to an object store, and SQL queries all of it.
+/// Run every part of the platform on real data, in one process.
+///
+/// A connector reads all departures from New York in 2013, a Wasm function checks and routes them,
+/// a continuous query, a view and a rule process the result, closed segments move to an object store, and SQL queries all of it.
 #[derive(Args)]
 pub struct Demo {
     /// Keep the node running afterwards, on the default ports, so that other commands can use it.

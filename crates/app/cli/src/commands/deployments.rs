@@ -33,13 +33,13 @@ pub enum Verb {
 
 #[derive(ClapArgs)]
 pub struct Named {
-    /// The name.
+    /// The name, as `list` shows it.
     name: String,
 }
 
 #[derive(ClapArgs)]
 pub struct Restart {
-    /// The name.
+    /// The name, as `list` shows it.
     name: String,
     /// Restart only the tasks that have failed. The others keep running.
     #[arg(long)]
@@ -48,7 +48,7 @@ pub struct Restart {
 
 #[derive(ClapArgs)]
 pub struct Rollback {
-    /// The name.
+    /// The name, as `list` shows it.
     name: String,
     /// A generation that `describe` lists [default: the one before the current].
     #[arg(long)]
@@ -57,7 +57,7 @@ pub struct Rollback {
 
 #[derive(ClapArgs)]
 pub struct Reset {
-    /// The name.
+    /// The name, as `list` shows it.
     name: String,
     /// `earliest`, `latest`, an offset, or a time such as 2026-01-31T12:00:00Z.
     #[arg(long)]

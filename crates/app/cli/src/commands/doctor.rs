@@ -1,5 +1,6 @@
 //! `millstream doctor`: checks this machine for problems that would stop or slow a node, with a remedy for each.
 
+use crate::args::OUTPUT_HEADING;
 use crate::commands::serve::NodeOptions;
 use crate::error::Error;
 use crate::output::{Format, print};
@@ -22,13 +23,16 @@ const SYNC_MAX: Duration = Duration::from_millis(50);
 /// 2025-01-01 in milliseconds since the epoch. A clock that shows an earlier time is wrong.
 const CLOCK_MIN_MS: i64 = 1_735_689_600_000;
 
-/// Check this machine and its data folders, and suggest remedies. Exits with 1 if a problem would stop a node from running.
+/// Check this machine and its data folders, and suggest remedies.
+///
+/// Exits with 1 if a problem would stop a node from running.
 #[derive(Args)]
 pub struct Doctor {
     #[command(flatten)]
     options: NodeOptions,
     /// The output format.
     #[arg(long, short, value_enum, default_value_t = Format::Table)]
+    #[arg(value_name = "FORMAT", help_heading = OUTPUT_HEADING)]
     output: Format,
 }
 

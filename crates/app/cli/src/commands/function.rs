@@ -13,6 +13,11 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
+const DEPLOY_EXAMPLES: &str = r"Examples:
+  millstream function new discount --language rust
+  millstream function build discount
+  millstream function deploy discount discount/discount.wasm --input orders --to discounted";
+
 /// Wasm functions: new, build, test, deploy and operate.
 #[derive(Args)]
 pub struct Function {
@@ -70,6 +75,7 @@ enum Verb {
         settings: String,
     },
     /// Deploy a component: a new function, or a new generation of an existing one.
+    #[command(after_help = DEPLOY_EXAMPLES)]
     Deploy(Deploy),
     #[command(flatten)]
     Shared(deployments::Verb),

@@ -9,6 +9,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
+const RESET_EXAMPLES: &str = r"Examples:
+  millstream group reset billing --all-topics --to earliest
+  millstream group reset billing --topic orders:0,2 --shift-by -10 --yes";
+
 /// Consumer groups: list, describe, reset, delete.
 #[derive(Args)]
 pub struct Group {
@@ -28,6 +32,7 @@ enum Verb {
         name: String,
     },
     /// Move the offsets of a group that has no members. Prints the plan and asks for confirmation.
+    #[command(after_help = RESET_EXAMPLES)]
     Reset(Reset),
     /// Delete a group that has no members, with its offsets.
     Delete {
@@ -70,7 +75,7 @@ struct Topics {
 #[group(required = true, multiple = false)]
 struct Position {
     /// `earliest`, `latest`, `current`, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "POSITION")]
     to: Option<String>,
     /// Move by this many offsets; a negative number moves back.
     #[arg(long, value_name = "OFFSETS", allow_negative_numbers = true)]

@@ -2,6 +2,7 @@
 
 mod metadata;
 
+use crate::args::OUTPUT_HEADING;
 use crate::error::Error;
 use crate::output::{Format, print, say};
 use clap::{Args, Subcommand};
@@ -12,11 +13,12 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Logs and metadata on this machine's disk: find and repair damage, without a node.
+/// Logs and metadata on this machine's disk: check, repair.
 #[derive(Args)]
 pub struct Log {
     /// The output format.
-    #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table)]
+    #[arg(long, short, global = true, value_enum, default_value_t = Format::Table)]
+    #[arg(value_name = "FORMAT", help_heading = OUTPUT_HEADING)]
     output: Format,
     #[command(subcommand)]
     verb: Verb,
@@ -31,7 +33,7 @@ enum Verb {
     },
     /// Remove damaged batches, so that the other records can be read again. Stop the node first. The offsets of other records do not change, and
     /// the damaged bytes are saved to a .damaged file in the same folder. A repair of
-    /// the metadata keeps every readable decision.
+    /// the metadata keeps every readable entry.
     Repair {
         /// A partition's folder, such as data/orders-0, or a data folder with all its partitions.
         folder: PathBuf,

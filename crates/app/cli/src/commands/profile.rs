@@ -1,5 +1,6 @@
 //! `millstream profile`: logins to nodes.
 
+use crate::args::OUTPUT_HEADING;
 use crate::error::Error;
 use crate::http::Client;
 use crate::output::{Format, print, say};
@@ -10,6 +11,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
+const LOGIN_EXAMPLES: &str = r"Example:
+  millstream profile login https://kafka.example.com:9080 --user admin --ca-file node.crt";
+
 /// Logins to nodes: login, list, use, logout.
 #[derive(Args)]
 #[command(
@@ -17,8 +21,9 @@ use std::path::PathBuf;
                   Scripts need none: they set MILLSTREAM_HTTP, MILLSTREAM_CA_FILE, and MILLSTREAM_TOKEN or MILLSTREAM_USER and MILLSTREAM_PASSWORD."
 )]
 pub struct Profile {
-    /// The output format: a table, one JSON object per line, or CSV.
-    #[arg(long, short = 'o', global = true, value_enum, default_value_t = Format::Table)]
+    /// The output format.
+    #[arg(long, short, global = true, value_enum, default_value_t = Format::Table)]
+    #[arg(value_name = "FORMAT", help_heading = OUTPUT_HEADING)]
     output: Format,
     #[command(subcommand)]
     verb: Verb,
@@ -27,6 +32,7 @@ pub struct Profile {
 #[derive(Subcommand)]
 enum Verb {
     /// Log in to a node and use it for later commands. The profile stores a session of 30 days, not the password.
+    #[command(after_help = LOGIN_EXAMPLES)]
     Login(Login),
     /// List the profiles.
     List,

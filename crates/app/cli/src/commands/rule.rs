@@ -12,6 +12,10 @@ use reqwest::Method;
 use serde_json::{Deserializer, Map, Value, json};
 use std::path::PathBuf;
 
+const CREATE_EXAMPLES: &str = r#"Example:
+  millstream rule create big --bus shop --to-topic big-orders \
+    --pattern '{"data": {"amount": [{"numeric": [">", 100]}]}}'"#;
+
 /// Rules over events: create, test and operate.
 #[derive(Args)]
 pub struct Rule {
@@ -24,6 +28,7 @@ pub struct Rule {
 #[derive(Subcommand)]
 enum Verb {
     /// Create a rule, which forwards the events that match a pattern to a topic or an HTTP endpoint.
+    #[command(after_help = CREATE_EXAMPLES)]
     Create(Create),
     /// Show which rules match an event.
     Test {
@@ -47,7 +52,7 @@ struct Create {
     /// A topic with the events as JSON values, instead of a bus.
     #[arg(long)]
     topic: Option<String>,
-    /// The pattern in EventBridge's grammar, for example '{"dep_delay": [{"numeric": [">", 120]}]}'.
+    /// The pattern in EventBridge's grammar.
     #[arg(long)]
     pattern: Option<String>,
     /// The target topic.

@@ -9,7 +9,12 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// Schemas: register, list, show, check, delete. The schema of a topic's values has the subject `<topic>-value`.
+const REGISTER_EXAMPLES: &str = r"Example:
+  millstream schema register orders-value orders.avsc";
+
+/// Schemas: register, list, show, check, delete.
+///
+/// The schema of a topic's values has the subject `<topic>-value`.
 #[derive(Args)]
 pub struct Schema {
     #[command(flatten)]
@@ -27,6 +32,7 @@ enum Kind {
 #[derive(Subcommand)]
 enum Verb {
     /// Register a schema as the next version of a subject.
+    #[command(after_help = REGISTER_EXAMPLES)]
     Register(Text),
     /// List subjects and their versions.
     List,

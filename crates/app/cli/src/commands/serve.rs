@@ -8,6 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 
+const EXAMPLES: &str = r"Examples:
+  millstream serve
+  millstream serve --data-dir /var/lib/millstream --set log.retention.hours=24
+  millstream serve --data-dir b --kafka 127.0.0.1:9192 --http 127.0.0.1:9180 --join 127.0.0.1:9093";
+
 /// Format of log lines on standard error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum LogFormat {
@@ -17,8 +22,11 @@ enum LogFormat {
     Json,
 }
 
-/// Run a node. No file is needed: `millstream config` lists the options that --set, MILLSTREAM_* and --config take.
+/// Run a node.
+///
+/// No file is needed: `millstream config` lists the options that --set, MILLSTREAM_* and --config take.
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub struct Serve {
     #[command(flatten)]
     pub options: NodeOptions,

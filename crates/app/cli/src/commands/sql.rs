@@ -13,8 +13,16 @@ use serde_json::json;
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
 
-/// Query topics in SQL: at a prompt, with one query, or from a file. Every topic is a table; `SHOW TABLES` lists them.
+const EXAMPLES: &str = r"Examples:
+  millstream sql
+  millstream sql -c 'SELECT count(*) FROM orders'
+  millstream sql -f report.sql -o csv";
+
+/// Query topics in SQL: at a prompt, with one query, or from a file.
+///
+/// Every topic is a table; `SHOW TABLES` lists them.
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub struct Sql {
     #[command(flatten)]
     node: Node,

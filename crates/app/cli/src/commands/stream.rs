@@ -10,6 +10,9 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
+const CREATE_EXAMPLES: &str = r"Example:
+  millstream stream create 'CREATE STREAM late AS SELECT carrier FROM flights WHERE dep_delay > 60'";
+
 /// Continuous SQL: create and operate streams and materialized views.
 #[derive(Args)]
 pub struct Stream {
@@ -21,7 +24,8 @@ pub struct Stream {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a stream from its statement: `CREATE STREAM late AS SELECT carrier, dep_delay FROM flights WHERE dep_delay > 60`.
+    /// Create a stream from its statement.
+    #[command(after_help = CREATE_EXAMPLES)]
     Create {
         /// The statement.
         sql: String,

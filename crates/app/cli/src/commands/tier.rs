@@ -8,6 +8,9 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
+const OFFLOAD_EXAMPLES: &str = r"Example:
+  millstream tier offload orders --drop-local";
+
 /// Cold storage: status, offload, recover.
 #[derive(Args)]
 pub struct Tier {
@@ -25,6 +28,7 @@ enum Verb {
         topic: Option<String>,
     },
     /// Close the topic's active segments and copy all segments to the object store now.
+    #[command(after_help = OFFLOAD_EXAMPLES)]
     Offload {
         /// The topic; it needs remote.storage.enable=true.
         topic: String,

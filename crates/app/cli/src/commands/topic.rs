@@ -13,6 +13,12 @@ use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
+const CREATE_EXAMPLES: &str = r"Example:
+  millstream topic create orders -p 12 -c retention.ms=86400000";
+
+const ALTER_EXAMPLES: &str = r"Example:
+  millstream topic alter orders -c remote.storage.enable=true --unset retention.ms";
+
 /// Topics: create, list, describe, alter, delete, produce, consume.
 #[derive(Args)]
 pub struct Topic {
@@ -25,6 +31,7 @@ pub struct Topic {
 #[derive(Subcommand)]
 enum Verb {
     /// Create a topic.
+    #[command(after_help = CREATE_EXAMPLES)]
     Create(Create),
     /// List the topics.
     List {
@@ -38,6 +45,7 @@ enum Verb {
         name: String,
     },
     /// Change options, or add partitions.
+    #[command(after_help = ALTER_EXAMPLES)]
     Alter(Alter),
     /// Delete a topic and all its records.
     Delete {

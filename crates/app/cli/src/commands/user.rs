@@ -9,6 +9,9 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
+const CREATE_EXAMPLES: &str = r"Example:
+  millstream user create ann --role read-only";
+
 /// Users: create, list, alter, delete.
 #[derive(Args)]
 pub struct User {
@@ -21,6 +24,7 @@ pub struct User {
 #[derive(Subcommand)]
 enum Verb {
     /// Create a user. The password is read from the terminal or from standard input.
+    #[command(after_help = CREATE_EXAMPLES)]
     Create {
         #[command(flatten)]
         user: Named,

@@ -29,22 +29,22 @@ const RECOVERED: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
-  millstream topic consume orders                          every record, the oldest first
-  millstream topic consume orders -n 10                    the last ten
-  millstream topic consume orders -n 10 --from earliest    the first ten
-  millstream topic consume orders --from latest --follow   new records as they arrive
-  millstream topic consume orders --since 1h --until 10m   between an hour and ten minutes ago
-  millstream topic consume orders --where 'amount > 100'   a condition in SQL
-  millstream topic consume orders -f '%d %k %v %h'         with time, key and headers
-  millstream topic consume orders -p 2 --from 4711 -n 1    one record by its offset
+  millstream topic consume orders                         # every record, the oldest first
+  millstream topic consume orders -n 10                   # the last ten
+  millstream topic consume orders -n 10 --from earliest   # the first ten
+  millstream topic consume orders --from latest --follow  # new records as they arrive
+  millstream topic consume orders --since 1h --until 10m  # between an hour and ten minutes ago
+  millstream topic consume orders --where 'amount > 100'  # a condition in SQL
+  millstream topic consume orders -f '%d %k %v %h'        # with time, key and headers
+  millstream topic consume orders -p 2 --from 4711 -n 1   # one record by its offset
 
-  Send dead letters again:
+  # Send dead letters again:
   millstream topic consume dead -o json | millstream topic produce orders --json";
 
 /// Print committed records, one per line. Partitions are merged by time.
 ///
 /// Keys and values are decoded with their registered schemas, Avro as JSON. With `-o json` each line is a complete record that
-/// `topic produce --json` accepts without loss; bytes that are not text have the form {"base64": "..."}.
+/// `topic produce --json` accepts without loss; bytes that are not text have the form `{"base64": "..."}`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{TOKENS}"))]
 pub struct Consume {
@@ -57,7 +57,7 @@ pub struct Consume {
     #[arg(long, short = 'F')]
     follow: bool,
     /// The first record: earliest, latest, an offset, -N for N before the end of each partition, or a time as for --since.
-    #[arg(long, value_name = "PLACE", allow_hyphen_values = true, conflicts_with = "since")]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, conflicts_with = "since")]
     from: Option<String>,
     /// Only records of this time or later: an age (90s, 10m, 1h30m, 2d), a date or time (2026-01-31, 2026-01-31T12:00:00Z), or
     /// seconds or milliseconds since the epoch.
@@ -76,7 +76,7 @@ pub struct Consume {
     /// `millstream sql` lists them).
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
-    /// Print each record with a format string, such as '%k %v %h'. --help lists the tokens.
+    /// Print each record with a format string, such as `%k %v %h`. --help lists the tokens.
     #[arg(long, short, value_name = "FORMAT", allow_hyphen_values = true)]
     format: Option<String>,
     /// Print the stored bytes of keys and values, without decoding them.

@@ -20,20 +20,20 @@ use tokio::time::{Instant, sleep_until};
 const LINGER: Duration = Duration::from_millis(50);
 
 const EXAMPLES: &str = r#"Examples:
-  millstream topic produce orders                        each typed line as one record
-  millstream topic produce orders < orders.ndjson        the lines of a file
-  millstream topic produce orders -K : < keyed.txt       lines such as ada:{"amount":9}
-  millstream topic produce orders -k ada -H source=web   with one key and a header
-  millstream topic produce photos cat.jpg dog.jpg        each file as one value
+  millstream topic produce orders                       # each typed line as one record
+  millstream topic produce orders < orders.ndjson       # the lines of a file
+  millstream topic produce orders -K : < keyed.txt      # lines such as ada:{"amount":9}
+  millstream topic produce orders -k ada -H source=web  # with one key and a header
+  millstream topic produce photos cat.jpg dog.jpg       # each file as one value
 
-  A tombstone, which deletes a key from a compacted topic:
+  # A tombstone, which deletes a key from a compacted topic:
   echo ada: | millstream topic produce users -K : -Z
 
-  Whole records:
+  # Whole records:
   echo '{"key":"ada","value":{"amount":9},"headers":{"source":"web"}}' |
     millstream topic produce orders --json
 
-  Send dead letters again:
+  # Send dead letters again:
   millstream topic consume dead -o json | millstream topic produce orders --json
 
 Standard error names each line that could not be appended by its number. The other lines are appended, and
@@ -41,7 +41,7 @@ the exit code is 1."#;
 
 /// Append records: lines of standard input, or whole files.
 ///
-/// If a schema is registered under <topic>-value, the command reads values as JSON, checks them against the newest version, and stores them
+/// If a schema is registered under `<topic>-value`, the command reads values as JSON, checks them against the newest version, and stores them
 /// in the format of the schema: Avro after the schema's id. All replicas in sync acknowledge each record (acks=all).
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
