@@ -46,14 +46,14 @@ impl Backend {
     pub async fn create_topic(&self, topic: &Value) -> Result<Value, Error> {
         match self {
             Self::Node(client) => client.call(Method::POST, "/v1/topics", topic).await,
-            Self::Kafka(client) => Ok(client.create_topic(&typed(topic)?).await?),
+            Self::Kafka(client) => Ok(client.create_topic(&convert_via_json(topic)?).await?),
         }
     }
 
     pub async fn alter_topic(&self, name: &str, change: &Value) -> Result<Value, Error> {
         match self {
             Self::Node(client) => client.call(Method::PATCH, &topic_path(name), change).await,
-            Self::Kafka(client) => Ok(client.alter_topic(name, &typed(change)?).await?),
+            Self::Kafka(client) => Ok(client.alter_topic(name, &convert_via_json(change)?).await?),
         }
     }
 
@@ -81,7 +81,7 @@ impl Backend {
     pub async fn reset_group(&self, name: &str, reset: &Value) -> Result<Value, Error> {
         match self {
             Self::Node(client) => client.call(Method::POST, &(group_path(name) + "/reset"), reset).await,
-            Self::Kafka(client) => Ok(client.reset_group(name, &typed(reset)?).await?),
+            Self::Kafka(client) => Ok(client.reset_group(name, &convert_via_json(reset)?).await?),
         }
     }
 
@@ -103,7 +103,7 @@ impl Backend {
                 let request = client.request(Method::GET, &(topic_path(name) + "/records")).query(query);
                 let advice = if query.follow { "" } else { "; run the command again, with --since or --from to skip printed records" };
                 let cut_off = move |error: reqwest::Error| Error::Unavailable(format!("the records were cut off ({error}), because a node has stopped or the connection was lost{advice}"));
-                Ok(client.attempt(request).await?.bytes_stream().map(move |piece| piece.map_err(cut_off)).boxed_local())
+                Ok(client.send_retriable(request).await?.bytes_stream().map(move |piece| piece.map_err(cut_off)).boxed_local())
             }
             Self::Kafka(_) if query.condition.is_some() => Err(Error::Usage(
                 "--where needs the SQL engine of a Millstream node: name one with --http, or select with --key, --since and --until, or pipe `-o json --decode` to jq".to_owned(),
@@ -121,10 +121,10 @@ impl Backend {
         }
     }
 
-    /// See [`http::Client::report_silence`]. Requests to brokers have timeouts instead.
-    pub async fn report_silence(&self) -> Infallible {
+    /// See [`http::Client::warn_if_unresponsive`]. Requests to brokers have timeouts instead.
+    pub async fn warn_if_unresponsive(&self) -> Infallible {
         match self {
-            Self::Node(client) => client.report_silence().await,
+            Self::Node(client) => client.warn_if_unresponsive().await,
             Self::Kafka(_) => std::future::pending().await,
         }
     }
@@ -155,7 +155,7 @@ impl Appender<'_> {
             }
             Self::Kafka { topic, log, records } => {
                 log.check_producer(topic).await.map_err(|error| Error::Local(error.message))?;
-                typed(&records.append(topic, &typed(request)?).await?)
+                convert_via_json(&records.append(topic, &convert_via_json(request)?).await?)
             }
         }
     }
@@ -170,7 +170,7 @@ fn group_path(name: &str) -> String {
 }
 
 /// Converts a body to the type that its receiver would parse. It goes through text, which keeps raw JSON unchanged.
-fn typed<T: DeserializeOwned>(body: &impl Serialize) -> Result<T, Error> {
+fn convert_via_json<T: DeserializeOwned>(body: &impl Serialize) -> Result<T, Error> {
     let converted = serde_json::to_vec(body).and_then(|text| serde_json::from_slice(&text));
     converted.map_err(|error| Error::Local(error.to_string()))
 }

@@ -12,34 +12,34 @@ use std::sync::Once;
 use std::time::Duration;
 
 /// The characters that a path segment has to escape.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// Statuses of a node that may answer the same request later.
-const TEMPORARY: [StatusCode; 2] = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
+const RETRIABLE_STATUSES: [StatusCode; 2] = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 /// Time without a response after which the client checks that the node runs, and timeout of that check.
-const SILENCE: Duration = Duration::from_secs(4);
+const HEALTH_CHECK_AFTER: Duration = Duration::from_secs(4);
 
 pub struct Client {
     profile: Profile,
     inner: reqwest::Client,
     /// Error of the profile or its files. Every request fails with it.
     problem: Option<String>,
-    silence_note: Once,
+    unresponsive_warning: Once,
 }
 
 impl Client {
     /// Creates a client for `address` (`host:port` or a URL) with the credentials for it, without connecting.
     #[must_use]
     pub fn new(address: &str) -> Self {
-        Profile::of(address).and_then(Self::of).unwrap_or_else(|error| Self {
+        Profile::for_address(address).and_then(Self::with_profile).unwrap_or_else(|error| Self {
             profile: Profile::default(),
             inner: reqwest::Client::new(),
             problem: Some(error.to_string()),
-            silence_note: Once::new(),
+            unresponsive_warning: Once::new(),
         })
     }
 
     /// Creates a client with exactly these credentials.
-    pub fn of(profile: Profile) -> Result<Self, Error> {
+    pub fn with_profile(profile: Profile) -> Result<Self, Error> {
         let uses_system_roots = profile.url.starts_with("https:") && profile.ca_file.is_none();
         let mut builder = reqwest::Client::builder().no_proxy().tls_built_in_root_certs(uses_system_roots);
         if let Some(path) = &profile.ca_file {
@@ -52,7 +52,7 @@ impl Client {
         }
         let inner =
             builder.build().map_err(|error| Error::Local(format!("can't set up TLS: {}", with_causes(&error))))?;
-        Ok(Self { profile, inner, problem: None, silence_note: Once::new() })
+        Ok(Self { profile, inner, problem: None, unresponsive_warning: Once::new() })
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -66,7 +66,7 @@ impl Client {
 
     /// Sends a request. A response without a success status becomes an error with the node's message.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, Error> {
-        successful(self.exchange(request).await?).await
+        check_status(self.exchange(request).await?).await
     }
 
     async fn exchange(&self, request: RequestBuilder) -> Result<Response, Error> {
@@ -76,18 +76,19 @@ impl Client {
         tokio::select! {
             biased;
             response = request.send() => response.map_err(|error| self.unreachable(&error)),
-            never = self.report_silence() => match never {},
+            never = self.warn_if_unresponsive() => match never {},
         }
     }
 
     /// Tells the user once if the node hangs. The work goes on, because a node that is only slow may still finish it.
-    pub async fn report_silence(&self) -> Infallible {
+    pub async fn warn_if_unresponsive(&self) -> Infallible {
         loop {
-            tokio::time::sleep(SILENCE).await;
-            let probe = self.inner.get(format!("{}/healthz", self.profile.url)).timeout(SILENCE).send().await;
+            tokio::time::sleep(HEALTH_CHECK_AFTER).await;
+            let probe =
+                self.inner.get(format!("{}/healthz", self.profile.url)).timeout(HEALTH_CHECK_AFTER).send().await;
             if probe.is_err_and(|error| error.is_timeout()) {
                 let (address, advice) = (self.address(), "wait, or name another node with --http");
-                self.silence_note.call_once(|| {
+                self.unresponsive_warning.call_once(|| {
                     eprintln!("note: {address} does not answer, so it may be paused or cut off; {advice}")
                 });
             }
@@ -99,18 +100,20 @@ impl Client {
     }
 
     /// As [`Self::send`], but a node that does not listen or can't answer now gives [`Error::Unavailable`].
-    pub async fn attempt(&self, request: RequestBuilder) -> Result<Response, Error> {
+    pub async fn send_retriable(&self, request: RequestBuilder) -> Result<Response, Error> {
         let unavailable = |error: Error| Error::Unavailable(error.to_string());
         match self.exchange(request).await {
             Err(error @ Error::Unreachable { .. }) => Err(unavailable(error)),
-            Ok(response) if TEMPORARY.contains(&response.status()) => successful(response).await.map_err(unavailable),
-            response => successful(response?).await,
+            Ok(response) if RETRIABLE_STATUSES.contains(&response.status()) => {
+                check_status(response).await.map_err(unavailable)
+            }
+            response => check_status(response?).await,
         }
     }
 
-    /// As [`Self::get`], with the errors of [`Self::attempt`].
-    pub async fn poll(&self, path: &str) -> Result<Value, Error> {
-        json(self.attempt(self.request(Method::GET, path)).await?).await
+    /// As [`Self::get`], with the errors of [`Self::send_retriable`].
+    pub async fn get_retriable(&self, path: &str) -> Result<Value, Error> {
+        json(self.send_retriable(self.request(Method::GET, path)).await?).await
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
@@ -152,7 +155,7 @@ fn pem<T>(path: &Path, expected: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Re
 /// Escapes a name for use as one segment of a path.
 #[must_use]
 pub fn segment(name: &str) -> String {
-    utf8_percent_encode(name, SEGMENT).to_string()
+    utf8_percent_encode(name, SEGMENT_ESCAPES).to_string()
 }
 
 /// Returns the elements of a JSON array, or one row for an object.
@@ -165,13 +168,15 @@ pub fn rows(value: Value) -> Vec<Value> {
     }
 }
 
-async fn successful(response: Response) -> Result<Response, Error> {
+async fn check_status(response: Response) -> Result<Response, Error> {
     let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
     let body = response.text().await.unwrap_or_default();
-    Err(Error::Node(message_of(&body).unwrap_or_else(|| format!("the node responded with {status}: {}", body.trim()))))
+    Err(Error::Node(
+        error_message(&body).unwrap_or_else(|| format!("the node responded with {status}: {}", body.trim())),
+    ))
 }
 
 async fn json(response: Response) -> Result<Value, Error> {
@@ -184,7 +189,7 @@ async fn json(response: Response) -> Result<Value, Error> {
 }
 
 /// Returns the message of `{"error": {"message": ...}}`, or of the schema registry's `{"message": ...}`.
-fn message_of(body: &str) -> Option<String> {
+fn error_message(body: &str) -> Option<String> {
     let value: Value = serde_json::from_str(body).ok()?;
     let message = value.pointer("/error/message").or_else(|| value.get("message"))?;
     message.as_str().map(str::to_owned)

@@ -19,7 +19,7 @@ pub enum Format {
 impl Format {
     /// The format's name in the node's API.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn api_name(self) -> &'static str {
         match self {
             Self::Table => "table",
             Self::Json => "json",
@@ -45,7 +45,7 @@ pub fn print(format: Format, columns: &[&str], rows: &[Value]) -> Result<(), Err
 }
 
 /// Prints `sentence` in the table format and `answer` in the JSON format.
-pub fn say(format: Format, sentence: &str, answer: &Value) -> Result<(), Error> {
+pub fn print_result(format: Format, sentence: &str, answer: &Value) -> Result<(), Error> {
     let mut out = std::io::stdout().lock();
     match format {
         Format::Json if !answer.is_null() => writeln!(out, "{answer}")?,

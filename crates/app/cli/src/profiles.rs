@@ -54,19 +54,19 @@ impl Profiles {
         write().map_err(|error| Error::file("write", &path, &error))
     }
 
-    pub fn named(&self, name: &str) -> Result<&Profile, Error> {
+    pub fn get(&self, name: &str) -> Result<&Profile, Error> {
         let missing = || Error::Usage(format!("profile {name:?} does not exist; `millstream profile list` shows all"));
         self.profiles.get(name).ok_or_else(missing)
     }
 
     fn selected(&self) -> Result<Option<&Profile>, Error> {
-        variable("MILLSTREAM_PROFILE").or_else(|| self.current.clone()).map(|name| self.named(&name)).transpose()
+        variable("MILLSTREAM_PROFILE").or_else(|| self.current.clone()).map(|name| self.get(&name)).transpose()
     }
 }
 
 impl Profile {
     /// Returns the credentials for `address`. Variables override the profile, which applies only to its own address.
-    pub fn of(address: &str) -> Result<Self, Error> {
+    pub fn for_address(address: &str) -> Result<Self, Error> {
         // Errors name the address, so it must not contain a password.
         if address.contains('@') {
             let message =
@@ -85,7 +85,7 @@ impl Profile {
     }
 }
 
-/// Returns the address of the profile in use, or that of a local node. [`Profile::of`] reports an invalid profile.
+/// Returns the address of the profile in use, or that of a local node. [`Profile::for_address`] reports an invalid profile.
 pub fn default_address() -> String {
     let stored = Profiles::load().unwrap_or_default();
     stored.selected().ok().flatten().map_or(DEFAULT_ADDRESS, |profile| &profile.url).to_owned()

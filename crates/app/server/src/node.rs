@@ -84,7 +84,7 @@ impl Node {
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
         let (http, routers) = http::serve(&runtime, http, files);
         let links = Links::open(&runtime, &settings).await?;
-        settings.be_node(links.node);
+        settings.set_node_id(links.node);
         let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
         let broker = core.broker(&runtime, &metrics, &settings, &doors)?;
         let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());

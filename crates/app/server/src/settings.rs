@@ -3,12 +3,12 @@
 
 mod access;
 mod cluster;
+mod connection_limits;
 mod definitions;
 mod folders;
 mod http;
 mod listeners;
 mod postgres;
-mod pressure;
 mod sources;
 mod users;
 
@@ -51,7 +51,7 @@ pub enum SettingsError {
          {}listen on 127.0.0.1, or allow it with --set allow.unauthenticated.remote=true",
         if *name == "listeners" { "make it SASL_SSL, or SSL with ssl.client.auth=required (listener.security.protocol.map), " } else { "give the node users (sasl.users.file) and TLS (ssl.keystore.location), " }
     )]
-    OpenToOthers { name: &'static str, address: SocketAddr },
+    UnauthenticatedRemote { name: &'static str, address: SocketAddr },
 }
 
 impl SettingsError {
@@ -94,7 +94,7 @@ pub struct Settings {
     /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of topic options.
     pub broker: BTreeMap<String, String>,
     /// Other options of the node, for DescribeConfigs.
-    pub told: Vec<NodeOption>,
+    pub node_options: Vec<NodeOption>,
     /// Object store for tiered storage: a URL or a folder.
     pub tier_url: String,
     /// Options of the object store without the prefix `tier.store.`. They can contain secrets.
@@ -127,7 +127,7 @@ impl Settings {
     pub fn load(sources: &Sources) -> Result<Self, SettingsError> {
         let (mut values, mut given) = sources.resolve()?;
         if let Some(address) = &sources.kafka {
-            let listener = listeners::of_flag(&Values(&values, &given), address)?;
+            let listener = listeners::from_kafka_flag(&Values(&values, &given), address)?;
             values.insert("listeners".to_owned(), listener);
             given.insert("listeners".to_owned());
         }
@@ -150,43 +150,46 @@ impl Settings {
     }
 
     /// Names of the broker options that can change while the node runs.
-    pub(crate) fn dynamic() -> impl Iterator<Item = &'static str> {
+    pub(crate) fn dynamic_options() -> impl Iterator<Item = &'static str> {
         millstream_types::BROKER_CONFIGS
             .iter()
             .filter(|definition| definition.dynamic)
             .map(|definition| definition.name)
     }
 
-    /// Returns a copy with these values of the [`Self::dynamic`] options. Options without a new value keep the value
+    /// Returns a copy with these values of the [`Self::dynamic_options`]. Options without a new value keep the value
     /// from startup.
-    pub(crate) fn with(&self, values: &[Option<String>]) -> Self {
+    pub(crate) fn with_dynamic_values(&self, values: &[Option<String>]) -> Self {
         let mut settings = self.clone();
-        let set = Self::dynamic().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+        let set =
+            Self::dynamic_options().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
         settings.broker.extend(set);
         settings
     }
 
     /// Sets the node id that the node has in its cluster.
-    pub(crate) fn be_node(&mut self, node: BrokerId) {
+    pub(crate) fn set_node_id(&mut self, node: BrokerId) {
         self.node_id = node;
-        for option in self.told.iter_mut().filter(|option| option.name == "node.id" && option.is_given) {
+        for option in self.node_options.iter_mut().filter(|option| option.name == "node.id" && option.is_given) {
             option.value = Some(node.to_string());
         }
     }
 
     fn from_values(values: &Values<'_>) -> Result<Self, SettingsError> {
-        let open = values.text("allow.unauthenticated.remote") == "true";
+        let allows_remote = values.text("allow.unauthenticated.remote") == "true";
         let listeners = listeners::read(values)?;
         let http = listeners::address("http.listener", values.text("http.listener"))?;
         let http_security = http::read(values, http)?;
-        let unknown = listeners.iter().filter(|one| !one.authenticates()).map(|one| ("listeners", one.address));
-        for (name, address) in unknown.chain((!http_security.authenticates()).then_some(("http.listener", http))) {
-            if !address.ip().is_loopback() && !open {
-                return Err(SettingsError::OpenToOthers { name, address });
+        let unauthenticated = listeners.iter().filter(|one| !one.authenticates()).map(|one| ("listeners", one.address));
+        for (name, address) in
+            unauthenticated.chain((!http_security.authenticates()).then_some(("http.listener", http)))
+        {
+            if !address.ip().is_loopback() && !allows_remote {
+                return Err(SettingsError::UnauthenticatedRemote { name, address });
             }
         }
         let data_dir = PathBuf::from(values.text("data.dir"));
-        let other_dirs = folders::others(&data_dir, values.text("log.dirs"))?;
+        let other_dirs = folders::additional(&data_dir, values.text("log.dirs"))?;
         let mut broker = values.broker();
         broker.insert("log.dirs".to_owned(), folders::list(&data_dir, &other_dirs));
         let tier_url = match values.text("tier.url") {
@@ -207,9 +210,9 @@ impl Settings {
             postgres: postgres::read(values, http_security.has_users)?,
             http_security,
             broker,
-            told: values.told(),
+            node_options: values.node_options(),
             tier_url,
-            tier_store: values.below("tier.store."),
+            tier_store: values.with_prefix("tier.store."),
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
@@ -243,7 +246,7 @@ impl Values<'_> {
         value.parse().map_err(|_| SettingsError::Value { name, value: value.to_owned(), expected: "a number".into() })
     }
 
-    fn below(&self, prefix: &str) -> BTreeMap<String, String> {
+    fn with_prefix(&self, prefix: &str) -> BTreeMap<String, String> {
         let named =
             self.0.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
         named.filter(|(_, value)| !value.is_empty()).collect()
@@ -251,16 +254,16 @@ impl Values<'_> {
 
     /// Lists all options that are not broker options, including those of individual listeners. Values of secrets are
     /// omitted.
-    fn told(&self) -> Vec<NodeOption> {
+    fn node_options(&self) -> Vec<NodeOption> {
         let all = all_definitions();
-        let own = definitions::of_node().map(|definition| (definition.name.to_owned(), definition));
-        let of_listeners = self.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
-        let of_listeners = of_listeners.filter_map(|name| Some((name.clone(), definitions::definition(&all, name)?)));
+        let own = definitions::node_definitions().map(|definition| (definition.name.to_owned(), definition));
+        let per_listener = self.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
+        let per_listener = per_listener.filter_map(|name| Some((name.clone(), definitions::definition(&all, name)?)));
         let given = |name: &str, definition: &ConfigDef| {
             let value = self.0.get(name)?;
             (self.1.contains(name) || value != definition.default).then(|| value.clone())
         };
-        own.chain(of_listeners)
+        own.chain(per_listener)
             .map(|(name, definition)| {
                 let value = given(&name, definition);
                 let is_given = value.is_some();
@@ -292,15 +295,15 @@ mod tests {
     fn secrets_are_redacted() {
         let given = ["sasl.users=ann:guess", "listener.name.plaintext.max.connections=7", "broker.rack=r"];
         let settings = load(&given).unwrap();
-        let told = |name: &str| {
-            let option = settings.told.iter().find(|option| option.name == name).unwrap();
+        let node_options = |name: &str| {
+            let option = settings.node_options.iter().find(|option| option.name == name).unwrap();
             (option.is_given, option.value.as_deref())
         };
-        assert_eq!(told("sasl.users"), (true, None));
-        assert_eq!(told("tier.store.secret.access.key"), (false, None));
-        assert_eq!(told("broker.rack"), (true, Some("r")));
-        assert_eq!(told("listener.name.plaintext.max.connections"), (true, Some("7")));
-        assert_eq!(told("ssl.client.auth"), (false, None));
+        assert_eq!(node_options("sasl.users"), (true, None));
+        assert_eq!(node_options("tier.store.secret.access.key"), (false, None));
+        assert_eq!(node_options("broker.rack"), (true, Some("r")));
+        assert_eq!(node_options("listener.name.plaintext.max.connections"), (true, Some("7")));
+        assert_eq!(node_options("ssl.client.auth"), (false, None));
     }
 
     #[test]
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_to_join_is_a_host_and_a_port() {
+    fn join_addresses_need_host_and_port() {
         let settings = load(&["cluster.join=a.example:9093, [::1]:1"]).unwrap();
         assert_eq!(settings.cluster.join, ["a.example:9093", "[::1]:1"]);
         assert!(settings.cluster.is_default && !settings.is_node_id_given);
@@ -333,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advertised_address_belongs_to_the_listener_of_its_name() {
+    fn advertised_addresses_match_listeners_by_name() {
         let settings = load(&[
             "listeners=IN://127.0.0.1:1,OUT://127.0.0.1:2",
             "advertised.listeners=OUT://broker.example:9094",
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_one_listener_win_over_those_of_all() {
+    fn listener_options_override_general_ones() {
         let settings = load(&[
             "listeners=OUT://127.0.0.1:1,SSL://127.0.0.1:2",
             "listener.security.protocol.map=OUT:SASL_SSL",
@@ -382,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_listener_lacks_is_named() {
+    fn missing_listener_options_are_named() {
         for (set, expected) in [
             (&["listeners=OUT://127.0.0.1:1"][..], "a protocol for each listener; OUT has none"),
             (&["listener.security.protocol.map=OUT:TLS"], "NAME:PROTOCOL with one of PLAINTEXT, SSL"),
@@ -408,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn users_come_from_a_variable_and_a_file_and_their_passwords_are_not_shown() {
+    fn users_load_from_variable_and_file_with_hidden_passwords() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("users");
         std::fs::write(&path, "bob:t,w:o\n").unwrap();
@@ -431,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_of_topics_is_an_option_under_its_name_among_the_brokers() {
+    fn topic_defaults_use_their_broker_names() {
         assert_eq!(load(&["log.retention.ms=1000"]).unwrap().broker["log.retention.ms"], "1000");
         let error = load(&["log.segment.bytes=1"]).unwrap_err().to_string();
         assert!(error.starts_with("--set log.segment.bytes: invalid value \"1\""), "{error}");

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Interval at which the command polls the deployment's status.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// After this time the command prints the reason why it waits.
-const SILENCE: Duration = Duration::from_secs(1);
+const STATUS_LINE_DELAY: Duration = Duration::from_secs(1);
 /// Longest wait for a deployment that keeps retrying after an error.
-const HELD_UP_MAX: Duration = Duration::from_secs(5);
+const RETRYING_MAX: Duration = Duration::from_secs(5);
 
 /// Options of every command that creates a deployment.
 #[derive(Args)]
@@ -37,13 +37,13 @@ pub struct Deployed<'a> {
 
 /// Progress of a deployment at one moment.
 #[derive(Debug, PartialEq, Eq)]
-enum ProgressSample {
+enum Progress {
     /// All records that existed at the start are processed.
     Done,
     /// The deployment makes progress; the text says how much is left.
     Working(String),
     /// The deployment retries after this error.
-    HeldUp(String),
+    Retrying(String),
     /// The deployment stopped with this error.
     Failed(String),
 }
@@ -58,15 +58,15 @@ impl Wait {
             return Ok(());
         }
         let (name, kind) = (deployed.name, deployed.path.trim_end_matches('s'));
-        let on = format!("it continues in the background: `millstream {kind} list` shows its state");
+        let hint = format!("it continues in the background: `millstream {kind} list` shows its state");
         let mut line = StatusLine::new(name);
-        let watched = tokio::select! {
-            watched = self.watch(client, deployed, &mut line) => watched?,
+        let gave_up = tokio::select! {
+            gave_up = self.watch(client, deployed, &mut line) => gave_up?,
             _ = tokio::signal::ctrl_c() => Some("interrupted".to_owned()),
         };
         line.clear();
-        if let Some(why) = watched {
-            eprintln!("{name}: {why}; {on}");
+        if let Some(reason) = gave_up {
+            eprintln!("{name}: {reason}; {hint}");
         }
         Ok(())
     }
@@ -78,36 +78,36 @@ impl Wait {
         deployed: &Deployed<'_>,
         line: &mut StatusLine<'_>,
     ) -> Result<Option<String>, Error> {
-        let began = Instant::now();
-        let mut well = began;
+        let started_at = Instant::now();
+        let mut progressed_at = started_at;
         loop {
             let described = client.get(&format!("/v1/{}/{}", deployed.path, segment(deployed.name))).await?;
-            let waited = began.elapsed();
-            let why = match see(&described, deployed.generation) {
-                ProgressSample::Done => {
+            let waited = started_at.elapsed();
+            let reason = match progress(&described, deployed.generation) {
+                Progress::Done => {
                     line.clear();
                     for warning in warnings(&described) {
                         eprintln!("{}: warning: {warning}", deployed.name);
                     }
                     return Ok(None);
                 }
-                ProgressSample::Failed(error) => {
+                Progress::Failed(error) => {
                     return Err(Error::Node(format!("{} has stopped: {error}", deployed.name)));
                 }
-                ProgressSample::HeldUp(error) if well.elapsed() >= HELD_UP_MAX => return Ok(Some(error)),
-                ProgressSample::HeldUp(error) => error,
-                ProgressSample::Working(left) => {
-                    well = Instant::now();
+                Progress::Retrying(error) if progressed_at.elapsed() >= RETRYING_MAX => return Ok(Some(error)),
+                Progress::Retrying(error) => error,
+                Progress::Working(left) => {
+                    progressed_at = Instant::now();
                     left
                 }
             };
             if waited.as_secs() >= self.timeout {
-                return Ok(Some(format!("not done after {} s, {why}", self.timeout)));
+                return Ok(Some(format!("not done after {} s, {reason}", self.timeout)));
             }
-            if waited >= SILENCE {
-                line.show(&why);
+            if waited >= STATUS_LINE_DELAY {
+                line.show(&reason);
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -125,20 +125,20 @@ fn warnings(described: &Value) -> Vec<String> {
 }
 
 /// Derives the progress of generation `generation` from the status that the node reports.
-fn see(described: &Value, generation: &Value) -> ProgressSample {
+fn progress(described: &Value, generation: &Value) -> Progress {
     let status = &described["status"];
     if status["generation"] != *generation {
-        return ProgressSample::Working("it has not started yet".to_owned());
+        return Progress::Working("it has not started yet".to_owned());
     }
     let error = || status["error"]["message"].as_str().unwrap_or("no reason was reported").to_owned();
     let has_outputs = status["outputs"].as_array().is_some_and(|outputs| !outputs.is_empty());
     match status["state"].as_str() {
-        Some("paused" | "finished") => ProgressSample::Done,
-        Some("failed") => ProgressSample::Failed(error()),
-        Some("retrying") => ProgressSample::HeldUp(error()),
+        Some("paused" | "finished") => Progress::Done,
+        Some("failed") => Progress::Failed(error()),
+        Some("retrying") => Progress::Retrying(error()),
         // A deployment without output topics delivers to external systems, whose speed this command does not wait for.
-        Some("running") if status["caught_up"] == true || !has_outputs => ProgressSample::Done,
-        _ => ProgressSample::Working(match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
+        Some("running") if status["caught_up"] == true || !has_outputs => Progress::Done,
+        _ => Progress::Working(match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
             (Value::Number(amount), Some(unit)) => format!("{amount} {unit} left"),
             _ => "it is starting".to_owned(),
         }),
@@ -157,11 +157,14 @@ impl<'a> StatusLine<'a> {
         Self { name, is_terminal: std::io::stderr().is_terminal(), is_shown: false }
     }
 
-    fn show(&mut self, why: &str) {
+    fn show(&mut self, reason: &str) {
         if self.is_terminal {
-            eprint!("\r\x1b[K{}: waiting, {why} (Ctrl-C leaves it running)", self.name);
+            eprint!("\r\x1b[K{}: waiting, {reason} (Ctrl-C leaves it running)", self.name);
         } else if !self.is_shown {
-            eprintln!("{}: waiting until the existing records are processed (--no-wait skips this), {why}", self.name);
+            eprintln!(
+                "{}: waiting until the existing records are processed (--no-wait skips this), {reason}",
+                self.name
+            );
         }
         self.is_shown = true;
     }
@@ -180,8 +183,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn seen(status: &Value) -> ProgressSample {
-        see(&json!({"status": status}), &json!(2))
+    fn progress_of(status: &Value) -> Progress {
+        progress(&json!({"status": status}), &json!(2))
     }
 
     #[test]
@@ -196,23 +199,23 @@ mod tests {
     #[test]
     fn only_the_generation_that_was_deployed_counts() {
         let status = json!({"generation": 1, "state": "running", "caught_up": true, "outputs": ["o"]});
-        assert!(matches!(seen(&status), ProgressSample::Working(_)));
+        assert!(matches!(progress_of(&status), Progress::Working(_)));
     }
 
     #[test]
     fn a_deployment_is_done_when_it_has_caught_up() {
         let mut status = json!({"generation": 2, "state": "running", "caught_up": false, "outputs": ["o"], "lag": {"amount": 5, "unit": "records"}});
-        assert_eq!(seen(&status), ProgressSample::Working("5 records left".into()));
+        assert_eq!(progress_of(&status), Progress::Working("5 records left".into()));
         status["caught_up"] = json!(true);
-        assert_eq!(seen(&status), ProgressSample::Done);
+        assert_eq!(progress_of(&status), Progress::Done);
     }
 
     #[test]
     fn errors_are_reported_and_a_deployment_without_outputs_is_done() {
         let error = json!({"message": "the input is missing"});
         let status = |state: &str| json!({"generation": 2, "state": state, "outputs": [], "error": error});
-        assert_eq!(seen(&status("failed")), ProgressSample::Failed("the input is missing".into()));
-        assert_eq!(seen(&status("retrying")), ProgressSample::HeldUp("the input is missing".into()));
-        assert_eq!(seen(&status("running")), ProgressSample::Done);
+        assert_eq!(progress_of(&status("failed")), Progress::Failed("the input is missing".into()));
+        assert_eq!(progress_of(&status("retrying")), Progress::Retrying("the input is missing".into()));
+        assert_eq!(progress_of(&status("running")), Progress::Done);
     }
 }

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::value::RawValue;
@@ -61,7 +61,7 @@ pub async fn run(command: Bus) -> Result<(), Error> {
         Verb::Create { name, partitions } => {
             let answer =
                 client.call(Method::POST, "/v1/buses", &json!({"name": name, "partitions": partitions})).await?;
-            say(node.output, &format!("{name}: created; post CloudEvents to {}/events", at(&name)), &answer)
+            print_result(node.output, &format!("{name}: created; post CloudEvents to {}/events", at(&name)), &answer)
         }
         Verb::List => print(node.output, &["name", "topic", "events", "rules"], &rows(client.get("/v1/buses").await?)),
         Verb::Describe { name } => {
@@ -77,7 +77,7 @@ pub async fn run(command: Bus) -> Result<(), Error> {
                 client.send(request.header("content-type", content_type).body(events.get().to_owned())).await?;
             let answer: Value =
                 response.json().await.map_err(|error| Error::Node(format!("the response is not JSON: {error}")))?;
-            say(
+            print_result(
                 node.output,
                 &format!("{name}: {} accepted, {} duplicates", answer["accepted"], answer["duplicates"]),
                 &answer,
@@ -85,7 +85,7 @@ pub async fn run(command: Bus) -> Result<(), Error> {
         }
         Verb::Delete { name } => {
             let answer = client.delete(&at(&name)).await?;
-            say(node.output, &format!("{name}: deleted"), &answer)
+            print_result(node.output, &format!("{name}: deleted"), &answer)
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
 use millstream_runtime::RealDisk;
 use reqwest::Method;
@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Interval at which `--wait` polls the cluster status.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which `--wait` says what it waits for.
-const REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Columns of the nodes in a table.
 const COLUMNS: [&str; 12] = [
     "node",
@@ -101,25 +101,25 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
     let is_complete = |nodes: &[Value]| nodes.iter().filter(is_in_sync).count() >= count && is_safe(nodes);
     let mut reported = Instant::now();
     loop {
-        let reason = match client.poll("/v1/cluster").await.map(rows) {
+        let reason = match client.get_retriable("/v1/cluster").await.map(rows) {
             Ok(nodes) if is_complete(&nodes) => return Ok(nodes),
             Ok(nodes) => {
                 let (ready, all) = (nodes.iter().filter(is_in_sync).count(), nodes.len().max(count));
-                format!("{ready} of {all} nodes run and are in sync{}", first_risk(&nodes))
+                format!("{ready} of {all} nodes run and are in sync{}", most_urgent_risk(&nodes))
             }
             Err(Error::Unavailable(reason)) => reason,
             Err(error) => return Err(error),
         };
-        if reported.elapsed() >= REPORT {
+        if reported.elapsed() >= REPORT_INTERVAL {
             eprintln!("waiting: {reason}");
             reported = Instant::now();
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Describes the most urgent risk: that of a fenced node, else that a node is down, else that of the home node.
-fn first_risk(nodes: &[Value]) -> String {
+fn most_urgent_risk(nodes: &[Value]) -> String {
     let urgency = |node: &&Value| (node["fenced"] != true, node["home"] != true);
     let node = nodes.iter().filter(|node| node["at_risk"] != "").min_by_key(urgency);
     let down = nodes.iter().find(|node| node["answers"] == false && node["at_risk"] == "");
@@ -140,34 +140,34 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         Verb::Status { wait: Some(count) } => print(node.output, &COLUMNS, &wait_until_safe(&client, count).await?),
         Verb::JoinToken { new: true, .. } => {
             let token = millstream_server::new_token().map_err(Error::Local)?.text();
-            say(node.output, &token, &json!({"token": token}))
+            print_result(node.output, &token, &json!({"token": token}))
         }
         Verb::JoinToken { data_dir: Some(folder), .. } => {
             let token = millstream_server::read_token(&folder).map_err(Error::Local)?.text();
-            say(node.output, &token, &json!({"token": token}))
+            print_result(node.output, &token, &json!({"token": token}))
         }
         Verb::JoinToken { data_dir: None, .. } => {
             let answer = client.get("/v1/cluster/join-token").await?;
-            say(node.output, answer["token"].as_str().unwrap_or_default(), &answer)
+            print_result(node.output, answer["token"].as_str().unwrap_or_default(), &answer)
         }
         Verb::Init { folder } => {
             millstream_server::init_cluster(&RealDisk::new(), &folder).await.map_err(Error::Local)?;
-            say_of_folder(node, &folder, "its node may form a new cluster")
+            print_folder_outcome(node, &folder, "its node may form a new cluster")
         }
         Verb::MarkRestored { folder } => {
             let marked = millstream_quorum::mark_restored(Arc::new(RealDisk::new()), &folder).await;
             marked.map_err(|error| Error::Local(error.to_string()))?;
-            say_of_folder(node, &folder, "marked as a copy that may be old")
+            print_folder_outcome(node, &folder, "marked as a copy that may be old")
         }
         Verb::AcceptCopy { folder } => {
             let accepted = millstream_quorum::accept_copy(&RealDisk::new(), &folder).await;
             accepted.map_err(|error| Error::Local(error.to_string()))?;
-            say_of_folder(node, &folder, "accepted for one start")
+            print_folder_outcome(node, &folder, "accepted for one start")
         }
         Verb::AcceptLoss => {
             let elected = rows(client.call(Method::POST, "/v1/cluster/accept-loss", &json!({})).await?);
             if elected.is_empty() {
-                return say(
+                return print_result(
                     node.output,
                     "no offline partition has a running replica; nothing was changed",
                     &Value::Null,
@@ -177,12 +177,12 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
-            say(node.output, &format!("node {id}: removed"), &json!({"node": id}))
+            print_result(node.output, &format!("node {id}: removed"), &json!({"node": id}))
         }
     }
 }
 
-fn say_of_folder(node: &Node, folder: &Path, outcome: &str) -> Result<(), Error> {
+fn print_folder_outcome(node: &Node, folder: &Path, outcome: &str) -> Result<(), Error> {
     let folder = folder.display().to_string();
-    say(node.output, &format!("{folder}: {outcome}"), &json!({"folder": folder}))
+    print_result(node.output, &format!("{folder}: {outcome}"), &json!({"folder": folder}))
 }

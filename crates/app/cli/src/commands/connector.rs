@@ -7,7 +7,7 @@ use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
@@ -97,13 +97,17 @@ pub async fn run(command: Connector) -> Result<(), Error> {
         }
         Verb::Validate(settings) => {
             let answer = client.call(Method::POST, "/v1/connectors/validate", &body(&settings)?).await?;
-            say(node.output, &format!("{}: the settings are valid", settings.name), &answer)
+            print_result(node.output, &format!("{}: the settings are valid", settings.name), &answer)
         }
         Verb::Create { settings, replace, wait } => {
             let mut request = body(&settings)?;
             request["replace"] = json!(replace);
             let answer = client.call(Method::POST, "/v1/connectors", &request).await?;
-            say(node.output, &format!("{}: created, generation {}", settings.name, answer["generation"]), &answer)?;
+            print_result(
+                node.output,
+                &format!("{}: created, generation {}", settings.name, answer["generation"]),
+                &answer,
+            )?;
             let deployed = Deployed { path: "connectors", name: &settings.name, generation: &answer["generation"] };
             wait.run(&client, &deployed).await
         }
@@ -143,14 +147,14 @@ fn body(from: &Settings) -> Result<Value, Error> {
 
 /// Sets a setting, or a field of a setting if the name has dots: `timestamp.column`.
 fn set(settings: &mut Value, name: &str, value: Value) {
-    let mut place = settings;
+    let mut target = settings;
     for part in name.split('.') {
-        if !place.is_object() {
-            *place = json!({});
+        if !target.is_object() {
+            *target = json!({});
         }
-        place = &mut place[part];
+        target = &mut target[part];
     }
-    *place = value;
+    *target = value;
 }
 
 /// Reads a TOML file (if its name ends in `.toml`) or a JSON file as one object.

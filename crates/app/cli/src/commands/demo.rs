@@ -3,16 +3,16 @@
 mod data;
 mod nodes;
 mod questions;
-mod show;
+mod report;
 mod steps;
 mod view;
 
-use crate::commands::serve::{environment, interruption};
+use crate::commands::serve::{environment, shutdown_signal};
 use crate::error::Error;
 use crate::http::Client;
 use clap::Args;
 use millstream_server::{Node, Settings, Sources};
-use show::Show;
+use report::Report;
 use std::path::{Path, PathBuf};
 
 /// Run every part of the platform on real data, in one process.
@@ -50,23 +50,23 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     // Dropping the value removes the folder, also after an error.
     let temporary = tempfile::tempdir().map_err(Error::from)?;
     let folder = command.data_dir.clone().unwrap_or_else(|| temporary.path().to_owned());
-    let mut show = Show::begin();
+    let mut report = Report::start();
     if let Some(count) = command.nodes {
-        unless_interrupted(on_several_nodes(usize::from(count), &folder, files, &mut show)).await?;
+        unless_interrupted(run_on_cluster(usize::from(count), &folder, files, &mut report)).await?;
         drop(temporary);
-        show.end(command.data_dir.as_deref());
+        report.end(command.data_dir.as_deref());
         return Ok(());
     }
     let settings = settings(&command, &folder)?;
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
     let bound = node.bound().clone();
     let kafka = bound.kafka.first().map_or_else(String::new, |(_, address)| address.to_string());
-    show.step(
+    report.step(
         "A node starts",
         &format!("Kafka's protocol at {kafka}, HTTP at {}, data in {}", bound.http, folder.display()),
     );
     let client = Client::new(&bound.http.to_string());
-    let mut mission = steps::DemoRun {
+    let mut demo = steps::DemoRun {
         client,
         data: folder.join("data"),
         folder: folder.clone(),
@@ -74,19 +74,19 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         nodes: None,
         view: Default::default(),
     };
-    let outcome = unless_interrupted(mission.run(&mut show)).await;
+    let outcome = unless_interrupted(demo.run(&mut report)).await;
     if outcome.is_ok() {
-        show.next(&kafka, &bound.http.to_string(), command.keep);
+        report.next_steps(&kafka, &bound.http.to_string(), command.keep);
     }
     if command.keep && outcome.is_ok() {
-        interruption()?.await;
+        shutdown_signal()?.await;
     }
     let stopped =
         node.stop().await.map_err(|error| Error::Local(format!("the node did not shut down cleanly: {error}")));
     outcome?;
     stopped?;
     drop(temporary);
-    show.end(command.data_dir.as_deref());
+    report.end(command.data_dir.as_deref());
     Ok(())
 }
 
@@ -94,24 +94,24 @@ pub async fn run(command: Demo) -> Result<(), Error> {
 async fn unless_interrupted(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     tokio::select! {
         biased;
-        () = interruption()? => Err(Error::Local("the demo was interrupted".to_owned())),
+        () = shutdown_signal()? => Err(Error::Local("the demo was interrupted".to_owned())),
         outcome = work => outcome,
     }
 }
 
 /// Runs the same steps on several processes. The home node is killed during the run.
-async fn on_several_nodes(count: usize, folder: &Path, files: Vec<data::File>, show: &mut Show) -> Result<(), Error> {
+async fn run_on_cluster(count: usize, folder: &Path, files: Vec<data::File>, report: &mut Report) -> Result<(), Error> {
     let nodes = nodes::Nodes::start(count, folder).await?;
     let (kafka, http) = (nodes.kafka(), nodes.http().to_owned());
-    show.step(
+    report.step(
         &format!("{count} nodes start"),
         &format!("each in its own process, with all data on all of them: {kafka}"),
     );
     let (client, data) = (nodes.client(), folder.join("node1"));
-    let mut mission =
+    let mut demo =
         steps::DemoRun { client, data, folder: folder.to_owned(), files, nodes: Some(nodes), view: Default::default() };
-    mission.run(show).await?;
-    show.next(&kafka, &http, false);
+    demo.run(report).await?;
+    report.next_steps(&kafka, &http, false);
     Ok(())
 }
 

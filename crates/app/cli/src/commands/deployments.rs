@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args as ClapArgs, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -14,11 +14,11 @@ pub enum Verb {
     /// List all, with state and lag.
     List,
     /// Show the settings, tasks, progress and last error.
-    Describe(Named),
+    Describe(NameArgument),
     /// Stop the tasks and keep the progress.
-    Pause(Named),
+    Pause(NameArgument),
     /// Continue after a pause.
-    Resume(Named),
+    Resume(NameArgument),
     /// Restart the tasks, for example after a failure.
     Restart(Restart),
     /// Return to the settings of an earlier generation.
@@ -26,13 +26,13 @@ pub enum Verb {
     /// Move the progress to the earliest or latest record, an offset, or a time.
     Reset(Reset),
     /// Print the latest log lines.
-    Logs(Named),
+    Logs(NameArgument),
     /// Stop and delete the deployment. Its topics remain.
-    Delete(Named),
+    Delete(NameArgument),
 }
 
 #[derive(ClapArgs)]
-pub struct Named {
+pub struct NameArgument {
     /// The name, as `list` shows it.
     name: String,
 }
@@ -88,15 +88,15 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
             )
         }
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
-        Verb::Pause(named) => act(&client, node, &named.name, &at(&named.name), "pause").await,
-        Verb::Resume(named) => act(&client, node, &named.name, &at(&named.name), "resume").await,
+        Verb::Pause(named) => post_action(&client, node, &named.name, &at(&named.name), "pause").await,
+        Verb::Resume(named) => post_action(&client, node, &named.name, &at(&named.name), "resume").await,
         Verb::Restart(Restart { name, failed }) => {
-            act(&client, node, &name, &at(&name), if failed { "restart-failed" } else { "restart" }).await
+            post_action(&client, node, &name, &at(&name), if failed { "restart-failed" } else { "restart" }).await
         }
         Verb::Rollback(rollback) => {
             let body = json!({"generation": rollback.generation});
             let answer = client.call(Method::POST, &format!("{}/rollback", at(&rollback.name)), &body).await?;
-            say(
+            print_result(
                 node.output,
                 &format!("{}: rolled back, now generation {}", rollback.name, answer["generation"]),
                 &answer,
@@ -105,7 +105,7 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
         Verb::Reset(reset) => {
             let answer =
                 client.call(Method::POST, &format!("{}/reset", at(&reset.name)), &json!({"to": reset.to})).await?;
-            say(node.output, &format!("{}: progress reset to {}", reset.name, reset.to), &answer)
+            print_result(node.output, &format!("{}: progress reset to {}", reset.name, reset.to), &answer)
         }
         Verb::Logs(named) => print(
             node.output,
@@ -114,14 +114,14 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
         ),
         Verb::Delete(named) => {
             let answer = client.delete(&at(&named.name)).await?;
-            say(node.output, &format!("{}: deleted", named.name), &answer)
+            print_result(node.output, &format!("{}: deleted", named.name), &answer)
         }
     }
 }
 
-async fn act(client: &Client, node: &Node, name: &str, path: &str, verb: &str) -> Result<(), Error> {
+async fn post_action(client: &Client, node: &Node, name: &str, path: &str, verb: &str) -> Result<(), Error> {
     let answer = client.call(Method::POST, &format!("{path}/{verb}"), &Value::Null).await?;
-    say(node.output, &format!("{name}: {verb} accepted"), &answer)
+    print_result(node.output, &format!("{name}: {verb} accepted"), &answer)
 }
 
 fn describe(node: &Node, one: &Value) -> Result<(), Error> {

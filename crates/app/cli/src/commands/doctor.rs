@@ -62,12 +62,12 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     let settings = command.options.settings()?;
     let runtime = Runtime::real();
     let mut findings: Vec<Finding> =
-        settings.listeners.iter().map(|listener| port("kafka port", listener.address)).collect();
-    findings.push(port("http port", settings.http));
-    findings.push(clock(&runtime));
-    findings.push(open_files());
+        settings.listeners.iter().map(|listener| check_port("kafka port", listener.address)).collect();
+    findings.push(check_port("http port", settings.http));
+    findings.push(check_clock(&runtime));
+    findings.push(check_open_files());
     for path in std::iter::once(&settings.data_dir).chain(&settings.other_dirs) {
-        findings.extend(folder(&runtime, path).await);
+        findings.extend(check_folder(&runtime, path).await);
     }
     let rows: Vec<Value> = findings
         .iter()
@@ -83,7 +83,7 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     }
 }
 
-fn port(check: &'static str, address: SocketAddr) -> Finding {
+fn check_port(check: &'static str, address: SocketAddr) -> Finding {
     match TcpListener::bind(address) {
         Ok(_) => Finding::ok(check, format!("{address} is free")),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Finding::fail(
@@ -99,7 +99,7 @@ fn port(check: &'static str, address: SocketAddr) -> Finding {
     }
 }
 
-fn clock(runtime: &Runtime) -> Finding {
+fn check_clock(runtime: &Runtime) -> Finding {
     let now = runtime.clock.now().0;
     let text = chrono::DateTime::from_timestamp_millis(now).map_or_else(|| now.to_string(), |time| time.to_rfc3339());
     if now < CLOCK_MIN_MS {
@@ -112,7 +112,7 @@ fn clock(runtime: &Runtime) -> Finding {
     Finding::ok("clock", text)
 }
 
-fn open_files() -> Finding {
+fn check_open_files() -> Finding {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     // A node raises its soft limit to the maximum when it starts, so only the maximum matters.
     match limit.maximum {
@@ -128,8 +128,8 @@ fn open_files() -> Finding {
     }
 }
 
-async fn folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
-    let mut findings = vec![contents(path)];
+async fn check_folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
+    let mut findings = vec![check_contents(path)];
     let existing = path.ancestors().find(|folder| folder.is_dir() || folder.as_os_str().is_empty());
     let existing =
         existing.filter(|folder| !folder.as_os_str().is_empty()).map_or_else(|| PathBuf::from("."), Path::to_path_buf);
@@ -168,7 +168,7 @@ async fn folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
 }
 
 /// Checks the content of the data folder by file names alone.
-fn contents(path: &Path) -> Finding {
+fn check_contents(path: &Path) -> Finding {
     let check = "data folder";
     match std::fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

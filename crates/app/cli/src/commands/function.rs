@@ -7,7 +7,7 @@ use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::Client;
-use crate::output::say;
+use crate::output::print_result;
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -168,7 +168,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         spec["limits"][name] = json!(limit);
     }
     let answer = client.call(Method::POST, "/v1/functions", &json!({"name": deploy.name, "spec": spec})).await?;
-    say(node.output, &format!("{}: deployed, generation {}", deploy.name, answer["generation"]), &answer)?;
+    print_result(node.output, &format!("{}: deployed, generation {}", deploy.name, answer["generation"]), &answer)?;
     let deployed = Deployed { path: "functions", name: &deploy.name, generation: &answer["generation"] };
     deploy.wait.run(&client, &deployed).await
 }

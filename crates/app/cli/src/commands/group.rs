@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ pub async fn run(command: Group) -> Result<(), Error> {
         Verb::List => {
             let groups = backend.groups().await?;
             print(node.output, &["group", "state", "protocol_type", "group_type", "members", "lag"], &groups)?;
-            tell_damaged(&backend).await;
+            warn_of_damaged_partitions(&backend).await;
             Ok(())
         }
         Verb::Describe { name } => {
@@ -111,13 +111,13 @@ pub async fn run(command: Group) -> Result<(), Error> {
         Verb::Reset(reset) => move_offsets(node, &backend, &reset).await,
         Verb::Delete { name } => {
             backend.delete_group(&name).await?;
-            say(node.output, &format!("{name}: deleted"), &Value::Null)
+            print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
     }
 }
 
 /// Names the damaged partitions of the offsets topic, whose groups are not listed.
-async fn tell_damaged(backend: &Backend) {
+async fn warn_of_damaged_partitions(backend: &Backend) {
     // Without the offsets topic there are no groups.
     let Ok(topic) = backend.topic("__consumer_offsets").await else { return };
     for partition in topic["partition_details"].as_array().into_iter().flatten() {
@@ -158,7 +158,7 @@ async fn move_offsets(node: &Node, backend: &Backend, reset: &Reset) -> Result<(
         return Err(Error::Local("nothing was changed".to_owned()));
     }
     ask(false).await?;
-    say(node.output, &format!("{}: offsets moved", reset.name), &Value::Null)
+    print_result(node.output, &format!("{}: offsets moved", reset.name), &Value::Null)
 }
 
 fn text(value: &Value) -> &str {

@@ -4,7 +4,7 @@ mod metadata;
 
 use crate::args::OUTPUT_HEADING;
 use crate::error::Error;
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand};
 use millstream_runtime::{DiskFile, EntryKind, Runtime, lock_folder};
 use millstream_storage::{ClosedPartition, Damage, parse_folder_name};
@@ -53,13 +53,13 @@ pub async fn run(command: Log) -> Result<(), Error> {
                 return Ok(());
             }
             let advice = format!("stop the node and run `millstream log repair {} --yes`", folder.display());
-            Err(Error::Local(format!("{}; to repair this, {advice}", found.counted())))
+            Err(Error::Local(format!("{}; to repair this, {advice}", found.summary())))
         }
         Verb::Repair { folder, yes } => {
             let _locks = lock(&runtime, &folder).await?;
             let found = check_all(&runtime, &folder, command.output).await?;
             if !yes && !found.is_empty() {
-                return Err(Error::Local(format!("{}; nothing was changed: add --yes to repair", found.counted())));
+                return Err(Error::Local(format!("{}; nothing was changed: add --yes to repair", found.summary())));
             }
             if let Some(metadata) = &found.metadata {
                 metadata.repair(&runtime, command.output).await?;
@@ -72,29 +72,29 @@ pub async fn run(command: Log) -> Result<(), Error> {
 type LogDamage = Vec<(PathBuf, Vec<Damage>)>;
 
 /// Damage of a data folder.
-struct All {
-    metadata: Option<metadata::Damaged>,
+struct FolderDamage {
+    metadata: Option<metadata::DamagedMetadata>,
     partitions: LogDamage,
 }
 
-impl All {
+impl FolderDamage {
     const fn is_empty(&self) -> bool {
         self.metadata.is_none() && self.partitions.is_empty()
     }
 
-    fn counted(&self) -> String {
+    fn summary(&self) -> String {
         let ranges: usize = self.partitions.iter().map(|(_, damages)| damages.len()).sum();
         let metadata = if self.metadata.is_some() { "the metadata are damaged; " } else { "" };
         format!("{metadata}damaged ranges: {ranges}, in partitions: {}", self.partitions.len())
     }
 }
 
-async fn check_all(runtime: &Runtime, folder: &Path, output: Format) -> Result<All, Error> {
+async fn check_all(runtime: &Runtime, folder: &Path, output: Format) -> Result<FolderDamage, Error> {
     if let Some(data) = metadata::data_folder(folder) {
-        return Ok(All { metadata: metadata::check(runtime, data, output).await?, partitions: Vec::new() });
+        return Ok(FolderDamage { metadata: metadata::check(runtime, data, output).await?, partitions: Vec::new() });
     }
     let metadata = metadata::check(runtime, folder, output).await?;
-    Ok(All { metadata, partitions: check(runtime, folder, output).await? })
+    Ok(FolderDamage { metadata, partitions: check(runtime, folder, output).await? })
 }
 
 /// Prints and returns the damage of each damaged partition.
@@ -102,7 +102,7 @@ async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<LogDa
     let partitions = partitions(runtime, folder).await?;
     let (mut found, mut rows) = (Vec::new(), Vec::new());
     for path in &partitions {
-        let damages = damages(runtime, path).await?;
+        let damages = find_damage(runtime, path).await?;
         rows.extend(damages.iter().map(|damage| row(path, damage)));
         if !damages.is_empty() {
             found.push((path.clone(), damages));
@@ -110,14 +110,14 @@ async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<LogDa
     }
     if found.is_empty() {
         let answer = json!({"partitions": partitions.len(), "damaged": 0});
-        say(output, &format!("no damage in {} partitions", partitions.len()), &answer)?;
+        print_result(output, &format!("no damage in {} partitions", partitions.len()), &answer)?;
     } else {
         print(output, &["partition", "first_offset", "last_offset", "bytes", "file", "position", "problem"], &rows)?;
     }
     Ok(found)
 }
 
-async fn damages(runtime: &Runtime, path: &Path) -> Result<Vec<Damage>, Error> {
+async fn find_damage(runtime: &Runtime, path: &Path) -> Result<Vec<Damage>, Error> {
     let checked = async { ClosedPartition::open(runtime, path).await?.damages().await };
     checked.await.map_err(|error| Error::Local(error.to_string()))
 }
@@ -154,7 +154,7 @@ async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(
             let mut answer = row(&path, &one.damage);
             answer["keeps_records"] = json!(one.keeps_records);
             answer["copy"] = json!(one.copy);
-            say(output, &sentence, &answer)?;
+            print_result(output, &sentence, &answer)?;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use crate::args::OUTPUT_HEADING;
 use crate::error::Error;
 use crate::http::Client;
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use crate::profiles::{self, Profiles};
 use crate::prompt;
 use clap::{Args, Subcommand};
@@ -79,14 +79,14 @@ pub async fn run(command: Profile) -> Result<(), Error> {
             (options.name, done)
         }
         Verb::Use { name } => {
-            stored.named(&name)?;
+            stored.get(&name)?;
             stored.current = Some(name.clone());
             (name, "in use".to_owned())
         }
         Verb::Logout { name } => (logout(&mut stored, name).await?, "deleted".to_owned()),
     };
     stored.save()?;
-    say(command.output, &format!("{name}: {done}"), &json!({"name": name}))
+    print_result(command.output, &format!("{name}: {done}"), &json!({"name": name}))
 }
 
 fn rows(stored: &Profiles) -> Vec<Value> {
@@ -104,7 +104,7 @@ async fn login(options: &Login) -> Result<profiles::Profile, Error> {
         certificate: options.certificate.as_ref().map(std::path::absolute).transpose()?,
         ..profiles::Profile::default()
     };
-    let client = Client::of(profile.clone())?;
+    let client = Client::with_profile(profile.clone())?;
     profile.user = client.get("/v1/session").await?["user"]["name"].as_str().map(str::to_owned);
     if let Some(user) = &options.user {
         let body = json!({"user": user, "password": prompt::secret(&format!("password of {user}"))?, "bearer": true});
@@ -121,8 +121,8 @@ async fn login(options: &Login) -> Result<profiles::Profile, Error> {
 async fn logout(stored: &mut Profiles, name: Option<String>) -> Result<String, Error> {
     let name = name.or_else(|| stored.current.clone());
     let name = name.ok_or_else(|| Error::Usage("no profile is in use; name the one to delete".to_owned()))?;
-    let profile = stored.named(&name)?.clone();
-    if let Err(error) = async { Client::of(profile)?.delete("/v1/session").await }.await {
+    let profile = stored.get(&name)?.clone();
+    if let Err(error) = async { Client::with_profile(profile)?.delete("/v1/session").await }.await {
         eprintln!("warning: the node did not end the session: {error}");
     }
     stored.profiles.remove(&name);

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -77,5 +77,5 @@ pub async fn run(command: Quota) -> Result<(), Error> {
         parts.filter_map(|(kind, name)| name.map(|name| (kind, (name != "*").then_some(name)))).collect();
     let change = json!({"entity": entity, "limits": {&quota: limit}});
     client.call(Method::PATCH, "/v1/quotas", &change).await?;
-    say(output, &format!("{quota}: {done}"), &change)
+    print_result(output, &format!("{quota}: {done}"), &change)
 }

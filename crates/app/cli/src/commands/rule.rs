@@ -6,7 +6,7 @@ use crate::commands::connector::read_object;
 use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Deserializer, Map, Value, json};
@@ -81,7 +81,11 @@ pub async fn run(command: Rule) -> Result<(), Error> {
         Verb::Create(create) => {
             let body = json!({"name": create.name, "spec": spec(&create)?, "replace": create.replace});
             let answer = client.call(Method::POST, "/v1/rules", &body).await?;
-            say(node.output, &format!("{}: created, generation {}", create.name, answer["generation"]), &answer)?;
+            print_result(
+                node.output,
+                &format!("{}: created, generation {}", create.name, answer["generation"]),
+                &answer,
+            )?;
             let deployed = Deployed { path: "rules", name: &create.name, generation: &answer["generation"] };
             create.wait.run(&client, &deployed).await
         }

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ enum Kind {
 enum Verb {
     /// Register a schema as the next version of a subject.
     #[command(after_help = REGISTER_EXAMPLES)]
-    Register(Text),
+    Register(SchemaFile),
     /// List subjects and their versions.
     List,
     /// Print one schema.
@@ -45,7 +45,7 @@ enum Verb {
         version: String,
     },
     /// Check whether a schema is compatible with the latest version, without registering it.
-    Check(Text),
+    Check(SchemaFile),
     /// Delete a subject, or one version of it.
     Delete {
         /// The subject.
@@ -60,7 +60,7 @@ enum Verb {
 }
 
 #[derive(Args)]
-struct Text {
+struct SchemaFile {
     /// The subject.
     subject: String,
     /// The file with the schema.
@@ -77,7 +77,7 @@ pub async fn run(command: Schema) -> Result<(), Error> {
         Verb::Register(text) => {
             let path = format!("/subjects/{}/versions", segment(&text.subject));
             let answer = client.call(Method::POST, &path, &body(&text.file, text.kind)?).await?;
-            say(node.output, &format!("{}: registered under id {}", text.subject, answer["id"]), &answer)
+            print_result(node.output, &format!("{}: registered under id {}", text.subject, answer["id"]), &answer)
         }
         Verb::List => list(node, &client).await,
         Verb::Show { subject, version } => {
@@ -93,7 +93,11 @@ pub async fn run(command: Schema) -> Result<(), Error> {
             let answer = client.call(Method::POST, &path, &body(&text.file, text.kind)?).await?;
             let compatible = answer["is_compatible"] == json!(true);
             if compatible {
-                return say(node.output, &format!("{}: compatible with the latest version", text.subject), &answer);
+                return print_result(
+                    node.output,
+                    &format!("{}: compatible with the latest version", text.subject),
+                    &answer,
+                );
             }
             let reasons: Vec<&str> =
                 answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -107,7 +111,7 @@ pub async fn run(command: Schema) -> Result<(), Error> {
             let version = version.map_or(String::new(), |version| format!("/versions/{}", segment(&version)));
             let answer =
                 client.delete(&format!("/subjects/{}{version}?permanent={permanent}", segment(&subject))).await?;
-            say(node.output, &format!("{subject}: deleted"), &answer)
+            print_result(node.output, &format!("{subject}: deleted"), &answer)
         }
     }
 }

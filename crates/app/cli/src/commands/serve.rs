@@ -33,9 +33,9 @@ pub struct Serve {
     /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
     #[arg(long, value_name = "HOST:PORT")]
     postgres: Option<String>,
-    #[arg(long, value_name = "HOST:PORT", help = about("cluster.join"))]
+    #[arg(long, value_name = "HOST:PORT", help = option_help("cluster.join"))]
     join: Vec<String>,
-    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, help = about("cluster.join.token"))]
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, help = option_help("cluster.join.token"))]
     join_token: Option<String>,
     /// The format of log lines on standard error.
     #[arg(long, value_enum, default_value = "text")]
@@ -104,7 +104,7 @@ fn with_port(address: &str, port: u16) -> String {
 }
 
 /// Returns the description of an option from its definition.
-fn about(option: &str) -> &'static str {
+fn option_help(option: &str) -> &'static str {
     all_definitions().into_iter().find(|(name, _)| *name == option).map_or("", |(_, definition)| definition.doc)
 }
 
@@ -129,7 +129,7 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     let data_dir = settings.data_dir.clone();
     let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
     // A script can send SIGTERM as soon as it has read the addresses.
-    let interrupted = interruption()?;
+    let interrupted = shutdown_signal()?;
     let mut out = std::io::stdout();
     for (_, address) in &node.bound().kafka {
         writeln!(out, "kafka {address}")?;
@@ -166,7 +166,7 @@ fn raise_file_limit() {
 }
 
 /// Handles Ctrl-C and SIGTERM from here on. The future returns at the first of them.
-pub fn interruption() -> Result<impl Future<Output = ()>, Error> {
+pub fn shutdown_signal() -> Result<impl Future<Output = ()>, Error> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     Ok(async move {
         tokio::select! {

@@ -46,7 +46,7 @@ pub async fn run(command: Sql) -> Result<(), Error> {
         if command.follow {
             return tokio::select! {
                 biased;
-                () = crate::commands::serve::interruption()? => Ok(()),
+                () = crate::commands::serve::shutdown_signal()? => Ok(()),
                 ended = follow(&client, query) => ended,
             };
         }
@@ -66,7 +66,7 @@ pub async fn run(command: Sql) -> Result<(), Error> {
 
 /// Sends the statements and streams the response to standard output.
 async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error> {
-    let body = json!({"query": sql, "format": format.word()});
+    let body = json!({"query": sql, "format": format.api_name()});
     let request = client.request(Method::POST, "/v1/sql").header("te", "trailers").json(&body);
     let (head, mut body) = http::Response::<reqwest::Body>::from(client.send(request).await?).into_parts();
     let mut fields = head.headers;
@@ -90,7 +90,7 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
         out.write_all(&last[..before])?;
         last.drain(..before);
     }
-    let cause = cause(format, &last).filter(|_| fields.contains_key("millstream-error"));
+    let cause = trailing_error(format, &last).filter(|_| fields.contains_key("millstream-error"));
     if cause.is_none() {
         out.write_all(&last)?;
     }
@@ -108,7 +108,7 @@ async fn follow(client: &Client, query: &str) -> Result<(), Error> {
         pending.extend_from_slice(&chunk);
         let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         for line in pending[..whole].split_inclusive(|byte| *byte == b'\n') {
-            cause(Format::Json, line).map_or(Ok(()), |cause| Err(Error::Node(cause)))?;
+            trailing_error(Format::Json, line).map_or(Ok(()), |cause| Err(Error::Node(cause)))?;
             std::io::stdout().write_all(line)?;
         }
         pending.drain(..whole);
@@ -127,7 +127,7 @@ fn skipped_records(fields: &HeaderMap) -> Vec<String> {
 }
 
 /// Returns the error message in the response's last line, if the query failed midway.
-fn cause(format: Format, line: &[u8]) -> Option<String> {
+fn trailing_error(format: Format, line: &[u8]) -> Option<String> {
     let line = std::str::from_utf8(line).ok()?.trim_end();
     match format {
         Format::Table => line.strip_prefix("error: ").map(str::to_owned),

@@ -5,7 +5,7 @@ use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::Client;
-use crate::output::say;
+use crate::output::print_result;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
@@ -44,7 +44,7 @@ pub async fn run(command: Stream) -> Result<(), Error> {
             let client = Client::new(&node.http);
             let answer = client.call(Method::POST, "/v1/streams", &json!({"sql": sql})).await?;
             let name = answer["name"].as_str().unwrap_or("");
-            say(node.output, &format!("{name}: created, generation {}", answer["generation"]), &answer)?;
+            print_result(node.output, &format!("{name}: created, generation {}", answer["generation"]), &answer)?;
             wait.run(&client, &Deployed { path: "streams", name, generation: &answer["generation"] }).await
         }
         Verb::Shared(verb) => deployments::run(node, "streams", verb).await,

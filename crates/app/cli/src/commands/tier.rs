@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
@@ -76,11 +76,11 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             if accept_loss {
                 sentence = format!("{sentence}; {} offsets given up", answer["lost_offsets"]);
             }
-            say(node.output, &sentence, &answer)
+            print_result(node.output, &sentence, &answer)
         }
         Verb::Recover { topic } => {
             let answer = client.call(Method::POST, "/v1/tier/recover", &json!({"topic": topic})).await?;
-            say(node.output, &format!("{topic}: recovered {} partitions", answer["partitions"]), &answer)
+            print_result(node.output, &format!("{topic}: recovered {} partitions", answer["partitions"]), &answer)
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
@@ -46,12 +46,12 @@ pub async fn run(command: Token) -> Result<(), Error> {
         Verb::Create { name, user, days } => {
             let token =
                 client.call(Method::POST, "/v1/tokens", &json!({"name": name, "user": user, "days": days})).await?;
-            say(output, token["token"].as_str().unwrap_or_default(), &token)
+            print_result(output, token["token"].as_str().unwrap_or_default(), &token)
         }
         Verb::List => print(output, &["name", "user", "created", "expires"], &rows(client.get("/v1/tokens").await?)),
         Verb::Delete { name } => {
             client.delete(&format!("/v1/tokens/{}", segment(&name))).await?;
-            say(output, &format!("{name}: deleted"), &json!({"name": name}))
+            print_result(output, &format!("{name}: deleted"), &json!({"name": name}))
         }
     }
 }

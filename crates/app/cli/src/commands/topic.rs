@@ -8,7 +8,7 @@ mod template;
 
 use crate::args::Node;
 use crate::error::Error;
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
@@ -91,7 +91,11 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             let configs = pairs(&create.configs)?;
             let body = json!({"name": create.name, "partitions": create.partitions, "configs": configs});
             let answer = backend.create_topic(&body).await?;
-            say(node.output, &format!("{}: created with {} partitions", create.name, answer["partitions"]), &answer)
+            print_result(
+                node.output,
+                &format!("{}: created with {} partitions", create.name, answer["partitions"]),
+                &answer,
+            )
         }
         Verb::List { internal } => {
             let mut topics = backend.topics().await?;
@@ -109,11 +113,11 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             configs.extend(alter.unset.iter().map(|name| (name.clone(), Value::Null)));
             let body = json!({"configs": configs, "partitions": alter.partitions});
             let answer = backend.alter_topic(&alter.name, &body).await?;
-            say(node.output, &format!("{}: altered", alter.name), &answer)
+            print_result(node.output, &format!("{}: altered", alter.name), &answer)
         }
         Verb::Delete { name } => {
             backend.delete_topic(&name).await?;
-            say(node.output, &format!("{name}: deleted"), &Value::Null)
+            print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
         Verb::Produce(produce) => produce::run(node, &backend, &produce).await,
         Verb::Consume(consume) => consume::run(node, &backend, &consume).await,

@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{print, say};
+use crate::output::{print, print_result};
 use crate::prompt;
 use clap::{Args, Subcommand};
 use reqwest::Method;
@@ -27,7 +27,7 @@ enum Verb {
     #[command(after_help = CREATE_EXAMPLES)]
     Create {
         #[command(flatten)]
-        user: Named,
+        user: UserWithRole,
         /// Only store the role, for the user of a client certificate or an identity provider.
         #[arg(long, requires = "role")]
         no_password: bool,
@@ -37,7 +37,7 @@ enum Verb {
     /// Change the role or the password of a user.
     Alter {
         #[command(flatten)]
-        user: Named,
+        user: UserWithRole,
         /// Read a new password from the terminal or from standard input. It ends the user's sessions.
         #[arg(long, required_unless_present = "role")]
         password: bool,
@@ -50,7 +50,7 @@ enum Verb {
 }
 
 #[derive(Args)]
-struct Named {
+struct UserWithRole {
     /// The name of the user.
     name: String,
     /// The role. With none, the rights come from ACLs. After the cluster's first role or ACL, clients that have neither are refused.
@@ -62,7 +62,7 @@ struct Named {
 pub async fn run(command: User) -> Result<(), Error> {
     let (output, client) = (command.node.output, Client::new(&command.node.http));
     let path = |name: &str| format!("/v1/users/{}", segment(name));
-    let (method, done, Named { name, role }, has_password) = match command.verb {
+    let (method, done, UserWithRole { name, role }, has_password) = match command.verb {
         Verb::Create { user, no_password } => (Method::POST, "created", user, !no_password),
         Verb::Alter { user, password } => (Method::PATCH, "altered", user, password),
         Verb::List => {
@@ -74,10 +74,10 @@ pub async fn run(command: User) -> Result<(), Error> {
         }
         Verb::Delete { name } => {
             client.delete(&path(&name)).await?;
-            return say(output, &format!("{name}: deleted"), &json!({"name": name}));
+            return print_result(output, &format!("{name}: deleted"), &json!({"name": name}));
         }
     };
     let password = has_password.then(|| prompt::secret(&format!("new password of {name}"))).transpose()?;
     let user = client.call(method, &path(&name), &json!({"password": password, "role": role})).await?;
-    say(output, &format!("{name}: {done}, role {}", user["role"].as_str().unwrap_or("none")), &user)
+    print_result(output, &format!("{name}: {done}, role {}", user["role"].as_str().unwrap_or("none")), &user)
 }

@@ -155,7 +155,7 @@ impl Core {
     ) -> Result<Arc<dyn Handler>, Error> {
         let rules = settings.listeners.iter().filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
         let sasl = millstream_broker::Sasl { listeners: rules.collect(), users: settings.users.0.clone() };
-        let (node, values, told) = (settings.node_id, settings.broker.clone(), settings.told.clone());
+        let (node, values, told) = (settings.node_id, settings.broker.clone(), settings.node_options.clone());
         let names = settings.listeners.iter().map(|one| one.name.to_lowercase());
         let tls = names.zip(doors).filter_map(|(name, door)| Some((name, door.tls.clone()?))).collect();
         let config = millstream_broker::Config { node, values, told, sasl, tls };

@@ -72,7 +72,8 @@ struct DynamicOptions {
 impl DynamicOptions {
     fn of(image: &Image, settings: &Settings) -> Self {
         let listeners = settings.listeners.iter().map(|listener| OfListener::of(image, settings.node_id, listener));
-        let options = Settings::dynamic().map(|name| image.broker_option(settings.node_id, name).map(str::to_owned));
+        let options =
+            Settings::dynamic_options().map(|name| image.broker_option(settings.node_id, name).map(str::to_owned));
         let move_rate = image.broker_option(settings.node_id, MOVE_RATE).and_then(|rate| rate.trim().parse().ok());
         let move_rate = move_rate.unwrap_or(f64::MAX);
         Self {
@@ -126,7 +127,7 @@ impl Following {
                 door.move_to(files.clone());
             }
         }
-        let (settings, files) = (self.settings.with(&said.options), self.files);
+        let (settings, files) = (self.settings.with_dynamic_values(&said.options), self.files);
         // This resolves host names, which can block.
         let read = self.runtime.compute.run(async move {
             Ok::<_, SettingsError>((

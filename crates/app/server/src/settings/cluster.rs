@@ -23,9 +23,9 @@ pub struct ClusterSettings {
 
 pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError> {
     let advertised = Some(values.text("cluster.advertised.listener")).filter(|text| !text.is_empty());
-    let advertised = advertised.map(|text| place("cluster.advertised.listener", text)).transpose()?;
+    let advertised = advertised.map(|text| host_and_port("cluster.advertised.listener", text)).transpose()?;
     let join = values.list("cluster.join");
-    let join = join.iter().map(|text| place("cluster.join", text)).collect::<Result<_, _>>()?;
+    let join = join.iter().map(|text| host_and_port("cluster.join", text)).collect::<Result<_, _>>()?;
     let token = Some(values.text("cluster.join.token")).filter(|text| !text.is_empty());
     // The value is secret, so the error does not repeat it.
     let token = token.map(|text| text.parse()).transpose().map_err(|error: millstream_peer::InvalidToken| {
@@ -42,7 +42,7 @@ pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError
 }
 
 /// Checks a `HOST:PORT` whose host may be a name.
-fn place(name: &'static str, text: &str) -> Result<String, SettingsError> {
+fn host_and_port(name: &'static str, text: &str) -> Result<String, SettingsError> {
     let is_place = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok_and(|port| port > 0)
     });

@@ -190,7 +190,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
 ];
 
 /// All options of a node that are not broker options.
-pub fn of_node() -> impl Iterator<Item = &'static ConfigDef> {
+pub fn node_definitions() -> impl Iterator<Item = &'static ConfigDef> {
     NODE_CONFIGS
         .iter()
         .chain(TLS_CONFIGS)
@@ -204,14 +204,14 @@ pub fn of_node() -> impl Iterator<Item = &'static ConfigDef> {
 #[must_use]
 pub fn all_definitions() -> Vec<(&'static str, &'static ConfigDef)> {
     let mut all: Vec<(&str, &ConfigDef)> =
-        of_node().chain(BROKER_CONFIGS).map(|def| (def.name, def)).chain(topic_defaults()).collect();
+        node_definitions().chain(BROKER_CONFIGS).map(|def| (def.name, def)).chain(topic_defaults()).collect();
     all.sort_by_key(|(name, _)| *name);
     all.dedup_by_key(|(name, _)| *name);
     all
 }
 
 /// Options that can be set for a single listener.
-const OF_A_LISTENER: [&str; 9] = [
+const PER_LISTENER_OPTIONS: [&str; 9] = [
     "connections.max.reauth.ms",
     "max.connection.creation.rate",
     "max.connections",
@@ -225,11 +225,11 @@ const OF_A_LISTENER: [&str; 9] = [
 
 /// Finds the definition of an option. An option of a single listener has the definition of the general one.
 pub(super) fn definition(all: &[(&str, &'static ConfigDef)], name: &str) -> Option<&'static ConfigDef> {
-    let of_one = || {
+    let per_listener = || {
         let (_, option) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
-        OF_A_LISTENER.contains(&option).then_some(option)
+        PER_LISTENER_OPTIONS.contains(&option).then_some(option)
     };
-    let name = of_one().unwrap_or(name);
+    let name = per_listener().unwrap_or(name);
     all.iter().find(|(known, _)| *known == name).map(|(_, def)| *def)
 }
 
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn no_option_is_defined_twice() {
-        let mut names: Vec<&str> = of_node().chain(BROKER_CONFIGS).map(|def| def.name).collect();
+        let mut names: Vec<&str> = node_definitions().chain(BROKER_CONFIGS).map(|def| def.name).collect();
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] < pair[1]), "{names:?}");
         let all: Vec<&str> = all_definitions().into_iter().map(|(name, _)| name).collect();

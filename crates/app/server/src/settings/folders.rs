@@ -4,7 +4,7 @@ use super::SettingsError;
 use std::path::{Path, PathBuf};
 
 /// Returns the folders of `log.dirs` except the first, in order.
-pub(super) fn others(first: &Path, log_dirs: &str) -> Result<Vec<PathBuf>, SettingsError> {
+pub(super) fn additional(first: &Path, log_dirs: &str) -> Result<Vec<PathBuf>, SettingsError> {
     let first = absolute(first);
     let mut others: Vec<PathBuf> = Vec::new();
     for folder in log_dirs.split(',').map(str::trim).filter(|folder| !folder.is_empty()) {
@@ -39,19 +39,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_folder_may_be_named_among_all_or_not() {
+    fn log_dirs_may_omit_the_first_folder() {
         let first = Path::new("/d1");
         for named in ["/d2, /d3", "/d1,/d2,/d3", "/d2,/d1,/d3,"] {
-            let others = others(first, named).unwrap();
+            let others = additional(first, named).unwrap();
             assert_eq!(others, [PathBuf::from("/d2"), PathBuf::from("/d3")], "{named}");
             assert_eq!(list(first, &others), "/d1,/d2,/d3");
         }
-        assert!(others(first, "").unwrap().is_empty());
+        assert!(additional(first, "").unwrap().is_empty());
     }
 
     #[test]
     fn a_folder_named_twice_is_refused() {
-        let error = others(Path::new("/d1"), "/d2,/d3,/d2").unwrap_err().to_string();
+        let error = additional(Path::new("/d1"), "/d2,/d3,/d2").unwrap_err().to_string();
         assert!(
             error.contains("for log.dirs: expected different folders") && error.contains("/d2 appears twice"),
             "{error}"

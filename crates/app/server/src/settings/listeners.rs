@@ -29,7 +29,7 @@ impl Protocol {
         ("SASL_SSL", Self::SaslSsl),
     ];
 
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, protocol)| protocol)
     }
 }
@@ -80,8 +80,8 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
     let protocols = protocols(values.text("listener.security.protocol.map"))?;
     let mut found = Vec::new();
     for (name, host_port) in split("listeners", text)? {
-        let told = advertised.iter().find(|(other, _)| *other == name);
-        let told = told.map(|(_, value)| host_and_port(value)).transpose()?;
+        let public_address = advertised.iter().find(|(other, _)| *other == name);
+        let public_address = public_address.map(|(_, value)| host_and_port(value)).transpose()?;
         let protocol = protocols.iter().find(|(other, _)| *other == name).map(|(_, protocol)| *protocol);
         let protocol = protocol.ok_or_else(|| SettingsError::Value {
             name: "listener.security.protocol.map",
@@ -93,7 +93,7 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
             matches!(protocol, Protocol::SaslPlaintext | Protocol::SaslSsl).then(|| sasl(values, &name)).transpose()?;
         let connections = limits(values, &name)?;
         let address = address("listeners", &host_port)?;
-        found.push(KafkaListener { address, advertised: told, tls, connections, sasl, name });
+        found.push(KafkaListener { address, advertised: public_address, tls, connections, sasl, name });
     }
     if found.is_empty() {
         return Err(SettingsError::Value {
@@ -102,12 +102,12 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
             expected: "at least one NAME://HOST:PORT".into(),
         });
     }
-    belong(values, &found)?;
+    reject_unknown_listeners(values, &found)?;
     Ok(found)
 }
 
 /// Returns the listener for `--kafka`: `SASL_SSL` if other machines can reach a node that has users and a certificate.
-pub(super) fn of_flag(values: &Values<'_>, text: &str) -> Result<String, SettingsError> {
+pub(super) fn from_kafka_flag(values: &Values<'_>, text: &str) -> Result<String, SettingsError> {
     let is_set = |name| !values.text(name).is_empty();
     let needs_login =
         !address("listeners", text)?.ip().is_loopback() && values.text("allow.unauthenticated.remote") != "true";
@@ -125,18 +125,18 @@ pub(super) fn optional_tls(
 ) -> Result<Option<TlsFiles>, SettingsError> {
     let option = "ssl.keystore.location";
     let applies = !address.ip().is_loopback() || values.0.contains_key(&(prefix(listener) + option));
-    (applies && !own(values, listener, option).is_empty()).then(|| tls(values, listener)).transpose()
+    (applies && !listener_value(values, listener, option).is_empty()).then(|| tls(values, listener)).transpose()
 }
 
 /// Rejects options of listeners that do not exist.
-fn belong(values: &Values<'_>, listeners: &[KafkaListener]) -> Result<(), SettingsError> {
-    let of_one = values.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
-    let belongs = |name: &&String| {
-        let of = |one: &KafkaListener| name.starts_with(&prefix(&one.name));
-        !listeners.iter().any(of)
+fn reject_unknown_listeners(values: &Values<'_>, listeners: &[KafkaListener]) -> Result<(), SettingsError> {
+    let per_listener = values.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
+    let is_unknown = |name: &&String| {
+        let has_prefix = |one: &KafkaListener| name.starts_with(&prefix(&one.name));
+        !listeners.iter().any(has_prefix)
             && !["http", "postgres"].iter().any(|other| name.starts_with(&(prefix(other) + "ssl.")))
     };
-    match of_one.into_iter().find(belongs) {
+    match per_listener.into_iter().find(is_unknown) {
         None => Ok(()),
         Some(name) => Err(SettingsError::Config {
             source_name: "an option has the prefix of a listener that `listeners` does not define".to_owned(),
@@ -151,20 +151,24 @@ fn prefix(listener: &str) -> String {
 }
 
 /// Returns the listener's own value of an option, or else the general one.
-fn own<'a>(values: &'a Values<'_>, listener: &str, option: &str) -> &'a str {
+fn listener_value<'a>(values: &'a Values<'_>, listener: &str, option: &str) -> &'a str {
     let own = values.0.get(&(prefix(listener) + option));
     own.map_or_else(|| values.text(option), |value| value.trim())
 }
 
 fn limits(values: &Values<'_>, listener: &str) -> Result<ListenerLimits, SettingsError> {
     // The general option does not apply here, because it limits all listeners together.
-    fn own<T: FromStr>(values: &Values<'_>, listener: &str, name: &'static str) -> Result<Option<T>, SettingsError> {
+    fn listener_value<T: FromStr>(
+        values: &Values<'_>,
+        listener: &str,
+        name: &'static str,
+    ) -> Result<Option<T>, SettingsError> {
         let own = values.0.get(&(prefix(listener) + name)).map(|text| text.trim());
         let number = |text: &str| text.parse().map_err(|_| not_a_number(name, text));
         own.map(number).transpose()
     }
-    let max = own(values, listener, "max.connections")?;
-    let rate = own(values, listener, "max.connection.creation.rate")?;
+    let max = listener_value(values, listener, "max.connections")?;
+    let rate = listener_value(values, listener, "max.connection.creation.rate")?;
     Ok(ListenerLimits { max: max.unwrap_or(usize::MAX), rate: rate.unwrap_or(u32::MAX) })
 }
 
@@ -173,13 +177,14 @@ fn not_a_number(name: &'static str, text: &str) -> SettingsError {
 }
 
 fn tls(values: &Values<'_>, listener: &str) -> Result<TlsFiles, SettingsError> {
-    let path = |option| Some(own(values, listener, option)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path =
+        |option| Some(listener_value(values, listener, option)).filter(|path| !path.is_empty()).map(PathBuf::from);
     let missing = |name, why: &str| SettingsError::Value {
         name,
         value: String::new(),
         expected: format!("the path of a PEM file: the listener {listener} {why}"),
     };
-    let client_auth = match own(values, listener, "ssl.client.auth") {
+    let client_auth = match listener_value(values, listener, "ssl.client.auth") {
         "required" => ClientAuth::Required,
         "requested" => ClientAuth::Requested,
         _ => ClientAuth::None,
@@ -195,7 +200,7 @@ fn tls(values: &Values<'_>, listener: &str) -> Result<TlsFiles, SettingsError> {
 }
 
 fn sasl(values: &Values<'_>, listener: &str) -> Result<Rules, SettingsError> {
-    let text = own(values, listener, "sasl.enabled.mechanisms");
+    let text = listener_value(values, listener, "sasl.enabled.mechanisms");
     let mechanisms = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Mechanism::named);
     let mechanisms: Option<Vec<Mechanism>> = mechanisms.collect();
     let mechanisms = mechanisms.filter(|mechanisms| !mechanisms.is_empty());
@@ -205,7 +210,7 @@ fn sasl(values: &Values<'_>, listener: &str) -> Result<Rules, SettingsError> {
         expected: format!("some of {}", Mechanism::ALL.map(Mechanism::name).join(", ")),
     })?;
     let option = "connections.max.reauth.ms";
-    let text = own(values, listener, option);
+    let text = listener_value(values, listener, option);
     let session_ms: u64 = text.parse().map_err(|_| SettingsError::Value {
         name: option,
         value: text.to_owned(),
@@ -217,7 +222,7 @@ fn sasl(values: &Values<'_>, listener: &str) -> Result<Rules, SettingsError> {
 fn protocols(text: &str) -> Result<Vec<(String, Protocol)>, SettingsError> {
     let one = |pair: &str| {
         let (name, protocol) = pair.split_once(':')?;
-        Some((name.trim().to_owned(), Protocol::named(protocol.trim())?))
+        Some((name.trim().to_owned(), Protocol::from_name(protocol.trim())?))
     };
     let pairs = text.split(',').map(str::trim).filter(|pair| !pair.is_empty());
     let own = Protocol::ALL.map(|(name, protocol)| (name.to_owned(), protocol));

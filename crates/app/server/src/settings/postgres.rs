@@ -48,7 +48,7 @@ pub(super) fn read(values: &Values<'_>, has_users: bool) -> Result<PostgresSetti
         && !authenticates
         && values.text("allow.unauthenticated.remote") != "true"
     {
-        return Err(SettingsError::OpenToOthers { name: LISTENER, address });
+        return Err(SettingsError::UnauthenticatedRemote { name: LISTENER, address });
     }
     let connections_max = values.number("postgres.max.connections")?;
     let connections_per_address_max = Some(values.number(PER_ADDRESS)?).filter(|max| *max > 0);

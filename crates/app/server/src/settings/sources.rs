@@ -27,7 +27,7 @@ impl Sources {
         let defaults: BTreeMap<String, String> =
             definitions.iter().map(|(name, def)| ((*name).to_owned(), def.default.to_owned())).collect();
         for (name, value) in self.read_file()? {
-            put(&mut given, &definitions, &self.file_name(), &name, value)?;
+            validate_and_insert(&mut given, &definitions, &self.file_name(), &name, value)?;
         }
         for (variable, value) in &self.variables {
             let Some(name) = variable.strip_prefix("MILLSTREAM_") else { continue };
@@ -35,7 +35,7 @@ impl Sources {
             // Variables that are not options are ignored, because other programs use the prefix too: the CLI reads
             // MILLSTREAM_HTTP.
             if definition(&definitions, &name).is_some() {
-                put(&mut given, &definitions, variable, &name, value.clone())?;
+                validate_and_insert(&mut given, &definitions, variable, &name, value.clone())?;
             }
         }
         for text in &self.set {
@@ -47,7 +47,13 @@ impl Sources {
                     error,
                 });
             };
-            put(&mut given, &definitions, &format!("--set {}", leading_name(name)), name, value.to_owned())?;
+            validate_and_insert(
+                &mut given,
+                &definitions,
+                &format!("--set {}", leading_name(name)),
+                name,
+                value.to_owned(),
+            )?;
         }
         let names = given.keys().cloned().collect();
         let mut values = defaults;
@@ -99,7 +105,7 @@ fn flatten(prefix: &str, table: &toml::Table, found: &mut Vec<(String, String)>)
     }
 }
 
-fn put(
+fn validate_and_insert(
     values: &mut BTreeMap<String, String>,
     definitions: &[(&str, &'static ConfigDef)],
     source: &str,
@@ -125,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_win_over_variables_and_those_over_the_file() {
+    fn flags_override_variables_which_override_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("millstream.toml");
         std::fs::write(&path, "[num]\npartitions = 2\n[node]\nid = 4\n[data]\ndir = \"a\"\n").unwrap();
@@ -146,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn a_default_of_topics_is_refused_by_its_own_name() {
+    fn errors_name_topic_defaults_by_their_broker_names() {
         let set = vec!["log.retention.ms=long".into()];
         let error = Sources { set, ..Sources::default() }.resolve().unwrap_err().to_string();
         assert!(error.contains("\"long\" for configuration log.retention.ms: expected an integer"), "{error}");
     }
 
     #[test]
-    fn mistakes_beside_a_secret_do_not_show_it() {
+    fn errors_do_not_show_secrets() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("millstream.toml");
         std::fs::write(&path, "[sasl]\nusers = admin:hush\n").unwrap();

@@ -16,23 +16,24 @@ pub fn text(kind: &str, schema: &Value) -> String {
                 Some(default) => format!(", default {default}"),
                 None => String::new(),
             };
-            wrap(&format!("{} ({}{default})", setting.name, setting.form), 0, &mut text);
-            if !setting.about.is_empty() {
-                wrap(setting.about, 4, &mut text);
+            wrap(&format!("{} ({}{default})", setting.name, setting.type_text), 0, &mut text);
+            if !setting.description.is_empty() {
+                wrap(setting.description, 4, &mut text);
             }
         }
     }
     let required = settings.iter().filter(|setting| setting.is_required);
-    let part = |form: &str| if form.starts_with("object of") { ".NAME.FIELD" } else { "" };
-    let set: String = required.map(|setting| format!(" --set {}{}=...", setting.name, part(&setting.form))).collect();
+    let part = |type_text: &str| if type_text.starts_with("object of") { ".NAME.FIELD" } else { "" };
+    let set: String =
+        required.map(|setting| format!(" --set {}{}=...", setting.name, part(&setting.type_text))).collect();
     text + &format!("\nmillstream connector create NAME --type {kind} --topic TOPIC{set}\n")
 }
 
 struct Setting<'a> {
     name: String,
-    form: String,
+    type_text: String,
     default: Option<String>,
-    about: &'a str,
+    description: &'a str,
     is_required: bool,
 }
 
@@ -41,9 +42,9 @@ fn properties<'a>(root: &'a Value, schema: &'a Value) -> Vec<Setting<'a>> {
     let all = schema["properties"].as_object().into_iter().flatten();
     let setting = |(name, setting): (&'a String, &'a Value)| Setting {
         name: name.clone(),
-        form: form(root, setting),
+        type_text: type_text(root, setting),
         default: setting.get("default").filter(|default| !default.is_null()).map(Value::to_string),
-        about: setting["description"].as_str().unwrap_or_default(),
+        description: setting["description"].as_str().unwrap_or_default(),
         is_required: required.iter().any(|one| one == name),
     };
     let mut settings: Vec<Setting<'_>> = all.map(setting).collect();
@@ -53,18 +54,18 @@ fn properties<'a>(root: &'a Value, schema: &'a Value) -> Vec<Setting<'a>> {
 }
 
 /// The form of a value in a few words: "string", "csv | json-lines", "list of strings".
-fn form(root: &Value, schema: &Value) -> String {
+fn type_text(root: &Value, schema: &Value) -> String {
     if let Some(defined) = schema["$ref"].as_str().and_then(|to| root.pointer(to.trim_start_matches('#'))) {
-        return form(root, defined);
+        return type_text(root, defined);
     }
     if let Some(value) = schema.get("const") {
         return value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     }
     let choices = ["oneOf", "anyOf", "enum"].iter().find_map(|word| schema[word].as_array());
     if let Some(choices) = choices {
-        let form = |choice: &Value| choice.as_str().map_or_else(|| form(root, choice), str::to_owned);
-        let forms: Vec<String> = choices.iter().map(form).filter(|form| form != "null").collect();
-        return forms.join(" | ");
+        let type_text = |choice: &Value| choice.as_str().map_or_else(|| type_text(root, choice), str::to_owned);
+        let type_texts: Vec<String> = choices.iter().map(type_text).filter(|type_text| type_text != "null").collect();
+        return type_texts.join(" | ");
     }
     let kinds = schema["type"].as_array().map_or_else(|| std::slice::from_ref(&schema["type"]), Vec::as_slice);
     let mut kinds = kinds.iter().filter_map(Value::as_str);
@@ -72,12 +73,13 @@ fn form(root: &Value, schema: &Value) -> String {
     let kind = if first == "null" { kinds.next().unwrap_or(first) } else { first };
     let fields = properties(root, schema);
     match kind {
-        "array" => format!("list of {}", form(root, &schema["items"])),
+        "array" => format!("list of {}", type_text(root, &schema["items"])),
         "object" if !fields.is_empty() => {
-            let fields: Vec<String> = fields.iter().map(|field| format!("{}: {}", field.name, field.form)).collect();
+            let fields: Vec<String> =
+                fields.iter().map(|field| format!("{}: {}", field.name, field.type_text)).collect();
             format!("{{{}}}", fields.join(", "))
         }
-        "object" => format!("object of {}", form(root, &schema["additionalProperties"])),
+        "object" => format!("object of {}", type_text(root, &schema["additionalProperties"])),
         "null" => "null".to_owned(),
         kind => kind.to_owned(),
     }
@@ -106,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn each_setting_has_its_form_its_default_and_its_purpose() {
+    fn each_setting_has_type_default_and_description() {
         let schema = json!({
             "type": "object",
             "required": ["path"],

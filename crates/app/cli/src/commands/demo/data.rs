@@ -9,7 +9,7 @@ use std::path::Path;
 /// A data file: CSV with a heading, compressed with zstd.
 pub struct File {
     /// The subject, such as `weather`. The file's name is the subject with `.csv.zst`.
-    pub about: &'static str,
+    pub table: &'static str,
     content: Cow<'static, [u8]>,
     /// The number of records.
     pub rows: i64,
@@ -20,23 +20,23 @@ pub struct File {
 /// # Errors
 /// Fails if a file is missing or is not compressed with zstd, and names its path.
 pub fn files(folder: Option<&Path>) -> Result<Vec<File>, Error> {
-    TABLES.iter().map(|(about, embedded)| File::read(about, embedded, folder)).collect()
+    TABLES.iter().map(|(table, embedded)| File::read(table, embedded, folder)).collect()
 }
 
 impl File {
-    fn read(about: &'static str, embedded: &'static [u8], folder: Option<&Path>) -> Result<Self, Error> {
-        let name = format!("{about}.csv.zst");
+    fn read(table: &'static str, embedded: &'static [u8], folder: Option<&Path>) -> Result<Self, Error> {
+        let name = format!("{table}.csv.zst");
         let path = folder.map_or_else(|| name.clone().into(), |folder| folder.join(&name));
         let content = match folder {
             None => Cow::Borrowed(embedded),
             Some(_) => Cow::Owned(std::fs::read(&path).map_err(|error| Error::file("read", &path, &error))?),
         };
         let rows = rows(&content).map_err(|error| Error::file("decompress", &path, &error))?;
-        Ok(Self { about, content, rows })
+        Ok(Self { table, content, rows })
     }
 
     pub fn name(&self) -> String {
-        format!("{}.csv.zst", self.about)
+        format!("{}.csv.zst", self.table)
     }
 
     /// Writes the compressed content to `path`.

@@ -11,9 +11,9 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 /// Longest wait for another node to take over, or for all replicas to be in sync.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Interval at which the progress is polled.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Nodes of one cluster. They are killed when the value is dropped.
 pub struct Nodes(Vec<Process>);
@@ -30,7 +30,7 @@ struct Process {
 /// The killed node and its successor.
 pub struct Failover {
     pub killed: i64,
-    pub next: i64,
+    pub successor: i64,
     /// Time from the kill to the first response of the successor.
     pub took: Duration,
     /// Data folder of the successor.
@@ -47,8 +47,8 @@ impl Nodes {
             let join = nodes.0.first().map(|first| first.cluster.clone());
             nodes.0.push(Process::start(folder, number, join).await?);
         }
-        let safe = tokio::time::timeout(PATIENCE, wait_until_safe(&nodes.client(), count)).await;
-        safe.map_err(|_| Error::Node(format!("the nodes did not have all replicas within {PATIENCE:?}")))??;
+        let safe = tokio::time::timeout(WAIT_MAX, wait_until_safe(&nodes.client(), count)).await;
+        safe.map_err(|_| Error::Node(format!("the nodes did not have all replicas within {WAIT_MAX:?}")))??;
         Ok(nodes)
     }
 
@@ -74,24 +74,24 @@ impl Nodes {
         let node = self.0.iter_mut().find(|node| node.kafka == address);
         let node = node.ok_or_else(|| Error::Node(format!("node {killed} is not one of the demo's")))?;
         node.child.kill().await?;
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
+        let started_at = Instant::now();
+        while started_at.elapsed() < WAIT_MAX {
             // A request fails while there is no home node.
-            if let Ok(Some((next, address))) = home(&client).await
-                && next != killed
+            if let Ok(Some((successor, address))) = home(&client).await
+                && successor != killed
                 && let Some(node) = self.0.iter().find(|node| node.kafka == address)
             {
                 return Ok(Failover {
                     killed,
-                    next,
-                    took: begun.elapsed(),
+                    successor,
+                    took: started_at.elapsed(),
                     data: node.data.clone(),
                     client: Client::new(&node.http),
                 });
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(Error::Node(format!("no node took over from node {killed} within {PATIENCE:?}")))
+        Err(Error::Node(format!("no node took over from node {killed} within {WAIT_MAX:?}")))
     }
 }
 

@@ -3,7 +3,7 @@
 use super::data::File;
 use super::nodes::{Failover, Nodes};
 use super::questions::QUESTIONS;
-use super::show::Show;
+use super::report::Report;
 use super::view::{self, ViewWatch};
 use crate::error::Error;
 use crate::http::{Client, rows};
@@ -17,17 +17,17 @@ use std::time::Duration;
 /// Partitions of the flights' topics.
 const PARTITIONS: i32 = 4;
 /// Longest wait for the records to pass through one step.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Interval at which the progress is polled.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns a file's topic, its key column, and the columns that have the type `number` even if a row contains an integer.
-fn source(about: &str) -> (&str, &'static str, &'static [&'static str]) {
-    match about {
-        "airlines" => (about, "carrier", &[]),
-        "airports" => (about, "faa", &["lat", "lon"]),
+fn source(table: &str) -> (&str, &'static str, &'static [&'static str]) {
+    match table {
+        "airlines" => (table, "carrier", &[]),
+        "airports" => (table, "faa", &["lat", "lon"]),
         "weather" => {
-            (about, "origin", &["temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib"])
+            (table, "origin", &["temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib"])
         }
         _ => ("departures", "tailnum", &[]),
     }
@@ -49,12 +49,12 @@ pub struct DemoRun {
 
 impl DemoRun {
     /// Runs all steps and prints each when it is done.
-    pub async fn run(&mut self, show: &mut Show) -> Result<(), Error> {
-        self.topics(show).await?;
-        self.work(show).await?;
-        self.flow(show).await?;
-        self.offload(show).await?;
-        self.ask(show).await
+    pub async fn run(&mut self, report: &mut Report) -> Result<(), Error> {
+        self.create_topics(report).await?;
+        self.deploy_processing(report).await?;
+        self.load_and_process(report).await?;
+        self.offload(report).await?;
+        self.run_queries(report).await
     }
 
     async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {
@@ -62,7 +62,7 @@ impl DemoRun {
     }
 
     /// Creates topics and registers their schemas.
-    async fn topics(&self, show: &mut Show) -> Result<(), Error> {
+    async fn create_topics(&self, report: &mut Report) -> Result<(), Error> {
         // The records are from 2013, so the default retention would delete them.
         let kept = json!({"retention.ms": "-1"});
         let cold = json!({"retention.ms": "-1", "remote.storage.enable": "true", "segment.bytes": "4194304"});
@@ -78,12 +78,12 @@ impl DemoRun {
             self.post(&format!("/subjects/{topic}-value/versions"), json!({"schemaType": "JSON", "schema": schema}))
                 .await?;
         }
-        show.step("Topics and schemas", "8 topics; flights keeps its closed segments in an object store; 5 schemas registered, so 5 topics are tables");
+        report.step("Topics and schemas", "8 topics; flights keeps its closed segments in an object store; 5 schemas registered, so 5 topics are tables");
         Ok(())
     }
 
     /// Deploys everything that processes the records, before the first record arrives.
-    async fn work(&self, show: &mut Show) -> Result<(), Error> {
+    async fn deploy_processing(&self, report: &mut Report) -> Result<(), Error> {
         let request = self
             .client
             .request(Method::PUT, "/v1/components")
@@ -96,7 +96,7 @@ impl DemoRun {
             "on_error": "dead-letter", "dead_letter_topic": "departures-rejected",
         });
         self.post("/v1/functions", json!({"name": "enrich", "spec": spec})).await?;
-        show.step(
+        report.step(
             "A Wasm function",
             &format!(
                 "{} bytes of Rust: checks each departure, adds route and delay class, sends cancelled ones elsewhere",
@@ -105,12 +105,12 @@ impl DemoRun {
         );
         let sql = "CREATE STREAM long_delays AS SELECT carrier, flight, route, dep_delay, time_hour FROM flights WHERE dep_delay > 120";
         self.post("/v1/streams", json!({"sql": sql})).await?;
-        show.step("A continuous query", sql);
+        report.step("A continuous query", sql);
         self.post("/v1/streams", json!({"sql": view::STATEMENT})).await?;
-        show.step("A materialized view", view::STATEMENT);
+        report.step("A materialized view", view::STATEMENT);
         let rule = json!({"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 600]}]}, "target": {"topic": "alerts"}});
         self.post("/v1/rules", json!({"name": "very-late", "spec": rule})).await?;
-        show.step("A rule", "departures more than ten hours late go to the topic alerts");
+        report.step("A rule", "departures more than ten hours late go to the topic alerts");
         let url = format!("file://{}", self.folder.join("lake").display());
         let settings =
             json!({"url": url, "format": "parquet", "path": "{topic}", "roll_records": 100_000, "roll_ms": 2_000});
@@ -119,25 +119,25 @@ impl DemoRun {
             json!({"name": "lake", "type": "object-store", "topics": ["cancelled"], "settings": settings}),
         )
         .await?;
-        show.step("A sink", &format!("cancelled flights as Parquet in {url}"));
+        report.step("A sink", &format!("cancelled flights as Parquet in {url}"));
         Ok(())
     }
 
     /// Creates the source connectors and waits until every deployment has processed all records.
-    async fn flow(&mut self, show: &mut Show) -> Result<(), Error> {
+    async fn load_and_process(&mut self, report: &mut Report) -> Result<(), Error> {
         for file in &self.files {
             let path = self.folder.join(file.name());
             file.write(&path)?;
-            let (topic, key, numbers) = source(file.about);
+            let (topic, key, numbers) = source(file.table);
             let types: BTreeMap<&str, &str> = numbers.iter().map(|column| (*column, "number")).collect();
             let settings = json!({"path": path, "null_values": ["", "NA"], "key": key, "types": types});
-            let connector = json!({"name": file.about, "type": "file", "topics": [topic], "settings": settings});
+            let connector = json!({"name": file.table, "type": "file", "topics": [topic], "settings": settings});
             self.post("/v1/connectors", connector).await?;
         }
         for file in &self.files {
-            self.until("waiting for every row in the log", &[source(file.about).0], file.rows).await?;
+            self.wait_for_records("waiting for every row in the log", &[source(file.table).0], file.rows).await?;
         }
-        let of_file = |about: &str| self.files.iter().find(|file| file.about == about).map_or(0, |file| file.rows);
+        let of_file = |table: &str| self.files.iter().find(|file| file.table == table).map_or(0, |file| file.rows);
         let departures = of_file("flights");
         let detail = format!(
             "{departures} departures, {} hours of weather, {} airlines and {} airports, read from zstd-compressed CSV",
@@ -145,45 +145,45 @@ impl DemoRun {
             of_file("airlines"),
             of_file("airports")
         );
-        show.step("A source", &detail);
-        self.kill_home(show).await?;
-        self.committed("function-enrich").await?;
+        report.step("A source", &detail);
+        self.kill_home(report).await?;
+        self.wait_until_committed("function-enrich").await?;
         let detail = format!(
             "{} flights, {} cancelled, {} rejected",
             self.count("flights").await?,
             self.count("cancelled").await?,
             self.count("departures-rejected").await?
         );
-        show.step("Through the function", &detail);
+        report.step("Through the function", &detail);
         for follower in ["stream-long_delays", "stream-late_airlines", "rule-very-late"] {
-            self.committed(follower).await?;
+            self.wait_until_committed(follower).await?;
         }
-        self.idle("connectors").await?;
+        self.wait_until_idle("connectors").await?;
         let detail = format!(
             "{} long delays, {} alerts, Parquet files of cancelled flights: {}",
             self.count("long_delays").await?,
             self.count("alerts").await?,
             self.parquet_files()
         );
-        show.step("Through the query, the rule and the sink", &detail);
+        report.step("Through the query, the rule and the sink", &detail);
         Ok(())
     }
 
     /// Kills the home node, if there are others. The sources have stored their positions by then, and everything else
     /// goes on from committed transactions, so the answers are the same.
-    async fn kill_home(&mut self, show: &mut Show) -> Result<(), Error> {
+    async fn kill_home(&mut self, report: &mut Report) -> Result<(), Error> {
         if self.nodes.is_none() {
             return Ok(());
         }
-        self.idle("connectors").await?;
+        self.wait_until_idle("connectors").await?;
         let Some(nodes) = &mut self.nodes else { return Ok(()) };
-        let Failover { killed, next, took, data, client } = nodes.kill_home().await?;
+        let Failover { killed, successor, took, data, client } = nodes.kill_home().await?;
         (self.data, self.client) = (data, client);
         let detail = format!(
-            "node {next} took over after {:.1} s, and goes on with the function, the query and the rule",
+            "node {successor} took over after {:.1} s, and goes on with the function, the query and the rule",
             took.as_secs_f64()
         );
-        show.step(&format!("Node {killed}, which does the work, is killed"), &detail);
+        report.step(&format!("Node {killed}, which does the work, is killed"), &detail);
         Ok(())
     }
 
@@ -192,7 +192,7 @@ impl DemoRun {
     }
 
     /// Waits until topics together hold `count` records.
-    async fn until(&self, what: &str, topics: &[&str], count: i64) -> Result<(), Error> {
+    async fn wait_for_records(&self, what: &str, topics: &[&str], count: i64) -> Result<(), Error> {
         let mut waited = Duration::ZERO;
         loop {
             let listed = rows(self.client.get("/v1/topics").await?);
@@ -203,13 +203,13 @@ impl DemoRun {
                 return Ok(());
             }
             self.check_deployments().await?;
-            if waited >= PATIENCE {
+            if waited >= WAIT_MAX {
                 return Err(Error::Node(format!(
-                    "{what}: timed out after {PATIENCE:?} with {records} of {count} records"
+                    "{what}: timed out after {WAIT_MAX:?} with {records} of {count} records"
                 )));
             }
-            tokio::time::sleep(LOOK).await;
-            waited += LOOK;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
     }
 
@@ -224,7 +224,7 @@ impl DemoRun {
     }
 
     /// Waits until a deployment has committed all of its input, and its output with it.
-    async fn committed(&self, deployment: &str) -> Result<(), Error> {
+    async fn wait_until_committed(&self, deployment: &str) -> Result<(), Error> {
         let group = format!("millstream-{deployment}");
         let mut waited = Duration::ZERO;
         loop {
@@ -234,17 +234,17 @@ impl DemoRun {
                 return Ok(());
             }
             self.check_deployments().await?;
-            if waited >= PATIENCE {
+            if waited >= WAIT_MAX {
                 let lag = lag.map_or_else(|| "an unknown number of".to_owned(), |lag| lag.to_string());
-                return Err(Error::Node(format!("{deployment}: timed out after {PATIENCE:?} with {lag} records left")));
+                return Err(Error::Node(format!("{deployment}: timed out after {WAIT_MAX:?} with {lag} records left")));
             }
-            tokio::time::sleep(LOOK).await;
-            waited += LOOK;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
     }
 
     /// Waits until no deployment of a kind has lag.
-    async fn idle(&self, kind: &str) -> Result<(), Error> {
+    async fn wait_until_idle(&self, kind: &str) -> Result<(), Error> {
         let mut waited = Duration::ZERO;
         loop {
             let listed = rows(self.client.get(&format!("/v1/{kind}")).await?);
@@ -252,11 +252,11 @@ impl DemoRun {
                 return Ok(());
             }
             self.check_deployments().await?;
-            if waited >= PATIENCE {
-                return Err(Error::Node(format!("{kind}: timed out after {PATIENCE:?} with lag: {}", json!(listed))));
+            if waited >= WAIT_MAX {
+                return Err(Error::Node(format!("{kind}: timed out after {WAIT_MAX:?} with lag: {}", json!(listed))));
             }
-            tokio::time::sleep(LOOK).await;
-            waited += LOOK;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
     }
 
@@ -274,7 +274,7 @@ impl DemoRun {
     }
 
     /// Copies closed segments to the object store and deletes their local copies.
-    async fn offload(&self, show: &mut Show) -> Result<(), Error> {
+    async fn offload(&self, report: &mut Report) -> Result<(), Error> {
         let done = self.post("/v1/tier/offload", json!({"topic": "flights", "drop_local": true})).await?;
         let status = rows(self.client.get("/v1/tier").await?);
         let sum = |field: &str| status.iter().filter_map(|row| row[field].as_u64()).sum::<u64>();
@@ -285,21 +285,21 @@ impl DemoRun {
             sum("segments_cold"),
             mebibytes(sum("bytes_hot"))
         );
-        show.step("Cold storage", &detail);
+        report.step("Cold storage", &detail);
         Ok(())
     }
 
-    async fn ask(&self, show: &mut Show) -> Result<(), Error> {
-        show.step("SQL over hot and cold", "the same topics, as tables; flights is read from the object store");
-        let before = self.reads_of_the_store().await?;
+    async fn run_queries(&self, report: &mut Report) -> Result<(), Error> {
+        report.step("SQL over hot and cold", "the same topics, as tables; flights is read from the object store");
+        let before = self.object_store_reads().await?;
         for question in QUESTIONS {
             let request =
                 self.client.request(Method::POST, "/v1/sql").json(&json!({"query": question.sql, "format": "table"}));
             let table =
                 self.client.send(request).await?.text().await.map_err(|error| Error::Node(error.to_string()))?;
-            show.answer(question.words, question.sql, &table);
+            report.answer(question.text, question.sql, &table);
         }
-        let reads = self.reads_of_the_store().await? - before;
+        let reads = self.object_store_reads().await? - before;
         println!(
             "\n    For these answers the object store was read {reads} times; the local logs of flights hold {} bytes.",
             self.local_bytes("flights")?
@@ -308,7 +308,7 @@ impl DemoRun {
     }
 
     /// Returns the number of read requests to the object store.
-    async fn reads_of_the_store(&self) -> Result<i64, Error> {
+    async fn object_store_reads(&self) -> Result<i64, Error> {
         let request = self.client.request(Method::GET, "/metrics");
         let metrics = self.client.send(request).await?.text().await.map_err(|error| Error::Node(error.to_string()))?;
         let series = "millstream_tier_requests_total{operation=\"get\"} ";

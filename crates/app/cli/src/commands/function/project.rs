@@ -7,7 +7,7 @@ use std::path::Path;
 /// Creates a folder with a working function.
 #[cfg(feature = "functions")]
 pub fn new(folder: &Path, language: Language) -> Result<(), Error> {
-    let name = name_of(folder)?;
+    let name = folder_name(folder)?;
     let language = match language {
         Language::Rust => millstream_function::project::Language::Rust,
         Language::Js => millstream_function::project::Language::JavaScript,
@@ -19,7 +19,7 @@ pub fn new(folder: &Path, language: Language) -> Result<(), Error> {
 
 /// Returns the folder's name, also for the path `.`.
 #[cfg(feature = "functions")]
-fn name_of(folder: &Path) -> Result<String, Error> {
+fn folder_name(folder: &Path) -> Result<String, Error> {
     let path = std::path::absolute(folder)?;
     Ok(path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned())
 }
@@ -64,24 +64,24 @@ pub async fn test(component: &Path, input: Option<&Path>, settings: &str) -> Res
 }
 
 #[cfg(not(feature = "functions"))]
-const WITHOUT: &str = "this binary was built without functions; build it with the feature `functions`";
+const NO_FUNCTIONS_MESSAGE: &str = "this binary was built without functions; build it with the feature `functions`";
 
 /// Fails, because this binary has no Wasm engine.
 #[cfg(not(feature = "functions"))]
 pub fn new(_folder: &Path, _language: Language) -> Result<(), Error> {
-    Err(Error::Usage(WITHOUT.into()))
+    Err(Error::Usage(NO_FUNCTIONS_MESSAGE.into()))
 }
 
 /// Fails, because this binary has no Wasm engine.
 #[cfg(not(feature = "functions"))]
 pub fn build(_folder: &Path) -> Result<(), Error> {
-    Err(Error::Usage(WITHOUT.into()))
+    Err(Error::Usage(NO_FUNCTIONS_MESSAGE.into()))
 }
 
 /// Fails, because this binary has no Wasm engine.
 #[cfg(not(feature = "functions"))]
 pub async fn test(_component: &Path, _input: Option<&Path>, _settings: &str) -> Result<(), Error> {
-    Err(Error::Usage(WITHOUT.into()))
+    Err(Error::Usage(NO_FUNCTIONS_MESSAGE.into()))
 }
 
 #[cfg(all(test, feature = "functions"))]
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_function_in_the_current_folder_has_its_name() {
         let here = std::env::current_dir().unwrap();
-        assert_eq!(name_of(Path::new(".")).unwrap(), here.file_name().unwrap().to_str().unwrap());
-        assert_eq!(name_of(Path::new("some/shout")).unwrap(), "shout");
+        assert_eq!(folder_name(Path::new(".")).unwrap(), here.file_name().unwrap().to_str().unwrap());
+        assert_eq!(folder_name(Path::new("some/shout")).unwrap(), "shout");
     }
 }

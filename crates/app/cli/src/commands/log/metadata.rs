@@ -1,7 +1,7 @@
 //! Check and repair of the metadata in a data folder, as part of `millstream log`.
 
 use crate::error::Error;
-use crate::output::{Format, print, say};
+use crate::output::{Format, print, print_result};
 use millstream_quorum::{ClosedMetadata, FoundTopic, MetadataDamage};
 use millstream_runtime::Runtime;
 use millstream_server::options_of_lost_topic;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 const FOLDER: &str = "metadata";
 
 /// Damaged metadata of a data folder.
-pub struct Damaged {
+pub struct DamagedMetadata {
     metadata: ClosedMetadata,
     found: Vec<FoundTopic>,
 }
@@ -27,7 +27,7 @@ pub fn data_folder(folder: &Path) -> Option<&Path> {
 }
 
 /// Lists the damage of the metadata and what a repair loses. Returns `None` if there is no damage.
-pub async fn check(runtime: &Runtime, data: &Path, output: Format) -> Result<Option<Damaged>, Error> {
+pub async fn check(runtime: &Runtime, data: &Path, output: Format) -> Result<Option<DamagedMetadata>, Error> {
     let failed = |error: millstream_quorum::Error| Error::Local(error.to_string());
     let Some(metadata) = ClosedMetadata::open(runtime, data).await.map_err(failed)? else { return Ok(None) };
     let damages = metadata.damages();
@@ -38,21 +38,21 @@ pub async fn check(runtime: &Runtime, data: &Path, output: Format) -> Result<Opt
     print(output, &["file", "position", "bytes", "problem"], &rows)?;
     let found = topics(runtime, data).await?;
     for loss in metadata.losses(&found).map_err(failed)? {
-        say(output, &format!("a repair loses {loss}"), &json!({"lost": loss}))?;
+        print_result(output, &format!("a repair loses {loss}"), &json!({"lost": loss}))?;
     }
-    Ok(Some(Damaged { metadata, found }))
+    Ok(Some(DamagedMetadata { metadata, found }))
 }
 
 fn row(damage: &MetadataDamage) -> Value {
     json!({"file": damage.path, "position": damage.position, "bytes": damage.bytes, "problem": damage.problem})
 }
 
-impl Damaged {
+impl DamagedMetadata {
     pub async fn repair(&self, runtime: &Runtime, output: Format) -> Result<(), Error> {
         let kept = self.metadata.repair(runtime, &self.found).await;
         for copy in kept.map_err(|error| Error::Local(error.to_string()))? {
             let sentence = format!("the metadata were repaired; the old file is kept as {}", copy.display());
-            say(output, &sentence, &json!({"copy": copy}))?;
+            print_result(output, &sentence, &json!({"copy": copy}))?;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ const PIPE_INTERVAL: Duration = Duration::from_millis(250);
 const RESUME_MAX: Duration = Duration::from_secs(60);
 const RESUME_PAUSE: Duration = Duration::from_millis(500);
 /// Duration of a response after which its failure counts as a new interruption.
-const RECOVERED: Duration = Duration::from_secs(5);
+const RECOVERED_AFTER: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -112,14 +112,14 @@ pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<()
     loop {
         let printed = tokio::select! {
             printed = print(backend, &query, &mut writer) => printed,
-            () = reader_gone(), if consume.follow => return Err(Error::PipeClosed),
-            never = backend.report_silence(), if consume.follow => match never {},
+            () = wait_for_closed_stdout(), if consume.follow => return Err(Error::PipeClosed),
+            never = backend.warn_if_unresponsive(), if consume.follow => match never {},
         };
         let Err(Error::Unavailable(reason)) = &printed else { return printed };
         let Some(position) = &writer.position else { return printed };
         position.resume(&mut query);
         query.limit = consume.limit.map(|limit| limit.saturating_sub(writer.records));
-        let has_recovered = writer.started_at.take().is_some_and(|at| at.elapsed() >= RECOVERED);
+        let has_recovered = writer.started_at.take().is_some_and(|at| at.elapsed() >= RECOVERED_AFTER);
         if has_recovered || deadline.is_none() {
             eprintln!("note: {reason}; trying to continue");
             deadline = Some(Instant::now() + RESUME_MAX);
@@ -171,7 +171,7 @@ impl Consume {
 }
 
 /// Returns when the reader has closed our standard output, so that `consume --follow | head -1` ends without another record.
-async fn reader_gone() {
+async fn wait_for_closed_stdout() {
     loop {
         tokio::time::sleep(PIPE_INTERVAL).await;
         let stdout = std::io::stdout();

@@ -1,11 +1,11 @@
 //! `millstream topic produce`: appends records from lines, from files, or from the output of `topic consume -o json`.
 
 use super::record::NewRecord;
-use super::sender::{Sender, counted};
+use super::sender::{Sender, record_count_text};
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
-use crate::output::say;
+use crate::output::print_result;
 use clap::Args;
 use millstream_operations::{exact, parse_time};
 use millstream_runtime::Runtime;
@@ -83,9 +83,9 @@ pub async fn run(node: &Node, backend: &Backend, produce: &Produce) -> Result<()
     let schema = if produce.json { "json" } else { "text" };
     let schema = (!produce.raw).then_some(schema);
     let mut sender = Sender::new(appender, schema, &produce.files);
-    let defaults = Defaults::of(produce)?;
+    let defaults = Defaults::from_options(produce)?;
     if produce.files.is_empty() {
-        lines(produce, &defaults, &mut sender).await?;
+        send_lines(produce, &defaults, &mut sender).await?;
     } else {
         for (index, file) in produce.files.iter().enumerate() {
             match read(file).await {
@@ -95,20 +95,20 @@ pub async fn run(node: &Node, backend: &Backend, produce: &Produce) -> Result<()
         }
     }
     sender.send().await?;
-    let Sender { appended, failed, has_misfit, has_unknown, .. } = sender;
-    say(
+    let Sender { appended, failed, has_schema_mismatch, has_unknown_outcome, .. } = sender;
+    print_result(
         node.output,
-        &format!("{}: {} appended", produce.name, counted(appended)),
+        &format!("{}: {} appended", produce.name, record_count_text(appended)),
         &json!({"appended": appended, "failed": failed}),
     )?;
-    let hint = if has_misfit { "; --raw writes values without the schema" } else { "" };
+    let hint = if has_schema_mismatch { "; --raw writes values without the schema" } else { "" };
     match failed {
         0 => Ok(()),
-        _ if has_unknown => Err(Error::Node(format!(
+        _ if has_unknown_outcome => Err(Error::Node(format!(
             "{} not acknowledged; those with an unknown outcome may still appear, so sending them again can duplicate them",
-            counted(failed)
+            record_count_text(failed)
         ))),
-        _ => Err(Error::Node(format!("{} not appended, for the reasons above{hint}", counted(failed)))),
+        _ => Err(Error::Node(format!("{} not appended, for the reasons above{hint}", record_count_text(failed)))),
     }
 }
 
@@ -123,7 +123,7 @@ async fn read(file: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// Sends the lines of standard input in batches. No line waits longer than [`LINGER`].
-async fn lines(produce: &Produce, defaults: &Defaults, sender: &mut Sender<'_>) -> Result<(), Error> {
+async fn send_lines(produce: &Produce, defaults: &Defaults, sender: &mut Sender<'_>) -> Result<(), Error> {
     let separator = produce.key_separator.as_ref().map(|text| text.replace("\\t", "\t"));
     let mut input = BufReader::with_capacity(64 << 10, tokio::io::stdin());
     let (mut line, mut number, mut due) = (Vec::new(), 0, None);
@@ -152,7 +152,7 @@ async fn lines(produce: &Produce, defaults: &Defaults, sender: &mut Sender<'_>) 
             continue;
         }
         let record =
-            if produce.json { defaults.complete(&line) } else { Ok(defaults.line(separator.as_deref(), &line)) };
+            if produce.json { defaults.parse_json_line(&line) } else { Ok(defaults.line(separator.as_deref(), &line)) };
         match record {
             Ok(record) => sender.push(number, line.len(), record).await?,
             Err(reason) => sender.fail(number, &reason),
@@ -173,7 +173,7 @@ struct Defaults {
 }
 
 impl Defaults {
-    fn of(produce: &Produce) -> Result<Self, Error> {
+    fn from_options(produce: &Produce) -> Result<Self, Error> {
         let header = |text: &String| match text.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), exact(value.as_bytes()))),
             None => Err(Error::Usage(format!("{text:?} is no header: expected NAME=VALUE, for example source=web"))),
@@ -212,10 +212,10 @@ impl Defaults {
     }
 
     /// Parses a line of JSON as a record and completes it from the options.
-    fn complete(&self, line: &[u8]) -> Result<NewRecord, String> {
+    fn parse_json_line(&self, line: &[u8]) -> Result<NewRecord, String> {
         let mut record = NewRecord::parse(line)?;
         if !self.raw {
-            record.check_whole()?;
+            record.check_not_truncated()?;
         }
         record.key = record.key.or_else(|| self.key.as_ref().map(|key| exact(key.as_bytes())));
         record.headers.0.extend(self.headers.iter().cloned());

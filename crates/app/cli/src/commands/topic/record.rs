@@ -51,7 +51,7 @@ pub struct NewRecord {
 struct Line {
     #[serde(default)]
     key: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "deserialize_present")]
     value: Option<Box<RawValue>>,
     #[serde(default)]
     headers: Headers,
@@ -64,7 +64,7 @@ struct Line {
 }
 
 /// Distinguishes a null value from a missing field.
-fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+fn deserialize_present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::<RawValue>::deserialize(deserializer).map(Some)
 }
 
@@ -81,7 +81,7 @@ impl NewRecord {
     }
 
     /// Refuses a dead letter that was too large to have its value, because it would replace the record by an empty one.
-    pub fn check_whole(&self) -> Result<(), String> {
+    pub fn check_not_truncated(&self) -> Result<(), String> {
         if self.headers.0.iter().all(|(name, _)| name != "millstream.omitted") {
             return Ok(());
         }
@@ -112,10 +112,10 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_letter_without_its_value_is_not_whole() {
+    fn a_truncated_dead_letter_is_refused() {
         let letter =
             |header: &str| NewRecord::parse(format!(r#"{{"value":"","headers":{{"{header}":"x"}}}}"#).as_bytes());
-        assert!(letter("millstream.error").unwrap().check_whole().is_ok());
-        assert!(letter("millstream.omitted").unwrap().check_whole().is_err());
+        assert!(letter("millstream.error").unwrap().check_not_truncated().is_ok());
+        assert!(letter("millstream.omitted").unwrap().check_not_truncated().is_err());
     }
 }

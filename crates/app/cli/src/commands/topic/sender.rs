@@ -18,16 +18,16 @@ pub struct Sender<'a> {
     files: &'a [PathBuf],
     pending: Vec<NewRecord>,
     /// The line number, or the index in `files`, of each pending record.
-    places: Vec<usize>,
+    origins: Vec<usize>,
     bytes: usize,
     /// Number of appended records.
     pub appended: usize,
     /// Number of failed records.
     pub failed: usize,
     /// Set when a record failed because of its schema.
-    pub has_misfit: bool,
+    pub has_schema_mismatch: bool,
     /// Whether a failed record may be in the log nevertheless.
-    pub has_unknown: bool,
+    pub has_unknown_outcome: bool,
     has_warned: bool,
 }
 
@@ -39,32 +39,32 @@ struct Request<'a> {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct Response {
     appended: usize,
-    failed: Vec<Failed>,
+    failed: Vec<FailedRecord>,
     warning: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Failed {
+struct FailedRecord {
     record: usize,
     message: String,
 }
 
 impl<'a> Sender<'a> {
     pub fn new(appender: Appender<'a>, schema: Option<&'static str>, files: &'a [PathBuf]) -> Self {
-        let (pending, places) = (Vec::new(), Vec::new());
+        let (pending, origins) = (Vec::new(), Vec::new());
         Self {
             appender,
             schema,
             files,
             pending,
-            places,
+            origins,
             bytes: 0,
             appended: 0,
             failed: 0,
-            has_misfit: false,
-            has_unknown: false,
+            has_schema_mismatch: false,
+            has_unknown_outcome: false,
             has_warned: false,
         }
     }
@@ -73,34 +73,34 @@ impl<'a> Sender<'a> {
         !self.pending.is_empty()
     }
 
-    /// Adds the record of line or file `place`. Sends the pending records first if the batch is full.
-    pub async fn push(&mut self, place: usize, bytes: usize, record: NewRecord) -> Result<(), Error> {
+    /// Adds the record of line or file `origin`. Sends the pending records first if the batch is full.
+    pub async fn push(&mut self, origin: usize, bytes: usize, record: NewRecord) -> Result<(), Error> {
         if self.bytes + bytes > REQUEST_BYTES || self.pending.len() >= REQUEST_RECORDS {
             self.send().await?;
         }
         self.pending.push(record);
-        self.places.push(place);
+        self.origins.push(origin);
         self.bytes += bytes;
         Ok(())
     }
 
     /// Sends the pending records. Reports and counts records that the node refuses.
     pub async fn send(&mut self) -> Result<(), Error> {
-        let (records, places) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.places));
+        let (records, origins) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.origins));
         self.bytes = 0;
-        let (Some(first), Some(last)) = (places.first(), places.last()) else { return Ok(()) };
+        let (Some(first), Some(last)) = (origins.first(), origins.last()) else { return Ok(()) };
         let body = Request { records: &records, schema: self.schema, partial: true };
-        let answer: Result<Answer, Error> = match self.appender.append(&body).await {
+        let answer: Result<Response, Error> = match self.appender.append(&body).await {
             Err(Error::Node(message)) => {
-                places.iter().for_each(|place| self.fail(*place, &message));
+                origins.iter().for_each(|origin| self.fail(*origin, &message));
                 return Ok(());
             }
             outcome => outcome,
         };
         let answer = answer.map_err(|error| {
-            let from = self.place(*first);
-            let to = if first == last { String::new() } else { format!(" to {}", self.place(*last)) };
-            let appended = counted(self.appended);
+            let from = self.describe_origin(*first);
+            let to = if first == last { String::new() } else { format!(" to {}", self.describe_origin(*last)) };
+            let appended = record_count_text(self.appended);
             Error::Node(format!("{appended} appended; {from}{to} may not be appended: {error}"))
         })?;
         self.appended += answer.appended;
@@ -108,26 +108,26 @@ impl<'a> Sender<'a> {
             eprintln!("warning: {warning}");
             self.has_warned = true;
         }
-        for Failed { record, message } in answer.failed {
-            self.fail(places.get(record).copied().unwrap_or_default(), &message);
+        for FailedRecord { record, message } in answer.failed {
+            self.fail(origins.get(record).copied().unwrap_or_default(), &message);
         }
         Ok(())
     }
 
-    fn place(&self, place: usize) -> String {
-        self.files.get(place).map_or_else(|| format!("line {place}"), |file| file.display().to_string())
+    fn describe_origin(&self, origin: usize) -> String {
+        self.files.get(origin).map_or_else(|| format!("line {origin}"), |file| file.display().to_string())
     }
 
     /// Reports why a line or file was not appended.
-    pub fn fail(&mut self, place: usize, reason: &str) {
+    pub fn fail(&mut self, origin: usize, reason: &str) {
         self.failed += 1;
-        self.has_misfit |= reason.contains("does not fit its schema");
-        self.has_unknown |= reason.contains("the outcome is unknown");
-        eprintln!("{}: {reason}", self.place(place));
+        self.has_schema_mismatch |= reason.contains("does not fit its schema");
+        self.has_unknown_outcome |= reason.contains("the outcome is unknown");
+        eprintln!("{}: {reason}", self.describe_origin(origin));
     }
 }
 
 /// `1 record`, `2 records`.
-pub fn counted(records: usize) -> String {
+pub fn record_count_text(records: usize) -> String {
     if records == 1 { "1 record".to_owned() } else { format!("{records} records") }
 }

@@ -33,9 +33,9 @@ enum Part {
     Offset,
     Millis,
     Time,
-    Key(Form),
+    Key(Encoding),
     KeyBytes,
-    Value(Form),
+    Value(Encoding),
     ValueBytes,
     Headers,
     EachHeader(Template),
@@ -44,14 +44,14 @@ enum Part {
 
 /// The encoding in which bytes are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
-    AsIs,
+enum Encoding {
+    Raw,
     Hex,
     Base64,
 }
 
 /// The values that a template prints: those of a record or of one header.
-struct Shown<'a> {
+struct Fields<'a> {
     topic: &'a str,
     record: &'a Record,
     key: &'a Content,
@@ -60,9 +60,9 @@ struct Shown<'a> {
 
 impl Template {
     pub fn parse(format: &str) -> Result<Self, Error> {
-        let mut parser = Parser { rest: format, has_line_end: false, ends_open: false };
+        let mut parser = Parser { rest: format, has_newline: false, suppresses_newline: false };
         let mut parts = parser.parts()?;
-        if !parser.has_line_end && !parser.ends_open {
+        if !parser.has_newline && !parser.suppresses_newline {
             parts.push(Part::Text(b"\n".to_vec()));
         }
         Ok(Self(parts))
@@ -70,11 +70,11 @@ impl Template {
 
     /// Appends a record to `out`. For a terminal, bytes that are not UTF-8 are encoded as base64.
     pub fn write(&self, topic: &str, record: &Record, is_terminal: bool, out: &mut Vec<u8>) {
-        self.fill(&Shown { topic, record, key: &record.key, value: &record.value }, is_terminal, out);
+        self.fill(&Fields { topic, record, key: &record.key, value: &record.value }, is_terminal, out);
     }
 
-    fn fill(&self, shown: &Shown<'_>, is_terminal: bool, out: &mut Vec<u8>) {
-        let Shown { topic, record, key, value } = *shown;
+    fn fill(&self, fields: &Fields<'_>, is_terminal: bool, out: &mut Vec<u8>) {
+        let Fields { topic, record, key, value } = *fields;
         for part in &self.0 {
             // Writes to a `Vec` do not fail.
             let _ = match part {
@@ -84,8 +84,8 @@ impl Template {
                 Part::Offset => write!(out, "{}", record.offset),
                 Part::Millis => write!(out, "{}", record.timestamp),
                 Part::Time => out.write_all(time(record.timestamp).as_bytes()),
-                Part::Key(form) => out.write_all(&form.of(key, is_terminal)),
-                Part::Value(form) => out.write_all(&form.of(value, is_terminal)),
+                Part::Key(encoding) => out.write_all(&encoding.encode(key, is_terminal)),
+                Part::Value(encoding) => out.write_all(&encoding.encode(value, is_terminal)),
                 Part::KeyBytes => write!(out, "{}", size(key)),
                 Part::ValueBytes => write!(out, "{}", size(value)),
                 Part::HeaderCount => write!(out, "{}", record.headers.len()),
@@ -96,7 +96,7 @@ impl Template {
                 Part::EachHeader(each) => {
                     for (name, value) in &record.headers {
                         let name = Content::text(name);
-                        each.fill(&Shown { topic, record, key: &name, value }, is_terminal, out);
+                        each.fill(&Fields { topic, record, key: &name, value }, is_terminal, out);
                     }
                     Ok(())
                 }
@@ -121,7 +121,7 @@ fn headers(record: &Record, is_terminal: bool, out: &mut Vec<u8>) {
         out.push(b'=');
         match &value.0 {
             None => out.extend_from_slice(b"NULL"),
-            Some(_) => out.extend_from_slice(&Form::AsIs.of(value, is_terminal)),
+            Some(_) => out.extend_from_slice(&Encoding::Raw.encode(value, is_terminal)),
         }
     }
 }
@@ -130,12 +130,12 @@ fn size(content: &Content) -> i64 {
     content.0.as_ref().map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
 }
 
-impl Form {
-    fn of(self, content: &Content, is_terminal: bool) -> Vec<u8> {
+impl Encoding {
+    fn encode(self, content: &Content, is_terminal: bool) -> Vec<u8> {
         let bytes = content.0.as_deref().unwrap_or_default();
         match self {
-            Self::AsIs if is_terminal && std::str::from_utf8(bytes).is_err() => STANDARD.encode(bytes).into_bytes(),
-            Self::AsIs => bytes.to_vec(),
+            Self::Raw if is_terminal && std::str::from_utf8(bytes).is_err() => STANDARD.encode(bytes).into_bytes(),
+            Self::Raw => bytes.to_vec(),
             Self::Base64 => STANDARD.encode(bytes).into_bytes(),
             Self::Hex => bytes.iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).collect(),
         }
@@ -144,9 +144,9 @@ impl Form {
 
 struct Parser<'a> {
     rest: &'a str,
-    has_line_end: bool,
+    has_newline: bool,
     /// Set by `\c`: no line end is added.
-    ends_open: bool,
+    suppresses_newline: bool,
 }
 
 impl Parser<'_> {
@@ -163,7 +163,7 @@ impl Parser<'_> {
                 }
                 other => {
                     text.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes());
-                    self.has_line_end |= other == '\n';
+                    self.has_newline |= other == '\n';
                     continue;
                 }
             };
@@ -196,22 +196,22 @@ impl Parser<'_> {
             Some('o') => Part::Offset,
             Some('T') => Part::Millis,
             Some('d') => Part::Time,
-            Some('k') => Part::Key(self.form()?),
+            Some('k') => Part::Key(self.encoding()?),
             Some('K') => Part::KeyBytes,
-            Some('s' | 'v') => Part::Value(self.form()?),
+            Some('s' | 'v') => Part::Value(self.encoding()?),
             Some('S' | 'V') => Part::ValueBytes,
             Some('H') => Part::HeaderCount,
             Some('h') => match self.braces()? {
                 None => Part::Headers,
                 Some(inner) => {
-                    let mut parser = Parser { rest: inner, has_line_end: false, ends_open: false };
+                    let mut parser = Parser { rest: inner, has_newline: false, suppresses_newline: false };
                     let parts = parser.parts()?;
-                    self.has_line_end |= parser.has_line_end;
+                    self.has_newline |= parser.has_newline;
                     Part::EachHeader(Template(parts))
                 }
             },
             Some('n') => {
-                self.has_line_end = true;
+                self.has_newline = true;
                 Part::Text(b"\n".to_vec())
             }
             Some(literal @ ('%' | '{' | '}')) => Part::Text(vec![literal as u8]),
@@ -225,11 +225,11 @@ impl Parser<'_> {
         })
     }
 
-    fn form(&mut self) -> Result<Form, Error> {
+    fn encoding(&mut self) -> Result<Encoding, Error> {
         match self.braces()? {
-            None => Ok(Form::AsIs),
-            Some("hex") => Ok(Form::Hex),
-            Some("base64") => Ok(Form::Base64),
+            None => Ok(Encoding::Raw),
+            Some("hex") => Ok(Encoding::Hex),
+            Some("base64") => Ok(Encoding::Base64),
             Some(other) => Err(Error::Usage(format!("{{{other}}} is not an encoding: expected {{hex}} or {{base64}}"))),
         }
     }
@@ -255,18 +255,18 @@ impl Parser<'_> {
     fn escape(&mut self, text: &mut Vec<u8>) -> Result<(), Error> {
         match self.take() {
             Some('n') => {
-                self.has_line_end = true;
+                self.has_newline = true;
                 text.push(b'\n');
             }
             Some('t') => text.push(b'\t'),
             Some('r') => text.push(b'\r'),
-            Some('c') => self.ends_open = true,
+            Some('c') => self.suppresses_newline = true,
             Some('x') => {
                 let byte = self.rest.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 let byte = byte.ok_or_else(|| {
                     Error::Usage("\\x in the format needs two hexadecimal digits, as in \\x1f".to_owned())
                 })?;
-                self.has_line_end |= byte == b'\n';
+                self.has_newline |= byte == b'\n';
                 self.rest = &self.rest[2..];
                 text.push(byte);
             }
@@ -281,7 +281,7 @@ impl Parser<'_> {
 mod tests {
     use super::*;
 
-    fn shown(format: &str) -> String {
+    fn render(format: &str) -> String {
         let record = r#"{"partition":2,"offset":41,"timestamp":1700000000123,"key":"ada","value":{"base64":"/wA="},
             "headers":[["a","1"],["b",null]]}"#;
         let mut out = Vec::new();
@@ -291,12 +291,12 @@ mod tests {
 
     #[test]
     fn every_token_is_written() {
-        assert_eq!(shown("%t %p %o %k %K %S %T %H %%"), "orders 2 41 ada 3 2 1700000000123 2 %\n");
-        assert_eq!(shown("%h %d"), "a=1,b=NULL 2023-11-14T22:13:20.123Z\n");
-        assert_eq!(shown("%s %v{hex} %k{base64}"), "/wA= ff00 YWRh\n");
-        assert_eq!(shown("%h{[%k:%v]}"), "[a:1][b:]\n");
-        assert_eq!(shown("%k\\t%p\\x21\\n"), "ada\t2!\n");
-        assert_eq!(shown("%k\\c"), "ada");
+        assert_eq!(render("%t %p %o %k %K %S %T %H %%"), "orders 2 41 ada 3 2 1700000000123 2 %\n");
+        assert_eq!(render("%h %d"), "a=1,b=NULL 2023-11-14T22:13:20.123Z\n");
+        assert_eq!(render("%s %v{hex} %k{base64}"), "/wA= ff00 YWRh\n");
+        assert_eq!(render("%h{[%k:%v]}"), "[a:1][b:]\n");
+        assert_eq!(render("%k\\t%p\\x21\\n"), "ada\t2!\n");
+        assert_eq!(render("%k\\c"), "ada");
     }
 
     #[test]

@@ -5,12 +5,12 @@ use millstream_net::{AddressRates, ConnectionLimits, address_counts};
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 
-const MAX: &str = "max.connections";
+const CONNECTIONS_MAX: &str = "max.connections";
 const RATE: &str = "max.connection.creation.rate";
 const PER_IP: &str = "max.connections.per.ip";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
-const MEMORY: &str = "queued.max.request.bytes";
-const LARGEST: &str = "socket.request.max.bytes";
+const REQUEST_MEMORY: &str = "queued.max.request.bytes";
+const REQUEST_BYTES_MAX: &str = "socket.request.max.bytes";
 
 impl Settings {
     /// Returns the connection limits. `files` is the limit of open files of the process, a quarter of which is reserved
@@ -20,7 +20,7 @@ impl Settings {
     /// An override is not an address with a number.
     pub(crate) fn connection_limits(&self, files: Option<u64>) -> Result<ConnectionLimits, SettingsError> {
         let files = files.and_then(|files| usize::try_from(files - files / 4).ok()).unwrap_or(usize::MAX);
-        let max = self.broker_number::<usize>(MAX)?.min(files);
+        let max = self.broker_number::<usize>(CONNECTIONS_MAX)?.min(files);
         let overrides = overrides(self.broker.get(OVERRIDES).map_or("", String::as_str))?;
         Ok(ConnectionLimits {
             max,
@@ -36,13 +36,14 @@ impl Settings {
     /// # Errors
     /// The limit is smaller than the largest allowed request.
     pub(crate) fn request_memory(&self) -> Result<usize, SettingsError> {
-        let (bytes, largest): (i64, i64) = (self.broker_number(MEMORY)?, self.broker_number(LARGEST)?);
-        let Some(text) = self.broker.get(MEMORY) else {
+        let (bytes, largest): (i64, i64) =
+            (self.broker_number(REQUEST_MEMORY)?, self.broker_number(REQUEST_BYTES_MAX)?);
+        let Some(text) = self.broker.get(REQUEST_MEMORY) else {
             return Ok(usize::try_from(bytes.max(largest)).unwrap_or(usize::MAX));
         };
         if bytes > 0 && bytes < largest {
-            let expected = format!("-1, or at least {LARGEST}, which is {largest}");
-            return Err(SettingsError::Value { name: MEMORY, value: text.clone(), expected });
+            let expected = format!("-1, or at least {REQUEST_BYTES_MAX}, which is {largest}");
+            return Err(SettingsError::Value { name: REQUEST_MEMORY, value: text.clone(), expected });
         }
         Ok(usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(usize::MAX))
     }

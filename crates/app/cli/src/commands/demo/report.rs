@@ -5,15 +5,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Prints the steps and measures their durations.
-pub struct Show {
+pub struct Report {
     start: Instant,
     last: Instant,
     steps: u32,
 }
 
-impl Show {
+impl Report {
     /// Starts the clock of the first step.
-    pub fn begin() -> Self {
+    pub fn start() -> Self {
         let now = Instant::now();
         Self { start: now, last: now, steps: 0 }
     }
@@ -38,7 +38,7 @@ impl Show {
     }
 
     /// Prints commands to try next.
-    pub fn next(&self, kafka: &str, http: &str, kept: bool) {
+    pub fn next_steps(&self, kafka: &str, http: &str, kept: bool) {
         println!("\nAll of it took {}.", seconds(self.start.elapsed()));
         if kept {
             println!("The node runs until Ctrl-C. Try in another terminal:");
