@@ -9,6 +9,10 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::Write;
 
+/// Columns of `list` in a table.
+const COLUMNS: [&str; 9] =
+    ["name", "state", "generation", "tasks", "records_in", "records_out", "records_failed", "lag", "error"];
+
 #[derive(Subcommand)]
 pub enum Verb {
     /// List all, with state and lag.
@@ -71,21 +75,7 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
     match verb {
         Verb::List => {
             let listed = rows(client.get(&format!("/v1/{path}")).await?);
-            print(
-                node.output,
-                &[
-                    "name",
-                    "state",
-                    "generation",
-                    "tasks",
-                    "records_in",
-                    "records_out",
-                    "records_failed",
-                    "lag",
-                    "error",
-                ],
-                &listed,
-            )
+            print(node.output, &COLUMNS, &listed)
         }
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
         Verb::Pause(named) => post_action(&client, node, &named.name, &at(&named.name), "pause").await,

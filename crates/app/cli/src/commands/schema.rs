@@ -74,10 +74,10 @@ struct SchemaFile {
 pub async fn run(command: Schema) -> Result<(), Error> {
     let (node, client) = (&command.node, Client::new(&command.node.http));
     match command.verb {
-        Verb::Register(text) => {
-            let path = format!("/subjects/{}/versions", segment(&text.subject));
-            let answer = client.call(Method::POST, &path, &body(&text.file, text.kind)?).await?;
-            print_result(node.output, &format!("{}: registered under id {}", text.subject, answer["id"]), &answer)
+        Verb::Register(schema) => {
+            let path = format!("/subjects/{}/versions", segment(&schema.subject));
+            let answer = client.call(Method::POST, &path, &body(&schema.file, schema.kind)?).await?;
+            print_result(node.output, &format!("{}: registered under id {}", schema.subject, answer["id"]), &answer)
         }
         Verb::List => list(node, &client).await,
         Verb::Show { subject, version } => {
@@ -88,25 +88,7 @@ pub async fn run(command: Schema) -> Result<(), Error> {
             }
             print(node.output, &["subject", "version", "id", "schemaType", "schema"], &[found])
         }
-        Verb::Check(text) => {
-            let path = format!("/compatibility/subjects/{}/versions/latest?verbose=true", segment(&text.subject));
-            let answer = client.call(Method::POST, &path, &body(&text.file, text.kind)?).await?;
-            let compatible = answer["is_compatible"] == json!(true);
-            if compatible {
-                return print_result(
-                    node.output,
-                    &format!("{}: compatible with the latest version", text.subject),
-                    &answer,
-                );
-            }
-            let reasons: Vec<&str> =
-                answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-            Err(Error::Node(format!(
-                "{}: not compatible with the latest version: {}",
-                text.subject,
-                reasons.join("; ")
-            )))
-        }
+        Verb::Check(schema) => check(node, &client, &schema).await,
         Verb::Delete { subject, version, permanent } => {
             let version = version.map_or(String::new(), |version| format!("/versions/{}", segment(&version)));
             let answer =
@@ -114,6 +96,17 @@ pub async fn run(command: Schema) -> Result<(), Error> {
             print_result(node.output, &format!("{subject}: deleted"), &answer)
         }
     }
+}
+
+async fn check(node: &Node, client: &Client, schema: &SchemaFile) -> Result<(), Error> {
+    let path = format!("/compatibility/subjects/{}/versions/latest?verbose=true", segment(&schema.subject));
+    let answer = client.call(Method::POST, &path, &body(&schema.file, schema.kind)?).await?;
+    let compatible = answer["is_compatible"] == json!(true);
+    if compatible {
+        return print_result(node.output, &format!("{}: compatible with the latest version", schema.subject), &answer);
+    }
+    let reasons: Vec<&str> = answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    Err(Error::Node(format!("{}: not compatible with the latest version: {}", schema.subject, reasons.join("; "))))
 }
 
 async fn list(node: &Node, client: &Client) -> Result<(), Error> {
