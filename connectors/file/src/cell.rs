@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_out_is_json(text in ".{0,12}", digits in "[-+0-9.eE]{0,8}") {
+        fn every_output_is_valid_json(text in ".{0,12}", digits in "[-+0-9.eE]{0,8}") {
             for text in [text, digits] {
                 for wanted in [None, Some(ColumnType::Number), Some(ColumnType::Integer), Some(ColumnType::Boolean)] {
                     if let Ok(json) = json(&text, wanted) {

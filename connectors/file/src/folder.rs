@@ -14,7 +14,7 @@ const COMPRESSED: [&str; 9] = [".gz", ".zst", ".zstd", ".xz", ".bz2", ".lz4", ".
 
 /// Another file in the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Other {
+pub(crate) struct Sibling {
     pub path: PathBuf,
     pub identity: Identity,
     pub modified_us: i64,
@@ -24,7 +24,7 @@ pub(crate) struct Other {
     pub extends_name: bool,
 }
 
-impl Other {
+impl Sibling {
     /// Returns whether the file is uncompressed or has a supported compression.
     pub fn is_readable(&self) -> bool {
         Compression::of_name(&self.path).is_some() || !COMPRESSED.iter().any(|end| self.name().ends_with(end))
@@ -43,10 +43,10 @@ impl Other {
 
 /// Returns the regular files next to `path`, oldest first. If `path` is a symbolic link, the folder of its target is
 /// included.
-pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
+pub(crate) fn siblings(path: &Path) -> io::Result<Vec<Sibling>> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let is_link = path.is_symlink();
-    let mut others = Vec::new();
+    let mut siblings = Vec::new();
     for path in BTreeSet::from([path, &target]) {
         let (Some(folder), Some(name)) = (path.parent(), path.file_name().map(|name| name.to_string_lossy())) else {
             continue;
@@ -63,7 +63,7 @@ pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
             let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file) else { continue };
             if other != path && other != target {
                 let other_name = entry.file_name().to_string_lossy().into_owned();
-                others.push(Other {
+                siblings.push(Sibling {
                     identity: Identity::of(&metadata),
                     modified_us: modified_us(&metadata),
                     is_rotated: is_rotated(&name, &other_name) || is_link && has_other_date(&name, &other_name),
@@ -73,14 +73,14 @@ pub(crate) fn others(path: &Path) -> io::Result<Vec<Other>> {
             }
         }
     }
-    others.sort_by(|left, right| left.order().cmp(&right.order()));
+    siblings.sort_by(|left, right| left.order().cmp(&right.order()));
     // A folder with both the link and its target is listed twice.
-    others.dedup_by(|second, first| {
+    siblings.dedup_by(|second, first| {
         let is_same = second.path == first.path;
         first.is_rotated |= is_same && second.is_rotated;
         is_same
     });
-    Ok(others)
+    Ok(siblings)
 }
 
 /// Returns whether `other` is a rotated file of `name`: it has an additional number or date, before or after its
@@ -95,7 +95,7 @@ fn is_rotated(name: &str, other: &str) -> bool {
     };
     let behind = other.strip_prefix(name);
     let within = other.strip_prefix(stem).and_then(|rest| rest.strip_suffix(extension));
-    [behind, within].into_iter().flatten().any(is_mark)
+    [behind, within].into_iter().flatten().any(is_rotation_suffix)
 }
 
 /// Returns whether `name` has a date and `other` differs from it only in digits, like the successive targets of a link
@@ -110,7 +110,7 @@ fn has_other_date(name: &str, other: &str) -> bool {
 }
 
 /// Returns whether the text marks a rotated file: ".1", "-20260131", ".2026-01-31_23".
-fn is_mark(text: &str) -> bool {
+fn is_rotation_suffix(text: &str) -> bool {
     text.starts_with(['.', '-', '_'])
         && text.ends_with(|last: char| last.is_ascii_digit())
         && text.chars().all(|letter| letter.is_ascii_digit() || matches!(letter, '.' | '-' | '_' | ':' | 'T'))
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_rotated_files_are_those_that_rotation_tools_give() {
+    fn names_from_rotation_tools_are_recognized() {
         for other in [
             "app.log.1",
             "app.log.2.gz",

@@ -11,8 +11,8 @@
 mod cell;
 mod folder;
 mod history;
+mod open_file;
 mod position;
-mod reading;
 mod rows;
 mod settings;
 mod source;

@@ -21,7 +21,7 @@ const STRAY_QUOTE: &str =
 pub(crate) struct Rows {
     settings: Arc<Settings>,
     /// Set if parsing stops at the first failure.
-    stops: bool,
+    stops_at_failure: bool,
     columns: Option<CsvColumns>,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Rows {
 struct CsvColumns {
     names: Vec<String>,
     /// JSON text before each value: `{"name":` or `,"name":`.
-    leads: Vec<Vec<u8>>,
+    prefixes: Vec<Vec<u8>>,
     types: Vec<Option<ColumnType>>,
     key: Option<usize>,
     timestamp: Option<(usize, TimestampFormat)>,
@@ -41,7 +41,7 @@ pub(crate) struct Parsed {
     pub records: Columns,
     pub failures: Vec<SourceFailure>,
     /// Start of the row at which parsing stopped.
-    pub stopped: Option<usize>,
+    pub stopped_at: Option<usize>,
 }
 
 /// Result of one row: the record was added, or the reason why the row is invalid.
@@ -49,7 +49,7 @@ type Row = Result<(), String>;
 
 impl Rows {
     pub fn new(settings: Arc<Settings>, policy: ErrorPolicy) -> Result<Self, OperatorError> {
-        let mut rows = Self { settings, stops: policy == ErrorPolicy::Fail, columns: None };
+        let mut rows = Self { settings, stops_at_failure: policy == ErrorPolicy::Fail, columns: None };
         if rows.settings.format == Format::Csv && !rows.settings.header {
             let names = rows.settings.columns.clone();
             rows.columns = Some(rows.columns_of(names)?);
@@ -113,7 +113,7 @@ impl Rows {
             lead
         };
         Ok(CsvColumns {
-            leads: names.iter().enumerate().map(lead).collect(),
+            prefixes: names.iter().enumerate().map(lead).collect(),
             types: names.iter().map(|name| settings.types.get(name).copied()).collect(),
             key,
             timestamp: time,
@@ -154,7 +154,7 @@ impl Rows {
             let outcome = match read {
                 Ok(false) => return parsed,
                 Ok(true) if parsed.records.payload_bytes() + message_bytes >= BATCH_BYTES => {
-                    return Parsed { stopped: Some(begin), ..parsed };
+                    return Parsed { stopped_at: Some(begin), ..parsed };
                 }
                 Ok(true) if end - begin > self.settings.row_bytes_max => Err(self.too_long()),
                 Ok(true) if Splitter::has_text_after_quote(delimiter, &rows[begin..end]) => Err(STRAY_QUOTE.to_owned()),
@@ -166,8 +166,8 @@ impl Rows {
                 counted = begin;
                 message_bytes += message.len();
                 parsed.failures.push(self.failure(line, message, rows[begin..end].trim_ascii_end()));
-                if self.stops {
-                    parsed.stopped = Some(begin);
+                if self.stops_at_failure {
+                    parsed.stopped_at = Some(begin);
                     return parsed;
                 }
             }
@@ -188,7 +188,7 @@ impl Rows {
         for (at, bytes) in row.iter().enumerate() {
             let name = &columns.names[at];
             let text = std::str::from_utf8(bytes).map_err(|_| format!("column {name:?} is not UTF-8"))?;
-            json.extend_from_slice(&columns.leads[at]);
+            json.extend_from_slice(&columns.prefixes[at]);
             if self.settings.null_values.iter().any(|null| null == text) {
                 json.extend_from_slice(b"null");
                 continue;
@@ -226,8 +226,8 @@ impl Rows {
             };
             if let Err(message) = outcome {
                 parsed.failures.push(self.failure(line, message, text));
-                if self.stops {
-                    parsed.stopped = Some(begin);
+                if self.stops_at_failure {
+                    parsed.stopped_at = Some(begin);
                     return parsed;
                 }
             }
@@ -298,7 +298,7 @@ mod tests {
         rows.take_header(&vec![b'a'; BATCH_BYTES / 4]).unwrap();
         for row in ["1\r\n", "1,2\n"] {
             let parsed = rows.parse(row.repeat(9).as_bytes(), 2, LineEnd::Any);
-            assert_eq!((parsed.records.len() + parsed.failures.len(), parsed.stopped), (4, Some(4 * row.len())));
+            assert_eq!((parsed.records.len() + parsed.failures.len(), parsed.stopped_at), (4, Some(4 * row.len())));
         }
     }
 }

@@ -41,7 +41,7 @@ impl Source for FileSource {
     fn worker(&self, settings: &Arc<Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
         let position = context.position.clone().map(serde_json::from_value::<Position>).transpose().map_err(|error| {
             let message = format!("the stored position of connector {:?} is not a position in a file ({error}): reset it to read the file from its start", context.connector);
-            Error::outside(ErrorKind::Invalid, message)
+            Error::external(ErrorKind::Invalid, message)
         })?;
         let tracker = Some(Box::new(Tracker::new(settings.clone(), context.policy, position)));
         Ok(Box::new(FileWorker { poll_interval: Duration::from_millis(settings.poll_interval_ms), context, tracker }))

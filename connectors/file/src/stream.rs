@@ -17,20 +17,20 @@ const BUFFER_BYTES: usize = 64 << 10;
 pub(crate) struct Stream {
     file: File,
     bytes: Box<dyn Read + Send>,
-    taken: Arc<AtomicU64>,
+    bytes_read: Arc<AtomicU64>,
     compression: Compression,
 }
 
 /// Counts the bytes read from the file.
-struct Counted {
+struct CountingReader {
     file: File,
-    taken: Arc<AtomicU64>,
+    bytes_read: Arc<AtomicU64>,
 }
 
-impl Read for Counted {
+impl Read for CountingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read(buffer)?;
-        self.taken.fetch_add(read as u64, Ordering::Relaxed);
+        self.bytes_read.fetch_add(read as u64, Ordering::Relaxed);
         Ok(read)
     }
 }
@@ -46,14 +46,14 @@ impl Stream {
             Compression::Auto => Compression::of_name(path).map_or_else(|| of_content(&file), Ok)?,
             given => given,
         };
-        let taken = Arc::new(AtomicU64::new(0));
-        let counted = Counted { file: file.try_clone()?, taken: taken.clone() };
+        let bytes_read = Arc::new(AtomicU64::new(0));
+        let counted = CountingReader { file: file.try_clone()?, bytes_read: bytes_read.clone() };
         let bytes: Box<dyn Read + Send> = match compression {
             Compression::Auto | Compression::None => Box::new(counted),
             Compression::Gzip => Box::new(MultiGzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, counted))),
             Compression::Zstd => Box::new(zstd::stream::read::Decoder::new(counted)?),
         };
-        Ok(Self { file, bytes, taken, compression })
+        Ok(Self { file, bytes, bytes_read, compression })
     }
 
     /// Seeks to a position of this file or a copy of it. Returns `None` if the content before the position differs; the
@@ -81,9 +81,9 @@ impl Stream {
     }
 
     fn take(&mut self, bytes: u64) -> io::Result<Vec<u8>> {
-        let mut taken = Vec::new();
-        (&mut self.bytes).take(bytes).read_to_end(&mut taken)?;
-        Ok(taken)
+        let mut bytes_read = Vec::new();
+        (&mut self.bytes).take(bytes).read_to_end(&mut bytes_read)?;
+        Ok(bytes_read)
     }
 
     /// Skips bytes: with a seek in an uncompressed file, by reading in a compressed one.
@@ -91,7 +91,7 @@ impl Stream {
         if self.is_plain() {
             // Both file handles share one cursor.
             let place = self.file.seek(SeekFrom::Current(i64::try_from(bytes).unwrap_or(i64::MAX)))?;
-            self.taken.store(place, Ordering::Relaxed);
+            self.bytes_read.store(place, Ordering::Relaxed);
         } else {
             io::copy(&mut (&mut self.bytes).take(bytes), &mut io::sink())?;
         }
@@ -99,7 +99,7 @@ impl Stream {
     }
 
     /// Appends the next block to `buffer`. Returns 0 at the end of the file.
-    pub fn read_onto(&mut self, buffer: &mut Vec<u8>, bytes_max: usize) -> io::Result<usize> {
+    pub fn read_block_into(&mut self, buffer: &mut Vec<u8>, bytes_max: usize) -> io::Result<usize> {
         let before = buffer.len();
         (&mut self.bytes).take(bytes_max as u64).read_to_end(buffer)?;
         Ok(buffer.len() - before)
@@ -119,8 +119,8 @@ impl Stream {
     }
 
     /// Number of bytes read from the file, before decompression.
-    pub fn taken(&self) -> u64 {
-        self.taken.load(Ordering::Relaxed)
+    pub fn bytes_read(&self) -> u64 {
+        self.bytes_read.load(Ordering::Relaxed)
     }
 }
 

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_utc_unless_they_say_otherwise() {
+    fn times_without_a_zone_are_utc() {
         let cases = [
             ("2013-01-01T10:00:00Z", 1_357_034_400_000),
             ("2013-01-01T10:00:00.250+01:00", 1_357_030_800_250),
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_of_their_unit() {
+    fn numbers_use_the_configured_unit() {
         assert_eq!(parse("1.5", TimestampFormat::Seconds), Ok(1500));
         assert_eq!(parse("1500", TimestampFormat::Milliseconds), Ok(1500));
         assert!(parse("1e300", TimestampFormat::Seconds).is_err());

@@ -4,10 +4,10 @@
 //! renamed, copied or compressed file is therefore read to its end, and a truncated or replaced one is read from its
 //! start.
 
-use crate::folder::{Other, others};
+use crate::folder::{Sibling, siblings};
 use crate::history::History;
+use crate::open_file::{OpenFile, explain, stored};
 use crate::position::{Identity, Position, WINDOW_BYTES};
-use crate::reading::{Reading, explain, stored};
 use crate::settings::Settings;
 use millstream_connect::{ErrorPolicy, OperatorError, SourceBatch};
 use millstream_types::ErrorKind;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Number of checks without new data before the source switches from a renamed file to the next one. The writer may
 /// still have the renamed file open.
-const QUIET_LOOKS: u32 = 4;
+const IDLE_POLLS_MIN: u32 = 4;
 /// Tolerance for modification times, because some rotation tools preserve them in whole seconds only.
 const MODIFIED_SLACK_US: i64 = 2_000_000;
 
@@ -34,19 +34,19 @@ pub(crate) struct Tracker {
     policy: ErrorPolicy,
     /// Stored position, until the file is open.
     position: Option<Position>,
-    reading: Option<Reading>,
-    quiet_looks: u32,
+    reading: Option<OpenFile>,
+    idle_polls: u32,
     history: History,
     /// Position at which a followed file was opened, until its first row is read. No content identifies the file until
     /// then, so only its copy shows that it was filled, copied and truncated.
     opened: Option<Position>,
     /// Rotated files that had no unread records at the last look.
-    examined: Vec<Other>,
+    examined: Vec<Sibling>,
 }
 
 /// Result of the search for a file.
 enum Search {
-    Found(Box<Reading>),
+    Found(Box<OpenFile>),
     /// No readable file contains the position. These unreadable files might.
     Lost(Vec<String>),
 }
@@ -54,14 +54,14 @@ enum Search {
 /// Part of a rotated file that was not read yet.
 enum Unread {
     Nothing,
-    Rest(Reading),
-    All(Reading),
+    Rest(OpenFile),
+    All(OpenFile),
 }
 
 impl Tracker {
     pub fn new(settings: Arc<Settings>, policy: ErrorPolicy, position: Option<Position>) -> Self {
         let history = position.as_ref().map(|position| position.history.clone()).unwrap_or_default();
-        Self { settings, policy, position, reading: None, quiet_looks: 0, history, opened: None, examined: Vec::new() }
+        Self { settings, policy, position, reading: None, idle_polls: 0, history, opened: None, examined: Vec::new() }
     }
 
     /// Reads the next batch, or switches to the next file.
@@ -75,12 +75,12 @@ impl Tracker {
                 return self.open_next(&opened, None).map(Step::Batch);
             }
             if let Some(batch) = batch {
-                (self.quiet_looks, self.opened) = (0, None);
+                (self.idle_polls, self.opened) = (0, None);
                 return Ok(Step::Batch(batch));
             }
             if has_ended {
                 let unread = is_overwritten && lag.amount > 0;
-                let notice = unread.then(|| self.lost(&position, &[]));
+                let notice = unread.then(|| self.lost_notice(&position, &[]));
                 return self.open_next(&position, notice).map(Step::Batch);
             }
             if is_overwritten {
@@ -124,8 +124,8 @@ impl Tracker {
             return Ok(has_successor);
         }
         // A writer uses the new file only after it has opened its log again. Until then it appends to the renamed one.
-        self.quiet_looks += u32::from(has_successor);
-        Ok(self.quiet_looks > QUIET_LOOKS)
+        self.idle_polls += u32::from(has_successor);
+        Ok(self.idle_polls > IDLE_POLLS_MIN)
     }
 
     /// Returns the position at which the file was opened, if it was copied and truncated before its first row was read.
@@ -140,9 +140,11 @@ impl Tracker {
     fn has_unread_after(&mut self, done: &Position, position: &Position) -> Result<bool, OperatorError> {
         let (rotated, _) = self.rotated_after(done)?;
         for other in rotated.iter().filter(|other| other.is_readable() && !self.examined.contains(other)) {
-            let copy = Reading::resume(&self.settings, self.policy, &other.path, position);
+            let copy = OpenFile::resume(&self.settings, self.policy, &other.path, position);
             let is_copy = position.offset > 0 && copy.is_ok_and(|copy| copy.is_some());
-            if !is_copy && !matches!(self.unread(other, done).map_err(|error| needed(&error))?, Unread::Nothing) {
+            if !is_copy
+                && !matches!(self.unread(other, done).map_err(|error| unread_file_error(&error))?, Unread::Nothing)
+            {
                 return Ok(true);
             }
         }
@@ -158,8 +160,8 @@ impl Tracker {
         }
     }
 
-    fn others(&self) -> Result<Vec<Other>, OperatorError> {
-        others(&self.settings.path).map_err(|error| {
+    fn siblings(&self) -> Result<Vec<Sibling>, OperatorError> {
+        siblings(&self.settings.path).map_err(|error| {
             let message = format!("could not look for rotated files of {}: {error}", self.settings.path.display());
             OperatorError::new(ErrorKind::Unavailable, message)
         })
@@ -168,15 +170,15 @@ impl Tracker {
     /// Opens the file at the stored position, or the next one if that file is gone.
     fn open(&mut self) -> Result<SourceBatch, OperatorError> {
         let Some(position) = self.position.clone() else {
-            let reading = Reading::start(&self.settings, self.policy, &self.settings.path)?;
+            let reading = OpenFile::start(&self.settings, self.policy, &self.settings.path)?;
             return self.begin(reading, None);
         };
         let (path, here) = (&self.settings.path, self.at_path()?.map(|here| Identity::of(&here)));
         if position.path.as_deref().is_some_and(|stored| *path != *stored) {
             // The configured path has changed. Continue only if the new path leads to the same file.
             let known = here.is_some_and(|here| here.is(position.identity)) || position.offset >= WINDOW_BYTES as u64;
-            let same = if known { Reading::resume(&self.settings, self.policy, path, &position)? } else { None };
-            let reading = same.map_or_else(|| Reading::start(&self.settings, self.policy, path), Ok)?;
+            let same = if known { OpenFile::resume(&self.settings, self.policy, path, &position)? } else { None };
+            let reading = same.map_or_else(|| OpenFile::start(&self.settings, self.policy, path), Ok)?;
             return self.begin(reading, None);
         }
         if position.finished && !self.settings.follow && here.is_none() {
@@ -184,19 +186,24 @@ impl Tracker {
         }
         match self.search(&position)? {
             Search::Found(mut reading) => {
-                let notice = (position.finished && reading.is_within_line()?).then(|| self.split(&position));
+                let notice =
+                    (position.finished && reading.is_within_line()?).then(|| self.split_line_notice(&position));
                 Ok(SourceBatch { notice, ..self.continue_in(*reading, &position)? })
             }
             Search::Lost(candidates) => {
                 let expected = position.finished || position.blocked && !self.settings.follow;
-                let notice = if expected { self.changed(&position) } else { Some(self.lost(&position, &candidates)) };
+                let notice = if expected {
+                    self.reread_notice(&position)
+                } else {
+                    Some(self.lost_notice(&position, &candidates))
+                };
                 self.open_next(&position, notice)
             }
         }
     }
 
     /// Continues in the file in which a position was found.
-    fn continue_in(&mut self, found: Reading, position: &Position) -> Result<SourceBatch, OperatorError> {
+    fn continue_in(&mut self, found: OpenFile, position: &Position) -> Result<SourceBatch, OperatorError> {
         if found.path() != self.settings.path && !found.identity().is(position.identity) {
             self.history.continue_in_copy(position);
         }
@@ -208,7 +215,7 @@ impl Tracker {
 
     /// Starts to read an open file. Returns its position before the first record, so that the file is found again if it
     /// is renamed now.
-    fn begin(&mut self, mut reading: Reading, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
+    fn begin(&mut self, mut reading: OpenFile, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
         reading.history = self.history.clone();
         let (mut position, lag) = reading.position()?;
         let is_unknown = self.settings.follow && position.offset == 0 && reading.path() == self.settings.path;
@@ -219,7 +226,7 @@ impl Tracker {
         self.opened = is_unknown.then(|| position.clone());
         tracing::info!(path = %reading.path().display(), offset = position.offset, "a file source has a path");
         self.reading = Some(reading);
-        self.quiet_looks = 0;
+        self.idle_polls = 0;
         Ok(SourceBatch { position: Some(stored(&position)?), lag: Some(lag), notice, ..SourceBatch::default() })
     }
 
@@ -232,13 +239,13 @@ impl Tracker {
         // the same start.
         if here.is_some()
             && (is_same || !follow)
-            && let Some(reading) = Reading::resume(&self.settings, self.policy, path, position)?
+            && let Some(reading) = OpenFile::resume(&self.settings, self.policy, path, position)?
         {
             return Ok(Search::Found(Box::new(reading)));
         }
         let mut unreadable = Vec::new();
         if follow || !(position.blocked || position.finished) {
-            for other in self.others()? {
+            for other in self.siblings()? {
                 let is_renamed = other.identity.is(position.identity);
                 if !is_renamed && !may_be_copy(&other, position) {
                     continue;
@@ -247,10 +254,10 @@ impl Tracker {
                     unreadable.push(other.name());
                     continue;
                 }
-                match Reading::resume(&self.settings, self.policy, &other.path, position) {
+                match OpenFile::resume(&self.settings, self.policy, &other.path, position) {
                     Ok(Some(reading)) => return Ok(Search::Found(Box::new(reading))),
                     Ok(None) => {}
-                    Err(error) if is_renamed => return Err(needed(&error)),
+                    Err(error) if is_renamed => return Err(unread_file_error(&error)),
                     Err(_) => unreadable.push(other.name()),
                 }
             }
@@ -259,7 +266,7 @@ impl Tracker {
         if here.is_some()
             && !is_same
             && position.offset >= WINDOW_BYTES as u64
-            && let Some(reading) = Reading::resume(&self.settings, self.policy, path, position)?
+            && let Some(reading) = OpenFile::resume(&self.settings, self.policy, path, position)?
         {
             return Ok(Search::Found(Box::new(reading)));
         }
@@ -280,7 +287,7 @@ impl Tracker {
                 unreadable.push(other.name());
                 continue;
             }
-            match self.unread(&other, done).map_err(|error| needed(&error))? {
+            match self.unread(&other, done).map_err(|error| unread_file_error(&error))? {
                 Unread::Nothing => {}
                 Unread::Rest(copy) => {
                     self.history.continue_in_copy(done);
@@ -293,11 +300,11 @@ impl Tracker {
             }
         }
         let may_continue = !settings.follow || self.was_replaced(done)?;
-        let mut same = if may_continue { Reading::resume(&settings, policy, &settings.path, done)? } else { None };
+        let mut same = if may_continue { OpenFile::resume(&settings, policy, &settings.path, done)? } else { None };
         // A short match may be a coincidence.
         let is_doubtful = same.take_if(|_| settings.follow && done.offset < WINDOW_BYTES as u64).is_some();
-        let notice = notice.or_else(|| self.changed(done).filter(|_| is_doubtful));
-        let reading = same.map_or_else(|| Reading::start(&settings, policy, &settings.path), Ok)?;
+        let notice = notice.or_else(|| self.reread_notice(done).filter(|_| is_doubtful));
+        let reading = same.map_or_else(|| OpenFile::start(&settings, policy, &settings.path), Ok)?;
         self.history.original_us = None;
         let skipped = (!unreadable.is_empty() && notice.is_none()).then(|| {
             let names = unreadable.join(", ");
@@ -312,14 +319,14 @@ impl Tracker {
     /// Returns whether a finished file has left its path without a rotation, as when rsync or an editor writes a new
     /// version of it.
     fn was_replaced(&self, done: &Position) -> Result<bool, OperatorError> {
-        let is_rotation = |other: &Other| other.identity.is(done.identity) || may_be_copy(other, done);
-        Ok(done.file.is_none() && done.offset > 0 && !self.others()?.iter().any(is_rotation))
+        let is_rotation = |other: &Sibling| other.identity.is(done.identity) || may_be_copy(other, done);
+        Ok(done.file.is_none() && done.offset > 0 && !self.siblings()?.iter().any(is_rotation))
     }
 
     /// Compares a rotated file with the finished files, because it may be a compressed copy of one of them.
-    fn unread(&self, other: &Other, done: &Position) -> Result<Unread, OperatorError> {
+    fn unread(&self, other: &Sibling, done: &Position) -> Result<Unread, OperatorError> {
         for end in self.history.ends(done) {
-            let Some(mut copy) = Reading::resume(&self.settings, self.policy, &other.path, &end)? else { continue };
+            let Some(mut copy) = OpenFile::resume(&self.settings, self.policy, &other.path, &end)? else { continue };
             if !copy.has_more()? {
                 return Ok(Unread::Nothing);
             }
@@ -328,29 +335,29 @@ impl Tracker {
                 return Ok(Unread::Rest(copy));
             }
         }
-        let mut all = Reading::start(&self.settings, self.policy, &other.path)?;
+        let mut all = OpenFile::start(&self.settings, self.policy, &other.path)?;
         Ok(if all.has_more()? { Unread::All(all) } else { Unread::Nothing })
     }
 
     /// Returns the rotated files of a followed file that were written after the finished one, and apart from them
     /// the files that only look so: if `worker.log` becomes `worker.log.1`, then `worker-2.log` is another log.
-    fn rotated_after(&self, done: &Position) -> Result<(Vec<Other>, Vec<Other>), OperatorError> {
+    fn rotated_after(&self, done: &Position) -> Result<(Vec<Sibling>, Vec<Sibling>), OperatorError> {
         let (true, Some(after)) = (self.settings.follow, done.modified_us) else { return Ok((Vec::new(), Vec::new())) };
         let here = self.at_path()?.map(|here| Identity::of(&here));
-        let mut others = self.others()?;
-        let own = others.iter().find(|other| other.identity.is(done.identity)).cloned();
-        others.retain(|other| {
+        let mut siblings = self.siblings()?;
+        let own = siblings.iter().find(|other| other.identity.is(done.identity)).cloned();
+        siblings.retain(|other| {
             let is_later = own.as_ref().map_or(other.modified_us > after, |own| other.order() > own.order());
             let follows_original = self.history.original_us.is_some_and(|original| other.modified_us > original);
             let is_later = is_later || follows_original && !other.identity.is(done.identity);
             other.is_rotated && is_later && here.is_none_or(|here| !other.identity.is(here))
         });
         let extends_name = own.is_some_and(|own| own.extends_name);
-        Ok(others.into_iter().partition(|other| other.extends_name || !extends_name))
+        Ok(siblings.into_iter().partition(|other| other.extends_name || !extends_name))
     }
 
     /// Creates the notice that a file is read from its start again, if a part of it was read.
-    fn changed(&self, position: &Position) -> Option<String> {
+    fn reread_notice(&self, position: &Position) -> Option<String> {
         let path = self.settings.path.display();
         (position.offset > 0).then(|| {
             format!(
@@ -361,7 +368,7 @@ impl Tracker {
     }
 
     /// Creates the notice that a finished file has grown within its last line.
-    fn split(&self, position: &Position) -> String {
+    fn split_line_notice(&self, position: &Position) -> String {
         format!(
             "line {} of {} has grown after it was read as the last line, so it is read as two rows: set `follow` for a file that is still being written",
             position.line,
@@ -370,7 +377,7 @@ impl Tracker {
     }
 
     /// Creates the notice that the rest of a file was not found.
-    fn lost(&self, position: &Position, candidates: &[String]) -> String {
+    fn lost_notice(&self, position: &Position, candidates: &[String]) -> String {
         let path = self.settings.path.display();
         let hint = if candidates.is_empty() {
             String::new()
@@ -387,7 +394,7 @@ impl Tracker {
 
 /// Converts the error of a rotated file with unread records. The error may be temporary, because the file may be in the
 /// middle of its compression.
-fn needed(error: &OperatorError) -> OperatorError {
+fn unread_file_error(error: &OperatorError) -> OperatorError {
     let kind = if error.kind == ErrorKind::Corrupt { ErrorKind::Unavailable } else { error.kind };
     OperatorError::new(
         kind,
@@ -396,7 +403,7 @@ fn needed(error: &OperatorError) -> OperatorError {
 }
 
 /// Returns whether a rotated file can be a copy of the file at a position. A copy cannot be older than the position.
-fn may_be_copy(other: &Other, position: &Position) -> bool {
+fn may_be_copy(other: &Sibling, position: &Position) -> bool {
     let written = position.modified_us.is_some_and(|at| other.modified_us.saturating_add(MODIFIED_SLACK_US) >= at);
     other.is_rotated && written && position.offset > 0
 }

@@ -71,7 +71,7 @@ async fn json_lines_pass_unchanged_with_key_and_timestamp() {
 }
 
 #[tokio::test]
-async fn lines_of_any_bytes_pass_as_they_are() {
+async fn binary_lines_pass_unchanged() {
     let (node, _) = read("f.txt", b"a\n\n\xff\"\nlast", json!({"format": "lines"})).await;
     let records = node.topics.records("t", 0);
     let values: Vec<_> = records.values.iter().flatten().collect();
@@ -118,7 +118,7 @@ async fn broken_rows_become_dead_letters_that_name_their_line() {
 }
 
 #[tokio::test]
-async fn under_fail_reading_stops_before_the_broken_line_and_goes_on_there_when_it_is_corrected() {
+async fn under_fail_reading_resumes_at_the_corrected_line() {
     let node = Node::new();
     let path = node.write("f.jsonl", b"{\"a\":1}\n{oops\n{\"a\":3}\n");
     let host = node.start();
@@ -172,7 +172,7 @@ async fn a_restart_in_the_middle_of_a_file_loses_and_repeats_no_row() {
 }
 
 #[tokio::test]
-async fn a_growing_file_is_followed_line_by_whole_line_over_rotation_and_truncation() {
+async fn a_growing_file_is_followed_across_rotation_and_truncation() {
     let node = Node::new();
     let path = node.write("f.log", b"a\nb");
     let host = node.start();
@@ -197,7 +197,7 @@ async fn a_growing_file_is_followed_line_by_whole_line_over_rotation_and_truncat
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_there_is_waited_for_and_a_folder_is_refused() {
+async fn a_missing_file_is_awaited_and_a_folder_is_refused() {
     let node = Node::new();
     let host = node.start();
     let path = node.folder.path().join("f.csv");
@@ -212,7 +212,7 @@ async fn a_file_that_is_not_there_is_waited_for_and_a_folder_is_refused() {
 }
 
 #[tokio::test]
-async fn settings_that_can_not_work_are_refused_with_their_names() {
+async fn invalid_settings_are_refused_by_name() {
     let node = Node::new();
     let host = node.start();
     let cases = [

@@ -3,8 +3,8 @@
 //! An event depends only on the seed and its number. A restarted source therefore continues with the next event, and
 //! two runs produce the same events.
 
-mod draw;
 mod event;
+mod rng;
 mod settings;
 mod source;
 

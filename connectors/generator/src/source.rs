@@ -52,11 +52,11 @@ impl Source for GeneratorSource {
                     "the stored position {position} of connector {:?} is not a generator's: reset the connector to start again",
                     context.connector
                 );
-                Error::outside(ErrorKind::Invalid, message)
+                Error::external(ErrorKind::Invalid, message)
             })?,
         };
         let since = context.runtime.clock.elapsed();
-        Ok(Box::new(GeneratorWorker { settings: settings.clone(), context, next, made: 0, since }))
+        Ok(Box::new(GeneratorWorker { settings: settings.clone(), context, next, generated: 0, since }))
     }
 }
 
@@ -66,7 +66,7 @@ struct GeneratorWorker {
     /// Number of the next event.
     next: u64,
     /// Number of events created by this worker since `since`.
-    made: u64,
+    generated: u64,
     since: Duration,
 }
 
@@ -86,17 +86,17 @@ impl SourceWorker for GeneratorWorker {
         let now = self.context.runtime.clock.now().0;
         let mut output = SourceOutput::default();
         for n in self.next..self.next + due {
-            let event = event::make(&self.settings, n, now);
+            let event = event::generate(&self.settings, n, now);
             let value = event.value.to_string();
             output.records.push(event.time, event.key.as_deref().map(str::as_bytes), Some(value.as_bytes()), []);
             if output.records.payload_bytes() >= BATCH_BYTES {
                 break;
             }
         }
-        let made = output.records.len() as u64;
-        self.next += made;
-        self.made += made;
-        let left = left.map(|left| left - made);
+        let generated = output.records.len() as u64;
+        self.next += generated;
+        self.generated += generated;
+        let left = left.map(|left| left - generated);
         Ok(SourceBatch {
             outputs: vec![output],
             position: Some(self.position()),
@@ -119,11 +119,11 @@ impl GeneratorWorker {
         loop {
             let elapsed = clock.elapsed().saturating_sub(self.since).as_secs_f64();
             // The first event is due immediately, the next one a period later. The cast saturates.
-            let due = ((elapsed * rate).floor() as u64 + 1).saturating_sub(self.made);
+            let due = ((elapsed * rate).floor() as u64 + 1).saturating_sub(self.generated);
             if due > 0 {
                 return due;
             }
-            let wait = (self.made as f64 / rate - elapsed).max(0.0);
+            let wait = (self.generated as f64 / rate - elapsed).max(0.0);
             clock.sleep(Duration::try_from_secs_f64(wait).unwrap_or(TICK).max(TICK)).await;
         }
     }

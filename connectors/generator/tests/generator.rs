@@ -35,7 +35,7 @@ async fn a_rate_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_runs_are_alike_and_a_restart_goes_on_with_the_next_event() {
+async fn events_are_the_same_with_and_without_restarts() {
     let whole = new_node();
     let host = whole.start();
     host.deploy(key(), spec(json!({"count": 5000, "batch_max": 64}))).await.unwrap();
@@ -55,7 +55,7 @@ async fn two_runs_are_alike_and_a_restart_goes_on_with_the_next_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settings_that_can_not_work_are_refused_with_their_names() {
+async fn invalid_settings_are_refused_by_name() {
     let node = new_node();
     let host = node.start();
     let cases = [

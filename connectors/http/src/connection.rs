@@ -16,14 +16,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Listener that limits the number of open connections.
-pub(crate) struct Limited {
+pub(crate) struct LimitedListener {
     pub listener: TcpListener,
     pub permits: Arc<Semaphore>,
     pub clock: Arc<dyn Clock>,
     pub idle_max: Duration,
 }
 
-impl axum::serve::Listener for Limited {
+impl axum::serve::Listener for LimitedListener {
     type Io = Connection;
     type Addr = SocketAddr;
 

@@ -1,7 +1,7 @@
 //! HTTP endpoint of the source: `POST /{topic}` returns when the events are in the log.
 
 use crate::body::{self, Keys, Kind};
-use crate::connection::Limited;
+use crate::connection::LimitedListener;
 use crate::settings::SourceSettings;
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -25,23 +25,23 @@ const IDLE_SLACK: Duration = Duration::from_secs(30);
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Result of a request: the number of appended events, and the reasons why others were rejected.
-pub(crate) struct Done {
+pub(crate) struct AppendResult {
     pub appended: usize,
     pub refused: Vec<String>,
 }
 
 /// Events of one request, on their way to the log.
-pub(crate) struct Posted {
+pub(crate) struct PostedEvents {
     /// Index into the connector's topics.
     pub topic: usize,
     pub records: Columns,
-    pub done: oneshot::Sender<Done>,
+    pub done: oneshot::Sender<AppendResult>,
 }
 
 /// A running endpoint, which stops on drop.
 pub(crate) struct Endpoint {
     tasks: Tasks,
-    posted: mpsc::Receiver<Posted>,
+    posted: mpsc::Receiver<PostedEvents>,
 }
 
 struct Shared {
@@ -49,7 +49,7 @@ struct Shared {
     topics: Vec<String>,
     clock: Arc<dyn Clock>,
     permits: Semaphore,
-    queue: mpsc::Sender<Posted>,
+    queue: mpsc::Sender<PostedEvents>,
 }
 
 impl Endpoint {
@@ -57,7 +57,7 @@ impl Endpoint {
     pub async fn start(settings: Arc<SourceSettings>, topics: Vec<String>, runtime: &Runtime) -> io::Result<Self> {
         let listener = TcpListener::bind(settings.listen).await?;
         let (queue, posted) = mpsc::channel(settings.requests_max);
-        let limited = Limited {
+        let limited = LimitedListener {
             listener,
             permits: Arc::new(Semaphore::new(settings.connections_max)),
             clock: runtime.clock.clone(),
@@ -65,7 +65,7 @@ impl Endpoint {
         };
         let permits = Semaphore::new(settings.requests_max);
         let shared = Arc::new(Shared { settings, topics, clock: runtime.clock.clone(), permits, queue });
-        let router = Router::new().route("/{topic}", post(take)).with_state(shared);
+        let router = Router::new().route("/{topic}", post(handle_post)).with_state(shared);
         let tasks = runtime.tasks.child();
         let shutdown = tasks.shutdown();
         tasks.spawn("http-source", async move {
@@ -78,12 +78,12 @@ impl Endpoint {
     }
 
     /// Returns the events of the next request, or `None` after the endpoint has stopped.
-    pub async fn next(&mut self) -> Option<Posted> {
+    pub async fn next(&mut self) -> Option<PostedEvents> {
         self.posted.recv().await
     }
 
     /// Returns the events of the next request if one has already arrived.
-    pub fn try_next(&mut self) -> Option<Posted> {
+    pub fn try_next(&mut self) -> Option<PostedEvents> {
         self.posted.try_recv().ok()
     }
 
@@ -101,7 +101,7 @@ impl Drop for Endpoint {
     }
 }
 
-async fn take(
+async fn handle_post(
     State(shared): State<Arc<Shared>>,
     Path(topic): Path<String>,
     headers: HeaderMap,
@@ -127,7 +127,7 @@ async fn take(
 
 type Refusal = (StatusCode, String);
 
-async fn accept(shared: &Shared, topic: &str, headers: &HeaderMap, body: Body) -> Result<Done, Refusal> {
+async fn accept(shared: &Shared, topic: &str, headers: &HeaderMap, body: Body) -> Result<AppendResult, Refusal> {
     authorize(shared, headers)?;
     let place = shared.topics.iter().position(|known| known == topic).ok_or_else(|| {
         let message = format!("the connector has no topic {topic:?}; its topics are {}", shared.topics.join(", "));
@@ -151,10 +151,10 @@ async fn accept(shared: &Shared, topic: &str, headers: &HeaderMap, body: Body) -
     let keys = Keys { given: key, field: shared.settings.key.as_deref() };
     let records = body::records(kind, &body, &keys).map_err(|message| (StatusCode::BAD_REQUEST, message))?;
     if records.is_empty() {
-        return Ok(Done { appended: 0, refused: Vec::new() });
+        return Ok(AppendResult { appended: 0, refused: Vec::new() });
     }
     let (done, wait) = oneshot::channel();
-    shared.queue.try_send(Posted { topic: place, records, done }).map_err(|_| stopping())?;
+    shared.queue.try_send(PostedEvents { topic: place, records, done }).map_err(|_| stopping())?;
     tokio::select! {
         done = wait => done.map_err(|_| stopping()),
         () = shared.clock.sleep(limit) => {
@@ -178,14 +178,14 @@ fn authorize(shared: &Shared, headers: &HeaderMap) -> Result<(), Refusal> {
         return Ok(());
     };
     let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-    if given.is_some_and(|given| same(given, token.as_bytes())) {
+    if given.is_some_and(|given| constant_time_eq(given, token.as_bytes())) {
         return Ok(());
     }
     Err((StatusCode::UNAUTHORIZED, "send the connector's token as `authorization: Bearer ...`".to_owned()))
 }
 
 /// Compares in constant time, so that the duration does not reveal the first difference.
-fn same(left: &[u8], right: &[u8]) -> bool {
+fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len() && left.iter().zip(right).fold(0, |differ, (left, right)| differ | (left ^ right)) == 0
 }
 

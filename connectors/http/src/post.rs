@@ -21,7 +21,7 @@ pub(crate) struct Post {
     pub last: i64,
     pub body: Vec<u8>,
     /// Indexes of the records in the batch.
-    pub places: Vec<u32>,
+    pub indexes: Vec<u32>,
 }
 
 /// The partition whose records are sent.
@@ -64,7 +64,7 @@ pub(crate) fn posts(
             Ok(_) if input.offsets[at] < progress.sent_to => {}
             Ok(content) => open.push((at, content)),
             Err(message) => {
-                failures.push(Failure { input: place(at), message });
+                failures.push(Failure { input: record_index(at), message });
                 if progress.stops_at_failure {
                     break;
                 }
@@ -84,14 +84,14 @@ pub(crate) fn request_records_max(settings: &SinkSettings) -> usize {
     if settings.format == PostFormat::Single { 1 } else { settings.batch_max }
 }
 
-fn place(at: usize) -> u32 {
+fn record_index(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
 fn post(settings: &SinkSettings, origin: &Origin, input: &Columns, records: Vec<(usize, Vec<u8>)>) -> Post {
     let offset = |record: Option<&(usize, Vec<u8>)>| record.map_or(0, |(at, _)| input.offsets[*at]);
     let (first, last) = (offset(records.first()), offset(records.last()));
-    let places = records.iter().map(|(at, _)| place(*at)).collect();
+    let indexes = records.iter().map(|(at, _)| record_index(*at)).collect();
     let contents: Vec<Vec<u8>> = records.into_iter().map(|(_, content)| content).collect();
     let body = match settings.format {
         PostFormat::JsonArray => [&b"["[..], &contents.join(&b','), b"]"].concat(),
@@ -102,7 +102,7 @@ fn post(settings: &SinkSettings, origin: &Origin, input: &Columns, records: Vec<
     let named = format!("{}/{}/", origin.connector, origin.topic_id);
     let hash = named.as_bytes().iter().chain(&body).fold(0xcbf2_9ce4_8422_2325_u64, fnv1a);
     let key = format!("{}-{}-{first}-{last}-{hash:016x}", origin.topic, origin.partition);
-    Post { key, last, body, places }
+    Post { key, last, body, indexes }
 }
 
 const fn fnv1a(hash: u64, byte: &u8) -> u64 {
@@ -160,9 +160,9 @@ fn bytes(value: Option<&[u8]>) -> Value {
 
 /// Meaning of a response status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum StatusClass {
     /// The receiver has the records.
-    Done,
+    Accepted,
     /// The request can be retried.
     Retry,
     /// The receiver knows the key from an earlier request, which may still be in progress.
@@ -176,15 +176,15 @@ pub(crate) enum Verdict {
 /// Interprets a status. Only 400, 413 and 422 reject records. A receiver responds with 409 to a known idempotency key
 /// (draft-ietf-httpapi-idempotency-key-header, section 2.7). Every other 4xx and every redirect means that the URL or
 /// the settings are wrong.
-pub(crate) fn judge(status: u16) -> Verdict {
+pub(crate) fn classify(status: u16) -> StatusClass {
     match status {
-        200..=299 => Verdict::Done,
-        408 | 423 | 425 | 429 | 499 | 500..=599 => Verdict::Retry,
-        409 => Verdict::Conflict,
-        400 | 413 | 422 => Verdict::Refused,
-        401 | 403 | 407 => Verdict::Stop(ErrorKind::Unauthorized),
-        404 | 405 | 410 => Verdict::Stop(ErrorKind::NotFound),
-        _ => Verdict::Stop(ErrorKind::Invalid),
+        200..=299 => StatusClass::Accepted,
+        408 | 423 | 425 | 429 | 499 | 500..=599 => StatusClass::Retry,
+        409 => StatusClass::Conflict,
+        400 | 413 | 422 => StatusClass::Refused,
+        401 | 403 | 407 => StatusClass::Stop(ErrorKind::Unauthorized),
+        404 | 405 | 410 => StatusClass::Stop(ErrorKind::NotFound),
+        _ => StatusClass::Stop(ErrorKind::Invalid),
     }
 }
 
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_cut_into_requests_and_what_is_not_json_is_left_out() {
+    fn a_batch_is_split_into_requests_without_invalid_json() {
         let values = [Some("{\"a\": 1}"), Some("oops"), None, Some("2")];
         let (all, stops) = (Progress::default(), Progress { stops_at_failure: true, ..Progress::default() });
         let array = made(json!({"batch_max": 2}), &values, &all);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_says_where_a_record_came_from() {
+    fn an_envelope_has_the_origin_of_its_record() {
         let (posts, _) = made(json!({"envelope": true}), &[Some("{}")], &Progress::default());
         let sent: Value = serde_json::from_str(&posts[0].0).unwrap();
         let expected = json!({"topic": "t", "partition": 3, "offset": 10, "timestamp": 5, "key": "k", "headers": {"h": "1"}, "value": {}});
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_or_taken_is_not_sent_again() {
+    fn accepted_and_rejected_records_are_not_resent() {
         let progress =
             Progress { sent_to: 11, refused: BTreeMap::from([(12, "no".to_owned())]), ..Progress::default() };
         let made = made(json!({"batch_max": 2}), &[Some("1"), Some("2"), Some("3"), Some("4")], &progress);
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_is_given_in_seconds_or_as_a_date() {
+    fn retry_after_is_seconds_or_a_date() {
         let now = TimestampMs(1_445_412_475_000);
         assert_eq!(retry_after("120", now), Some(Duration::from_secs(120)));
         assert_eq!(retry_after("Wed, 21 Oct 2015 07:28:00 GMT", now), Some(Duration::from_secs(5)));
@@ -285,23 +285,23 @@ mod tests {
     }
 
     #[test]
-    fn statuses_are_judged_by_what_they_blame() {
+    fn statuses_are_classified_by_their_cause() {
         let cases = [
-            (200, Verdict::Done),
-            (204, Verdict::Done),
-            (400, Verdict::Refused),
-            (422, Verdict::Refused),
-            (413, Verdict::Refused),
-            (409, Verdict::Conflict),
-            (415, Verdict::Stop(ErrorKind::Invalid)),
-            (429, Verdict::Retry),
-            (503, Verdict::Retry),
-            (401, Verdict::Stop(ErrorKind::Unauthorized)),
-            (404, Verdict::Stop(ErrorKind::NotFound)),
-            (302, Verdict::Stop(ErrorKind::Invalid)),
+            (200, StatusClass::Accepted),
+            (204, StatusClass::Accepted),
+            (400, StatusClass::Refused),
+            (422, StatusClass::Refused),
+            (413, StatusClass::Refused),
+            (409, StatusClass::Conflict),
+            (415, StatusClass::Stop(ErrorKind::Invalid)),
+            (429, StatusClass::Retry),
+            (503, StatusClass::Retry),
+            (401, StatusClass::Stop(ErrorKind::Unauthorized)),
+            (404, StatusClass::Stop(ErrorKind::NotFound)),
+            (302, StatusClass::Stop(ErrorKind::Invalid)),
         ];
         for (status, expected) in cases {
-            assert_eq!(judge(status), expected, "{status}");
+            assert_eq!(classify(status), expected, "{status}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The http sink connector, and its worker, which sends the batches of one partition in order.
 
-use crate::post::{Origin, Post, Progress, Verdict, judge, posts, request_records_max, retry_after};
+use crate::post::{Origin, Post, Progress, StatusClass, classify, posts, request_records_max, retry_after};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome, Report, Sink,
-    SinkContext, whole_words,
+    SinkContext, drop_partial_word,
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of bytes of a response that error messages show.
-const ANSWER_BYTES_MAX: usize = 300;
+const RESPONSE_BYTES_MAX: usize = 300;
 /// Upper limit for `retry-after`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
 /// Number of batches that the previous worker may have sent without committing their offsets: those since its last
@@ -56,9 +56,9 @@ impl Sink for HttpSink {
             .redirect(redirect::Policy::none())
             .default_headers(headers(settings)?)
             .build()
-            .map_err(|error| Error::outside(ErrorKind::Internal, format!("could not make an HTTP client: {error}")))?;
+            .map_err(|error| Error::external(ErrorKind::Internal, format!("could not make an HTTP client: {error}")))?;
         let idempotency = HeaderName::from_bytes(settings.idempotency_header.as_bytes())
-            .map_err(|error| Error::outside(ErrorKind::Invalid, format!("settings.idempotency_header: {error}")))?;
+            .map_err(|error| Error::external(ErrorKind::Invalid, format!("settings.idempotency_header: {error}")))?;
         let origin = Origin {
             connector: context.connector,
             topic: context.topic,
@@ -94,7 +94,7 @@ fn headers(settings: &SinkSettings) -> Result<HeaderMap, Error> {
     let given = settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     for (name, value) in [(CONTENT_TYPE.as_str(), content_type)].into_iter().chain(given) {
         let wrong =
-            |error: String| Error::outside(ErrorKind::Invalid, format!("header {name:?} can't be sent: {error}"));
+            |error: String| Error::external(ErrorKind::Invalid, format!("header {name:?} can't be sent: {error}"));
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| wrong(error.to_string()))?;
         // Do not show the value, because it may be a secret.
         let mut value = HeaderValue::from_str(value).map_err(|error| wrong(error.to_string()))?;
@@ -135,14 +135,14 @@ struct SentBefore {
 struct Attempt {
     key: String,
     /// Set after an attempt without a response or with a server error: the receiver may have processed the request.
-    may_be_taken: bool,
+    may_be_accepted: bool,
     /// Time of the first 409.
     conflict_since: Option<Duration>,
 }
 
 /// Final result of a request.
-enum Answer {
-    Taken,
+enum Delivery {
+    Accepted,
     /// The receiver rejects at least one record.
     Refused(String),
     /// The receiver rejects every record.
@@ -168,18 +168,18 @@ impl Operator for HttpSender {
         let (posts, mut failures) = posts(&self.settings, &self.origin, input, &self.progress);
         for post in posts {
             let message = match self.send(&post).await? {
-                Answer::Taken => {
+                Delivery::Accepted => {
                     self.progress.sent_to = post.last + 1;
                     self.has_advanced = true;
                     continue;
                 }
                 // The task then retries smaller batches to find the rejected record.
-                Answer::Refused(message) if post.places.len() > 1 => {
+                Delivery::Refused(message) if post.indexes.len() > 1 => {
                     return Err(OperatorError::new(ErrorKind::Guest, message));
                 }
-                Answer::Refused(message) | Answer::AllRefused(message) => message,
+                Delivery::Refused(message) | Delivery::AllRefused(message) => message,
             };
-            for place in &post.places {
+            for place in &post.indexes {
                 self.progress.refused.insert(input.offsets[*place as usize], message.clone());
                 failures.push(Failure { input: *place, message: message.clone() });
             }
@@ -197,8 +197,8 @@ impl Operator for HttpSender {
 
 impl HttpSender {
     /// Sends one request. All retries use the same key.
-    async fn send(&mut self, post: &Post) -> Result<Answer, OperatorError> {
-        self.wait_as_told()?;
+    async fn send(&mut self, post: &Post) -> Result<Delivery, OperatorError> {
+        self.check_retry_after()?;
         if self.attempt.key != post.key {
             self.attempt = Attempt { key: post.key.clone(), ..Attempt::default() };
         }
@@ -210,7 +210,7 @@ impl HttpSender {
         let response = match sent {
             Ok(response) => response,
             Err(error) => {
-                self.attempt.may_be_taken |= !error.is_connect();
+                self.attempt.may_be_accepted |= !error.is_connect();
                 return Err(self.explain(error));
             }
         };
@@ -219,26 +219,26 @@ impl HttpSender {
             let colon = if text.is_empty() { "" } else { ": " };
             format!("the receiver responded with {status}{colon}{text}")
         };
-        match judge(status.as_u16()) {
-            Verdict::Done => {
+        match classify(status.as_u16()) {
+            StatusClass::Accepted => {
                 self.sent_before = None;
-                Ok(Answer::Taken)
+                Ok(Delivery::Accepted)
             }
-            Verdict::Refused => Ok(Answer::Refused(answered(&answer(response).await))),
-            Verdict::Conflict => self.judge_conflict(post, answered(&answer(response).await)),
-            Verdict::Retry => {
-                self.attempt.may_be_taken |= status.is_server_error();
+            StatusClass::Refused => Ok(Delivery::Refused(answered(&body_excerpt(response).await))),
+            StatusClass::Conflict => self.handle_conflict(post, answered(&body_excerpt(response).await)),
+            StatusClass::Retry => {
+                self.attempt.may_be_accepted |= status.is_server_error();
                 let wait =
                     headers.get(RETRY_AFTER).and_then(|after| retry_after(after.to_str().ok()?, self.clock.now()));
                 let wait = wait.unwrap_or_default().min(RETRY_AFTER_MAX);
                 self.not_before = self.clock.elapsed() + wait;
                 let told = if wait.is_zero() { String::new() } else { format!(" (Retry-After: {} s)", wait.as_secs()) };
-                Err(OperatorError::new(ErrorKind::Unavailable, answered(&answer(response).await) + &told))
+                Err(OperatorError::new(ErrorKind::Unavailable, answered(&body_excerpt(response).await) + &told))
             }
-            Verdict::Stop(kind) => {
+            StatusClass::Stop(kind) => {
                 let to = headers.get(LOCATION).and_then(|to| origin_of(to.to_str().ok()?));
                 let to = to.map(|to| format!(" (redirect to {to})")).unwrap_or_default();
-                let message = answered(&answer(response).await);
+                let message = answered(&body_excerpt(response).await);
                 Err(OperatorError::new(kind, format!("{message}{to}; correct the connector's settings and resume")))
             }
         }
@@ -246,11 +246,11 @@ impl HttpSender {
 
     /// Handles a 409 response, which may mean that the receiver still processes an earlier request with the same key. In
     /// that case a retry returns the result.
-    fn judge_conflict(&mut self, post: &Post, message: String) -> Result<Answer, OperatorError> {
+    fn handle_conflict(&mut self, post: &Post, message: String) -> Result<Delivery, OperatorError> {
         let (now, timeout) = (self.clock.elapsed(), Duration::from_millis(self.settings.timeout_ms));
         let since = *self.attempt.conflict_since.get_or_insert(now);
         // The previous worker sent its last request before this worker started.
-        let sent = if self.attempt.may_be_taken { since } else { self.started };
+        let sent = if self.attempt.may_be_accepted { since } else { self.started };
         if now < sent + timeout {
             let message = format!(
                 "{message}; an earlier attempt may have delivered the request, so it is retried with the same key for {} ms",
@@ -259,8 +259,8 @@ impl HttpSender {
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }
         let is_sent_before = self.sent_before.as_ref().is_some_and(|before| post.last < before.end);
-        if !self.attempt.may_be_taken && !is_sent_before {
-            return Ok(Answer::AllRefused(message));
+        if !self.attempt.may_be_accepted && !is_sent_before {
+            return Ok(Delivery::AllRefused(message));
         }
         // The response is left out, because it may repeat a secret.
         let notice = format!(
@@ -271,12 +271,12 @@ impl HttpSender {
         if let Some(report) = &self.report {
             report.notice(notice);
         }
-        Ok(Answer::Taken)
+        Ok(Delivery::Accepted)
     }
 
     /// Returns an error until the receiver's `Retry-After` delay has passed. This does not sleep, so that the connector
     /// can be stopped in the meantime.
-    fn wait_as_told(&self) -> Result<(), OperatorError> {
+    fn check_retry_after(&self) -> Result<(), OperatorError> {
         let left = self.not_before.saturating_sub(self.clock.elapsed());
         if left.is_zero() {
             return Ok(());
@@ -293,7 +293,7 @@ impl HttpSender {
             )
         } else {
             // The URL is removed, because it may contain a secret.
-            format!("the request failed: {}", chain(&error.without_url()))
+            format!("the request failed: {}", error_chain(&error.without_url()))
         };
         OperatorError::new(ErrorKind::Unavailable, message)
     }
@@ -315,9 +315,9 @@ fn origin_of(url: &str) -> Option<String> {
 }
 
 /// Returns the start of a response body as one line.
-async fn answer(mut response: Response) -> String {
+async fn body_excerpt(mut response: Response) -> String {
     let mut body = Vec::new();
-    while body.len() <= ANSWER_BYTES_MAX
+    while body.len() <= RESPONSE_BYTES_MAX
         && let Ok(Some(chunk)) = response.chunk().await
     {
         body.extend_from_slice(&chunk);
@@ -326,12 +326,12 @@ async fn answer(mut response: Response) -> String {
 }
 
 fn shown(body: &[u8]) -> String {
-    let line = String::from_utf8_lossy(&body[..body.len().min(ANSWER_BYTES_MAX)]).replace(['\n', '\r'], " ");
-    if body.len() > ANSWER_BYTES_MAX { format!("{}...", whole_words(&line)) } else { line }
+    let line = String::from_utf8_lossy(&body[..body.len().min(RESPONSE_BYTES_MAX)]).replace(['\n', '\r'], " ");
+    if body.len() > RESPONSE_BYTES_MAX { format!("{}...", drop_partial_word(&line)) } else { line }
 }
 
 /// Formats an error with its sources. The innermost one names the actual cause ("connection refused").
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -346,8 +346,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_answer_is_not_cut_within_a_secret() {
-        let start = format!("{} Bearer ", "x".repeat(ANSWER_BYTES_MAX - 20));
+    fn a_long_response_is_not_truncated_within_a_secret() {
+        let start = format!("{} Bearer ", "x".repeat(RESPONSE_BYTES_MAX - 20));
         assert_eq!(shown(format!("{start}0123456789abcdef0123456789").as_bytes()), format!("{start}..."));
     }
 

@@ -1,11 +1,11 @@
 //! The http source connector, and its worker, which collects posted events into batches.
 
-use crate::endpoint::{Done, Endpoint, Posted};
+use crate::endpoint::{AppendResult, Endpoint, PostedEvents};
 use crate::settings::SourceSettings;
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, LocalPath, OperatorError, Refused, Source, SourceBatch, SourceContext, SourceOutput,
-    SourceWorker,
+    About, Connector, Error, LocalPath, OperatorError, RejectedRecord, Source, SourceBatch, SourceContext,
+    SourceOutput, SourceWorker,
 };
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -54,14 +54,14 @@ struct HttpWorker {
     context: SourceContext,
     endpoint: Option<Endpoint>,
     /// Requests of the last batch.
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingRequest>,
 }
 
 /// A request whose events are in a batch, with the output and the range of its records.
-struct Waiting {
+struct PendingRequest {
     output: usize,
     records: Range<usize>,
-    done: oneshot::Sender<Done>,
+    done: oneshot::Sender<AppendResult>,
 }
 
 #[async_trait]
@@ -98,7 +98,7 @@ impl SourceWorker for HttpWorker {
         Ok(SourceBatch { outputs, ..SourceBatch::default() })
     }
 
-    async fn appended(&mut self, refused: &[Refused]) {
+    async fn appended(&mut self, refused: &[RejectedRecord]) {
         for waiting in self.waiting.drain(..) {
             let theirs = refused
                 .iter()
@@ -108,7 +108,7 @@ impl SourceWorker for HttpWorker {
                 .collect();
             let appended = waiting.records.len() - refused.len();
             // A client that no longer waits has already received a timeout.
-            let _ = waiting.done.send(Done { appended, refused });
+            let _ = waiting.done.send(AppendResult { appended, refused });
         }
     }
 
@@ -121,11 +121,11 @@ impl SourceWorker for HttpWorker {
 }
 
 /// Merges requests into one output per topic, and returns the location of each request's events.
-fn merge(gathered: Vec<Posted>) -> (Vec<SourceOutput>, Vec<Waiting>) {
+fn merge(gathered: Vec<PostedEvents>) -> (Vec<SourceOutput>, Vec<PendingRequest>) {
     let mut outputs: Vec<SourceOutput> = Vec::new();
     let mut by_topic: BTreeMap<usize, usize> = BTreeMap::new();
     let mut waiting = Vec::new();
-    for Posted { topic, records, done } in gathered {
+    for PostedEvents { topic, records, done } in gathered {
         let output = *by_topic.entry(topic).or_insert_with(|| {
             outputs.push(SourceOutput { topic, ..SourceOutput::default() });
             outputs.len() - 1
@@ -133,7 +133,7 @@ fn merge(gathered: Vec<Posted>) -> (Vec<SourceOutput>, Vec<Waiting>) {
         let all = &mut outputs[output].records;
         let start = all.len();
         (0..records.len()).for_each(|at| all.push_from(&records, at));
-        waiting.push(Waiting { output, records: start..all.len(), done });
+        waiting.push(PendingRequest { output, records: start..all.len(), done });
     }
     (outputs, waiting)
 }

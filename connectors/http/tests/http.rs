@@ -3,26 +3,20 @@
 
 #![cfg(test)]
 
-use axum::Router;
-use axum::body::Bytes;
-use axum::extract::State as Shared;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+#[path = "http/sink.rs"]
+mod sink;
+
 use millstream_connect::ConnectorTypes;
-use millstream_connect::testing::{TestNode, key, merged, until, until_state};
+use millstream_connect::testing::{TestNode, key, merged, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
 use millstream_runtime::Runtime;
 use millstream_task::memory::Operation;
-use millstream_task::{DeploymentKey, Host, ResetTo, State};
+use millstream_task::{DeploymentKey, Host, State};
 use millstream_types::ErrorKind;
-use parking_lot::Mutex;
 use reqwest::Client;
 use serde_json::{Value, json};
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -95,7 +89,7 @@ async fn acknowledged_events_are_in_the_log() {
 }
 
 #[tokio::test]
-async fn many_requests_at_once_are_each_answered_for_their_own_events() {
+async fn concurrent_requests_get_their_own_responses() {
     let node = Node::new();
     let address = node.listen(json!({})).await;
     let client = Client::new();
@@ -123,7 +117,7 @@ async fn a_web_page_can_not_post_without_a_token() {
 }
 
 #[tokio::test]
-async fn requests_that_can_not_be_taken_are_told_why() {
+async fn rejected_requests_get_a_reason() {
     let node = Node::new();
     let address = node.listen(json!({"body_bytes_max": 100, "bearer_token": "${env:MILLSTREAM_SECRET_TOKEN}"})).await;
     assert_eq!(send(address, "t", "application/json", "{}").await.0, 401);
@@ -163,7 +157,7 @@ async fn a_body_without_a_length_is_cut_off_at_the_limit() {
 }
 
 #[tokio::test]
-async fn more_requests_than_the_limit_are_told_to_slow_down() {
+async fn requests_over_the_limit_get_429() {
     let node = Node::new();
     let address = node.listen(json!({"requests_max": 1, "timeout_ms": 60_000})).await;
     // A request with an unfinished body counts against the limit.
@@ -185,7 +179,7 @@ async fn more_requests_than_the_limit_are_told_to_slow_down() {
 }
 
 #[tokio::test]
-async fn events_that_the_log_can_not_take_now_are_answered_later_or_not_acknowledged() {
+async fn events_are_acknowledged_only_after_their_append() {
     let node = Node::new();
     let address = node.listen(json!({"timeout_ms": 300})).await;
     node.topics.fail_next(Operation::Append, 2, ErrorKind::Unavailable);
@@ -202,7 +196,7 @@ async fn events_that_the_log_can_not_take_now_are_answered_later_or_not_acknowle
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_tried_again() {
+async fn a_port_in_use_is_retried() {
     let node = Node::new();
     let holder = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = holder.local_addr().unwrap();
@@ -213,304 +207,6 @@ async fn a_port_that_is_taken_is_tried_again() {
     assert!(message.starts_with(&format!("could not listen on {address}")), "{message}");
     drop(holder);
     until_state(&node.host, State::Running).await;
-}
-
-/// An HTTP receiver with scripted responses that records its requests.
-#[derive(Clone, Default)]
-struct Receiver {
-    /// Statuses of the next responses; 200 afterwards.
-    next: Arc<Mutex<VecDeque<u16>>>,
-    /// Requests with this text in their body get status 422.
-    unwanted: Arc<Mutex<Option<String>>>,
-    taken: Arc<Mutex<Vec<(String, String)>>>,
-    requests: Arc<Mutex<u32>>,
-    /// Number of accepted requests after which all others get status 503.
-    capacity: Arc<Mutex<Option<usize>>>,
-    /// Stores each request immediately, but delays the first response for each key beyond the client's timeout. Retries
-    /// get status 409.
-    slow: Arc<Mutex<bool>>,
-    /// Responds to known keys with 409.
-    strict: Arc<Mutex<bool>>,
-    /// Header `retry-after` of every response.
-    retry_after: Arc<Mutex<Option<String>>>,
-}
-
-impl Receiver {
-    async fn start(&self, runtime: &Runtime) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let router = Router::new().route("/", post(receive)).with_state(self.clone());
-        runtime.tasks.spawn("receiver", async move { axum::serve(listener, router).await.unwrap() });
-        format!("http://{address}/")
-    }
-
-    fn bodies(&self) -> Vec<String> {
-        self.taken.lock().iter().map(|(_, body)| body.clone()).collect()
-    }
-}
-
-async fn receive(Shared(receiver): Shared<Receiver>, headers: HeaderMap, body: Bytes) -> Response {
-    let mut response = judge(&receiver, &headers, &body).into_response();
-    if let Some(wait) = receiver.retry_after.lock().clone() {
-        response.headers_mut().insert("retry-after", wait.parse().unwrap());
-    }
-    if *receiver.slow.lock() && response.status() == StatusCode::OK {
-        std::future::pending::<()>().await;
-    }
-    response
-}
-
-fn judge(receiver: &Receiver, headers: &HeaderMap, body: &[u8]) -> (StatusCode, &'static str) {
-    *receiver.requests.lock() += 1;
-    let body = String::from_utf8(body.to_vec()).unwrap();
-    if let Some(status) = receiver.next.lock().pop_front() {
-        return (StatusCode::from_u16(status).unwrap(), "told to");
-    }
-    if receiver.unwanted.lock().as_ref().is_some_and(|unwanted| body.contains(unwanted)) {
-        return (StatusCode::UNPROCESSABLE_ENTITY, "I don't want it");
-    }
-    if receiver.capacity.lock().is_some_and(|capacity| receiver.taken.lock().len() >= capacity) {
-        return (StatusCode::SERVICE_UNAVAILABLE, "I am full");
-    }
-    let key = headers["idempotency-key"].to_str().unwrap().to_owned();
-    if (*receiver.slow.lock() || *receiver.strict.lock())
-        && receiver.taken.lock().iter().any(|(known, _)| *known == key)
-    {
-        return (StatusCode::CONFLICT, "I have that key");
-    }
-    receiver.taken.lock().push((key, body));
-    (StatusCode::OK, "")
-}
-
-async fn produce(node: &Node, values: &[&str]) {
-    let records: Vec<_> = values.iter().map(|value| (1, value.as_bytes())).collect();
-    node.produce(&records).await;
-}
-
-async fn sink(node: &Node, url: &str, settings: Value, errors: &str) {
-    let settings = merged(json!({ "url": url }), settings);
-    let spec = json!({"type": "http-sink", "topics": ["t"], "errors": errors, "settings": settings});
-    node.host.deploy(key(), spec).await.unwrap();
-}
-
-#[tokio::test]
-async fn batches_arrive_in_order_each_with_the_name_of_its_records() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    produce(&node, &["1", "2", "3", "4", "5"]).await;
-    sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("all is committed", || node.committed() == Some(5)).await;
-    assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
-    let keys: Vec<String> = receiver.taken.lock().iter().map(|(key, _)| key.clone()).collect();
-    let expected = ["t-0-0-1-", "t-0-2-3-", "t-0-4-4-"];
-    assert!(keys.iter().zip(expected).all(|(key, expected)| key.starts_with(expected)), "{keys:?}");
-}
-
-#[tokio::test]
-async fn only_unaccepted_requests_are_retried() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    produce(&node, &["1", "2", "3"]).await;
-    receiver.next.lock().extend([503, 429, 500]);
-    sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("all is committed", || node.committed() == Some(3)).await;
-    assert_eq!(receiver.bodies(), ["[1,2]", "[3]"]);
-    let status = node.host.status_one(&key()).unwrap();
-    assert!(status.last_error.unwrap().message.contains("500 Internal Server Error: told to"));
-    assert_eq!((status.state, *receiver.requests.lock()), (State::Running, 5));
-}
-
-#[tokio::test]
-async fn the_record_that_the_receiver_refuses_is_found_and_becomes_a_dead_letter() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    *receiver.unwanted.lock() = Some("bad".to_owned());
-    produce(&node, &["1", "2", "\"bad\"", "4", "not json", "5"]).await;
-    sink(&node, &url, json!({}), "dead-letter").await;
-    until("all is committed", || node.committed() == Some(6)).await;
-    assert_eq!(numbers(&receiver), [1, 2, 4, 5]);
-    let letters = node.topics.records("c-dead-letters", 0);
-    assert_eq!(node.values_of("c-dead-letters"), ["\"bad\"", "not json"]);
-    let cause = letters.headers.get(0).find(|(name, _)| *name == "millstream.error").unwrap().1.unwrap();
-    assert_eq!(cause, b"the receiver responded with 422 Unprocessable Entity: I don't want it");
-}
-
-/// Numbers in the arrays that a receiver accepted.
-fn numbers(receiver: &Receiver) -> Vec<i64> {
-    receiver.bodies().iter().flat_map(|body| serde_json::from_str::<Vec<i64>>(body).unwrap()).collect()
-}
-
-#[tokio::test]
-async fn a_receiver_that_is_slow_and_answers_409_to_a_repeated_key_gets_nothing_twice() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    *receiver.slow.lock() = true;
-    produce(&node, &["1", "2", "3", "4", "5"]).await;
-    sink(&node, &url, json!({"batch_max": 2, "timeout_ms": 100}), "fail").await;
-    until("all is committed", || node.committed() == Some(5)).await;
-    assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
-    assert!(*receiver.requests.lock() >= 6, "every request was retried");
-    assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
-}
-
-#[tokio::test]
-async fn requests_that_the_receiver_has_from_an_earlier_run_are_no_failures() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    *receiver.strict.lock() = true;
-    let values: Vec<String> = (0..50).map(|number| number.to_string()).collect();
-    produce(&node, &values.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    sink(&node, &url, json!({"batch_max": 1, "timeout_ms": 100}), "dead-letter").await;
-    until("all is committed", || node.committed() == Some(50)).await;
-    // Like after a crash, the sink repeats what it has sent.
-    node.host.reset(&key(), ResetTo::Earliest).await.unwrap();
-    produce(&node, &["50"]).await;
-    until("all is committed", || node.committed() == Some(51)).await;
-    assert_eq!(numbers(&receiver), (0..51).collect::<Vec<_>>());
-    let notices = node.host.status_one(&key()).unwrap().tasks.remove(0).notices;
-    assert!(notices[0].message.contains("got status 409 and counts as delivered"), "{notices:?}");
-    assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
-}
-
-#[tokio::test]
-async fn no_message_has_a_secret_that_the_receiver_repeats() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    receiver.next.lock().extend([404]);
-    produce(&node, &["1"]).await;
-    sink(&node, &url, json!({"headers": {"authorization": "told to"}}), "fail").await;
-    let error = || node.host.status_one(&key()).and_then(|status| status.error);
-    until("it stops", || error().is_some()).await;
-    let message = error().unwrap().message;
-    assert!(message.starts_with("the receiver responded with 404 Not Found: ***;"), "{message}");
-}
-
-#[tokio::test]
-async fn a_conflict_that_no_earlier_try_explains_is_a_failure_and_no_reason_to_split() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    produce(&node, &["1", "2", "3"]).await;
-    sink(&node, &url, json!({"timeout_ms": 50}), "dead-letter").await;
-    until("the receiver took a request", || node.committed() == Some(3)).await;
-    receiver.next.lock().extend([409; 1000]);
-    produce(&node, &["4", "5"]).await;
-    until("all is committed", || node.committed() == Some(5)).await;
-    receiver.next.lock().clear();
-    produce(&node, &["6"]).await;
-    until("all is committed", || node.committed() == Some(6)).await;
-    assert_eq!(node.values_of("c-dead-letters"), ["4", "5"]);
-    assert_eq!(numbers(&receiver), [1, 2, 3, 6]);
-}
-
-#[tokio::test]
-async fn nothing_after_a_refused_record_is_sent_when_the_sink_stops_there() {
-    for settings in [json!({"format": "single"}), json!({"batch_max": 3}), json!({})] {
-        let (node, receiver) = (Node::new(), Receiver::default());
-        let url = receiver.start(&node.runtime).await;
-        *receiver.unwanted.lock() = Some("7".to_owned());
-        produce(&node, &["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]).await;
-        sink(&node, &url, settings, "fail").await;
-        until_state(&node.host, State::Failed).await;
-        *receiver.unwanted.lock() = None;
-        node.host.resume(&key()).await.unwrap();
-        until("all is committed", || node.committed() == Some(10)).await;
-        let sent = receiver.bodies().concat().replace(|letter: char| !letter.is_ascii_digit(), "");
-        assert_eq!(sent, "0123456789");
-    }
-}
-
-#[tokio::test]
-async fn retry_after_is_respected() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    produce(&node, &["1"]).await;
-    receiver.next.lock().push_back(503);
-    *receiver.retry_after.lock() = Some("600".to_owned());
-    sink(&node, &url, json!({}), "fail").await;
-    let message = || node.host.status_one(&key()).unwrap().error.map(|error| error.message).unwrap_or_default();
-    until("the status says so", || message().contains("accepts the next request in")).await;
-    assert_eq!(*receiver.requests.lock(), 1);
-    node.host.pause(&key()).await.unwrap();
-    until_state(&node.host, State::Paused).await;
-}
-
-#[tokio::test]
-async fn single_requests_carry_values_as_they_are() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    *receiver.unwanted.lock() = Some("bad".to_owned());
-    produce(&node, &["a b", "bad", "c"]).await;
-    sink(&node, &url, json!({"format": "single", "content_type": "text/plain"}), "skip").await;
-    until("all is committed", || node.committed() == Some(3)).await;
-    assert_eq!(receiver.bodies(), ["a b", "c"]);
-    assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 1);
-}
-
-#[tokio::test]
-async fn an_address_that_is_wrong_stops_the_sink_and_one_that_is_away_does_not() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    produce(&node, &["1"]).await;
-    receiver.next.lock().push_back(401);
-    sink(&node, &url, json!({}), "skip").await;
-    until_state(&node.host, State::Failed).await;
-    assert_eq!(node.host.status_one(&key()).unwrap().error.unwrap().kind, ErrorKind::Unauthorized);
-    let nobody = free_port().await;
-    sink(
-        &node,
-        &format!("http://{nobody}/"),
-        json!({"headers": {"authorization": "Bearer ${env:MILLSTREAM_SECRET_TOKEN}"}}),
-        "skip",
-    )
-    .await;
-    until_state(&node.host, State::Retrying).await;
-    let message = node.host.status_one(&key()).unwrap().error.unwrap().message;
-    assert!(message.contains("Connection refused") && !message.contains("t0ken"), "{message}");
-    let error = node
-        .host
-        .deploy(key(), json!({"type": "http-sink", "topics": ["t"], "settings": {"url": "ftp://x"}}))
-        .await
-        .unwrap_err();
-    assert!(
-        error.message.starts_with("settings.url is \"ftp://x\": expected a URL that begins with"),
-        "{}",
-        error.message
-    );
-    let spec = json!({"type": "http-sink", "topics": ["t"], "settings": {"url": "hooks.example.com/services/T0/x7"}});
-    let message = node.host.deploy(key(), spec).await.unwrap_err().message;
-    assert!(message.contains("\"hooks.example.com/***\"") && !message.contains("x7"), "{message}");
-}
-
-#[tokio::test]
-async fn a_restart_in_the_middle_of_a_batch_sends_nothing_again() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    *receiver.capacity.lock() = Some(2);
-    produce(&node, &["1", "2", "3", "4", "5"]).await;
-    sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("the accepted requests are committed", || node.committed() == Some(4)).await;
-    node.host.pause(&key()).await.unwrap();
-    until_state(&node.host, State::Paused).await;
-    *receiver.capacity.lock() = None;
-    node.host.resume(&key()).await.unwrap();
-    until("all is committed", || node.committed() == Some(5)).await;
-    assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
-}
-
-#[tokio::test]
-async fn long_numbers_keep_their_digits_in_keys_and_envelopes() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let event = r#"{"id":123456789012345678901234567890,"rate":0.1234567890123456789}"#;
-    let address = node.listen(json!({"key": "id"})).await;
-    let request = Client::new().post(format!("http://{address}/t")).header("content-type", "application/json");
-    request.body(event).send().await.unwrap().error_for_status().unwrap();
-    assert_eq!(node.topics.records("t", 0).keys.get(0), Some(&b"123456789012345678901234567890"[..]));
-    node.host.delete(&key()).await.unwrap();
-    sink(&node, &receiver.start(&node.runtime).await, json!({"envelope": true}), "fail").await;
-    until("it is sent", || node.committed() == Some(1)).await;
-    let body = receiver.bodies().remove(0);
-    assert!(body.contains(event), "{body}");
-    assert_eq!(serde_json::from_str::<Value>(&body).unwrap()[0]["topic"], "t");
 }
 
 #[tokio::test]
@@ -524,15 +220,4 @@ async fn a_source_can_not_have_the_port_of_another_one() {
     node.host.deploy(key(), spec.clone()).await.unwrap();
     node.host.delete(&key()).await.unwrap();
     node.host.deploy(other, spec).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_topic_that_is_named_twice_is_sent_once() {
-    let (node, receiver) = (Node::new(), Receiver::default());
-    let url = receiver.start(&node.runtime).await;
-    produce(&node, &["1"]).await;
-    let spec = json!({"type": "http-sink", "topics": ["t", "t"], "settings": {"url": url}});
-    node.host.deploy(key(), spec).await.unwrap();
-    until("all is committed", || node.committed() == Some(1)).await;
-    assert_eq!((node.host.status_one(&key()).unwrap().tasks.len(), receiver.bodies().len()), (1, 1));
 }

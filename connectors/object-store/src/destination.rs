@@ -63,16 +63,16 @@ impl std::fmt::Display for Location {
 /// An open destination.
 pub(crate) struct Destination {
     store: Arc<dyn ObjectStore>,
-    place: Location,
+    location: Location,
     disk: Arc<dyn Disk>,
 }
 
 impl Destination {
     /// Opens the destination. A missing folder is created.
     pub async fn open(settings: &Settings, disk: Arc<dyn Disk>) -> Result<Self, OperatorError> {
-        let place = Location::parse(&settings.url)
+        let location = Location::parse(&settings.url)
             .map_err(|expected| OperatorError::new(ErrorKind::Invalid, format!("settings.url: expected {expected}")))?;
-        let store: Arc<dyn ObjectStore> = match &place {
+        let store: Arc<dyn ObjectStore> = match &location {
             Location::Folder(folder) => {
                 let failed = |error: String| {
                     OperatorError::new(
@@ -87,27 +87,27 @@ impl Destination {
                 Arc::new(s3(settings, bucket).map_err(|error| explain("could not open the object store", &error))?)
             }
         };
-        Ok(Self { store, place, disk })
+        Ok(Self { store, location, disk })
     }
 
     /// Creates an object. If one with this name exists, it is returned instead.
     pub async fn create(&self, folder: &str, name: &str, content: Bytes) -> Result<Option<Bytes>, OperatorError> {
         let path = self.path(folder, name);
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-        let there = match self.store.put_opts(&path, PutPayload::from_bytes(content), options).await {
+        let existing = match self.store.put_opts(&path, PutPayload::from_bytes(content), options).await {
             Ok(_) => None,
             Err(object_store::Error::AlreadyExists { .. }) => Some(self.read(folder, name).await?),
-            Err(error) => return Err(explain(&format!("could not write {path} to {}", self.place), &error)),
+            Err(error) => return Err(explain(&format!("could not write {path} to {}", self.location), &error)),
         };
         self.sync(folder, name).await?;
-        Ok(there)
+        Ok(existing)
     }
 
     /// Reads an object.
     pub async fn read(&self, folder: &str, name: &str) -> Result<Bytes, OperatorError> {
         let path = self.path(folder, name);
         let read = async { self.store.get(&path).await?.bytes().await };
-        read.await.map_err(|error| explain(&format!("could not read {path} from {}", self.place), &error))
+        read.await.map_err(|error| explain(&format!("could not read {path} from {}", self.location), &error))
     }
 
     /// Lists the objects of a partition that start at an offset or later.
@@ -126,12 +126,12 @@ impl Destination {
             .try_take_while(|object| {
                 // S3 lists keys in order, so the search can stop early. A folder's listing is unordered and is always read completely.
                 let ours = object.location.filename().is_some_and(|name| name.starts_with(&of_partition));
-                let go_on = ours || matches!(self.place, Location::Folder(_));
+                let go_on = ours || matches!(self.location, Location::Folder(_));
                 async move { Ok(go_on) }
             })
             .try_collect()
             .await
-            .map_err(|error| explain(&format!("could not list {folder_path} in {}", self.place), &error))?;
+            .map_err(|error| explain(&format!("could not list {folder_path} in {}", self.location), &error))?;
         let names = listed
             .iter()
             .filter_map(|object| object.location.filename().filter(|name| object.location == self.path(folder, name)));
@@ -140,7 +140,7 @@ impl Destination {
     }
 
     fn path(&self, folder: &str, name: &str) -> Path {
-        let prefix = match &self.place {
+        let prefix = match &self.location {
             Location::Folder(_) => "",
             Location::S3 { prefix, .. } => prefix,
         };
@@ -149,7 +149,7 @@ impl Destination {
 
     /// Syncs a file and its folder to disk, because its offsets are committed next.
     async fn sync(&self, folder: &str, name: &str) -> Result<(), OperatorError> {
-        let Location::Folder(root) = &self.place else { return Ok(()) };
+        let Location::Folder(root) = &self.location else { return Ok(()) };
         let path = root.join(folder).join(name);
         let synced = async {
             self.disk.open(&path, OpenMode::Read).await?.sync().await?;

@@ -38,7 +38,7 @@ pub(crate) struct Parquet {
 }
 
 /// A record that does not fit the object: its index in the input, and the reason.
-pub(crate) type Bad = (usize, String);
+pub(crate) type RejectedRecord = (usize, String);
 
 impl Encoding {
     /// Starts an object with the current schema of the topic.
@@ -57,7 +57,7 @@ impl Encoding {
             Some(decoder) => decoder.schema().fields().iter().cloned().collect(),
             None => vec![Arc::new(Field::new("_value", bytes_type(settings.text), true))],
         };
-        let fields: Vec<FieldRef> = own_fields(settings.text).into_iter().map(Arc::new).chain(values).collect();
+        let fields: Vec<FieldRef> = record_fields(settings.text).into_iter().map(Arc::new).chain(values).collect();
         if let Some(twice) = fields
             .iter()
             .enumerate()
@@ -73,12 +73,12 @@ impl Encoding {
         Ok(Self::Parquet(Parquet { topic_id, partition, text: settings.text, schema, decoder, batches: Vec::new() }))
     }
 
-    /// Adds records and returns those that do not fit. With `stop_at_bad`, it stops before the first record that does
+    /// Adds records and returns those that do not fit. With `stop_at_rejected`, it stops before the first record that does
     /// not fit.
-    pub fn add(&mut self, records: &Columns, stop_at_bad: bool) -> Result<Vec<Bad>, OperatorError> {
+    pub fn add(&mut self, records: &Columns, stop_at_rejected: bool) -> Result<Vec<RejectedRecord>, OperatorError> {
         match self {
-            Self::Parquet(parquet) => parquet.add(records, stop_at_bad),
-            Self::Lines(lines) => Ok(add_lines(lines, records, stop_at_bad)),
+            Self::Parquet(parquet) => parquet.add(records, stop_at_rejected),
+            Self::Lines(lines) => Ok(add_lines(lines, records, stop_at_rejected)),
         }
     }
 
@@ -108,7 +108,7 @@ fn bytes_type(text: bool) -> DataType {
     if text { DataType::Utf8 } else { DataType::Binary }
 }
 
-fn own_fields(text: bool) -> [Field; 4] {
+fn record_fields(text: bool) -> [Field; 4] {
     [
         Field::new("_partition", DataType::Int32, false),
         Field::new("_offset", DataType::Int64, false),
@@ -118,41 +118,42 @@ fn own_fields(text: bool) -> [Field; 4] {
 }
 
 impl Parquet {
-    fn add(&mut self, records: &Columns, stop_at_bad: bool) -> Result<Vec<Bad>, OperatorError> {
-        let mut bad = if self.text { not_text(&records.keys, "key") } else { Vec::new() };
+    fn add(&mut self, records: &Columns, stop_at_rejected: bool) -> Result<Vec<RejectedRecord>, OperatorError> {
+        let mut rejected = if self.text { not_text(&records.keys, "key") } else { Vec::new() };
         if self.text && self.decoder.is_none() {
-            bad.extend(not_text(&records.values, "value"));
-            bad.sort();
-            bad.dedup_by_key(|(place, _)| *place);
+            rejected.extend(not_text(&records.values, "value"));
+            rejected.sort();
+            rejected.dedup_by_key(|(place, _)| *place);
         }
-        let fits = |bad: &[Bad], at: usize| bad.binary_search_by_key(&at, |(place, _)| *place).is_err();
+        let fits =
+            |rejected: &[RejectedRecord], at: usize| rejected.binary_search_by_key(&at, |(place, _)| *place).is_err();
         let mut decoded = None;
         if let Some(decoder) = &mut self.decoder {
-            let columns = decoder.decode_where(&records.values, |at| fits(&bad, at));
+            let columns = decoder.decode_where(&records.values, |at| fits(&rejected, at));
             let columns = columns.map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-            bad.extend(columns.bad.into_iter().map(|row| (row.index as usize, row.reason)));
-            bad.sort();
+            rejected.extend(columns.bad.into_iter().map(|row| (row.index as usize, row.reason)));
+            rejected.sort();
             decoded = Some(columns.batch);
         }
-        if stop_at_bad && let Some((place, message)) = bad.first() {
+        if stop_at_rejected && let Some((place, message)) = rejected.first() {
             let mut before = Columns::default();
             (0..*place).for_each(|at| before.push_from(records, at));
             let first = (*place, message.clone());
             self.add(&before, false)?;
             return Ok(vec![first]);
         }
-        let rows: Vec<usize> = (0..records.len()).filter(|at| fits(&bad, *at)).collect();
+        let rows: Vec<usize> = (0..records.len()).filter(|at| fits(&rejected, *at)).collect();
         if !rows.is_empty() {
             let values =
                 decoded.map_or_else(|| vec![self.bytes(&records.values, &rows)], |batch| batch.columns().to_vec());
-            let columns = self.own_columns(records, &rows).into_iter().chain(values).collect();
+            let columns = self.record_columns(records, &rows).into_iter().chain(values).collect();
             let refused = |error| OperatorError::new(ErrorKind::Internal, format!("Arrow refused a batch: {error}"));
             self.batches.push(RecordBatch::try_new(self.schema.clone(), columns).map_err(refused)?);
         }
-        Ok(bad)
+        Ok(rejected)
     }
 
-    fn own_columns(&self, records: &Columns, rows: &[usize]) -> [ArrayRef; 4] {
+    fn record_columns(&self, records: &Columns, rows: &[usize]) -> [ArrayRef; 4] {
         let timestamps = rows.iter().map(|at| records.timestamps[*at]);
         [
             Arc::new(Int32Array::from_iter_values(rows.iter().map(|_| self.partition))),
@@ -191,14 +192,14 @@ impl Parquet {
     }
 }
 
-fn not_text(column: &BinaryColumn, what: &str) -> Vec<Bad> {
-    let bad =
+fn not_text(column: &BinaryColumn, what: &str) -> Vec<RejectedRecord> {
+    let rejected =
         column.iter().enumerate().filter(|(_, bytes)| bytes.is_some_and(|bytes| std::str::from_utf8(bytes).is_err()));
-    bad.map(|(at, _)| (at, format!("its {what} is not UTF-8, which the setting `text` needs"))).collect()
+    rejected.map(|(at, _)| (at, format!("its {what} is not UTF-8, which the setting `text` needs"))).collect()
 }
 
-fn add_lines(lines: &mut Vec<u8>, records: &Columns, stop_at_bad: bool) -> Vec<Bad> {
-    let mut bad = Vec::new();
+fn add_lines(lines: &mut Vec<u8>, records: &Columns, stop_at_rejected: bool) -> Vec<RejectedRecord> {
+    let mut rejected = Vec::new();
     for (at, value) in records.values.iter().enumerate() {
         let value = value.unwrap_or(b"null");
         match serde_json::from_slice::<serde::de::IgnoredAny>(value) {
@@ -209,11 +210,13 @@ fn add_lines(lines: &mut Vec<u8>, records: &Columns, stop_at_bad: bool) -> Vec<B
                 );
                 lines.push(b'\n');
             }
-            Err(error) => bad.push((at, format!("its value is not JSON, which the format json-lines needs: {error}"))),
+            Err(error) => {
+                rejected.push((at, format!("its value is not JSON, which the format json-lines needs: {error}")))
+            }
         }
-        if stop_at_bad && !bad.is_empty() {
+        if stop_at_rejected && !rejected.is_empty() {
             break;
         }
     }
-    bad
+    rejected
 }

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_not_taken_for_ours() {
+    fn foreign_names_do_not_parse() {
         for name in [
             "1-2-3.parquet",
             "x-00000000000000000000-00000000000000000001.parquet",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// An incomplete object.
-pub(crate) struct Open {
+pub(crate) struct OpenObject {
     pub folder: String,
     /// Id of the schema that gave the object its columns.
     pub schema_id: Option<i32>,
@@ -18,7 +18,7 @@ pub(crate) struct Open {
     pub since: Duration,
 }
 
-impl Open {
+impl OpenObject {
     /// Returns whether the object has reached its size limit. The result depends only on the records, so that a retry
     /// creates the same object.
     pub fn is_full(&self, settings: &Settings) -> bool {

@@ -4,7 +4,7 @@ use crate::content::Content;
 use crate::destination::{Destination, Location};
 use crate::encoding::Encoding;
 use crate::name::Range;
-use crate::object::Open;
+use crate::object::OpenObject;
 use crate::settings::{Format, Settings};
 use crate::template::Template;
 use async_trait::async_trait;
@@ -63,7 +63,7 @@ impl Connector for ObjectStoreSink {
 impl Sink for ObjectStoreSink {
     fn worker(&self, settings: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
         let template = Template::parse(&settings.path)
-            .map_err(|expected| Error::outside(ErrorKind::Invalid, format!("settings.path: expected {expected}")))?;
+            .map_err(|expected| Error::external(ErrorKind::Invalid, format!("settings.path: expected {expected}")))?;
         Ok(Box::new(ObjectWriter {
             settings: settings.clone(),
             lookup: self.lookup.clone(),
@@ -73,14 +73,14 @@ impl Sink for ObjectStoreSink {
             open: None,
             next: 0,
             existing: BTreeMap::new(),
-            written: Written { to: 0, is_from_start: true, content: Content::Lines(Bytes::new()) },
-            bad: BTreeMap::new(),
+            written: ExistingObject { to: 0, is_from_start: true, content: Content::Lines(Bytes::new()) },
+            rejected: BTreeMap::new(),
         }))
     }
 }
 
 /// An existing object of a previous worker.
-struct Written {
+struct ExistingObject {
     /// Records before this offset are in this object or an earlier one.
     to: i64,
     /// Not set if a reset or retention made this worker start within the object.
@@ -95,35 +95,35 @@ struct ObjectWriter {
     context: SinkContext,
     template: Template,
     destination: Option<Arc<Destination>>,
-    open: Option<Open>,
+    open: Option<OpenObject>,
     /// Records before this offset are in objects or in the open one.
     next: i64,
     /// Objects of previous workers that this one has not reached yet, by folder.
     existing: BTreeMap<String, Vec<Range>>,
     /// The last object found from a previous worker.
-    written: Written,
+    written: ExistingObject,
     /// Encoding errors by record offset. They are kept until their batch is complete.
-    bad: BTreeMap<i64, String>,
+    rejected: BTreeMap<i64, String>,
 }
 
 #[async_trait]
 impl Operator for ObjectWriter {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let first = input.offsets.first().copied().unwrap_or_default();
-        self.bad = self.bad.split_off(&first);
+        self.rejected = self.rejected.split_off(&first);
         // A retried batch continues after the records that were already added.
         let mut at = input.offsets.partition_point(|offset| *offset < self.next);
-        while at < input.len() && (self.bad.is_empty() || self.context.policy != ErrorPolicy::Fail) {
+        while at < input.len() && (self.rejected.is_empty() || self.context.policy != ErrorPolicy::Fail) {
             at = self.take(input, at).await?;
         }
         let failure = |(offset, message): (&i64, &String)| {
             let place = input.offsets.binary_search(offset).ok().and_then(|at| u32::try_from(at).ok())?;
             Some(Failure { input: place, message: message.clone() })
         };
-        Ok(Outcome { outputs: Vec::new(), failures: self.bad.iter().filter_map(failure).collect() })
+        Ok(Outcome { outputs: Vec::new(), failures: self.rejected.iter().filter_map(failure).collect() })
     }
 
-    fn settled(&self, processed: Offset) -> Offset {
+    fn committable_offset(&self, processed: Offset) -> Offset {
         self.open.as_ref().map_or(processed, |open| Offset(open.range.first))
     }
 
@@ -142,7 +142,8 @@ impl ObjectWriter {
         let folder = self.template.render(&self.context.topic, self.context.partition, input.timestamps[at]);
         // The columns of an object are fixed, so the fields that a newer schema adds would be lost in it.
         let schema_id = self.schema_id();
-        let ends = |open: &Open| open.folder != folder || open.schema_id != schema_id || open.is_full(&self.settings);
+        let ends =
+            |open: &OpenObject| open.folder != folder || open.schema_id != schema_id || open.is_full(&self.settings);
         if self.open.as_ref().is_some_and(ends) {
             self.roll().await?;
         }
@@ -151,9 +152,9 @@ impl ObjectWriter {
         let mut run = Columns::default();
         (at..end).for_each(|place| run.push_from(input, place));
         if input.offsets[at] < self.written.to {
-            return self.pass_over(&folder, &run, at);
+            return self.skip_existing(&folder, &run, at);
         }
-        let taken = self.gather(folder, &run)?;
+        let taken = self.buffer_records(folder, &run)?;
         let open = self.open.as_ref();
         if open.is_some_and(|open| open.is_full(&self.settings)) {
             self.roll().await?;
@@ -205,8 +206,8 @@ impl ObjectWriter {
         let name = range.name(self.settings.format.suffix());
         let object = self.destination().await?.read(folder, &name).await?;
         let content =
-            Content::read(self.settings.format, object).map_err(|error| self.foreign(folder, &name, &error))?;
-        self.written = Written { to: range.last + 1, is_from_start: range.first == offset, content };
+            Content::read(self.settings.format, object).map_err(|error| self.conflict_error(folder, &name, &error))?;
+        self.written = ExistingObject { to: range.last + 1, is_from_start: range.first == offset, content };
         Ok(i64::MAX)
     }
 
@@ -230,9 +231,9 @@ impl ObjectWriter {
 
     /// Skips records that are in an existing object, and reports those that could not be encoded. The previous worker
     /// may have stopped before it could report them.
-    fn pass_over(&mut self, folder: &str, run: &Columns, at: usize) -> Result<usize, OperatorError> {
+    fn skip_existing(&mut self, folder: &str, run: &Columns, at: usize) -> Result<usize, OperatorError> {
         let mut encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
-        let bad = encoding.add(run, false)?;
+        let rejected = encoding.add(run, false)?;
         if let Some(object) = encoding.finish()? {
             let part = Content::read(self.settings.format, object).map_err(|error| {
                 OperatorError::new(ErrorKind::Internal, format!("an object can't be read back: {error}"))
@@ -241,20 +242,20 @@ impl ObjectWriter {
                 self.written.content.skip_to(&part);
             }
             if !self.written.content.take(&part) {
-                return Err(self.foreign(
+                return Err(self.conflict_error(
                     folder,
                     &format!("the object up to offset {}", self.written.to - 1),
                     "its records are different",
                 ));
             }
         }
-        self.bad.extend(bad.into_iter().map(|(place, message)| (run.offsets[place], message)));
+        self.rejected.extend(rejected.into_iter().map(|(place, message)| (run.offsets[place], message)));
         self.next = run.offsets.last().map_or(self.next, |last| last + 1);
         Ok(at + run.len())
     }
 
     /// Error for an existing object with the same name and other records.
-    fn foreign(&self, folder: &str, name: &str, why: &str) -> OperatorError {
+    fn conflict_error(&self, folder: &str, name: &str, why: &str) -> OperatorError {
         let topic = &self.context.topic;
         let message = format!(
             "{name} in {}/{folder} already exists with other records than those of topic {topic:?} ({why}). Was the topic deleted and created again, or does another topic or cluster write there? Set another `url` or `path`, or move the old objects away, and resume",
@@ -265,7 +266,7 @@ impl ObjectWriter {
 
     /// Adds records to the open object and returns their number. With policy `fail`, it stops before the first one that
     /// cannot be encoded.
-    fn gather(&mut self, folder: String, run: &Columns) -> Result<usize, OperatorError> {
+    fn buffer_records(&mut self, folder: String, run: &Columns) -> Result<usize, OperatorError> {
         let (Some(first), Some(mut last)) = (run.offsets.first().copied(), run.offsets.last().copied()) else {
             return Ok(0);
         };
@@ -275,7 +276,7 @@ impl ObjectWriter {
             Some(open) => open,
             None => {
                 let encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
-                self.open.insert(Open {
+                self.open.insert(OpenObject {
                     folder,
                     schema_id,
                     range: Range { partition: self.context.partition, first, last },
@@ -286,16 +287,16 @@ impl ObjectWriter {
                 })
             }
         };
-        let bad = open.encoding.lock().add(run, stops)?;
+        let rejected = open.encoding.lock().add(run, stops)?;
         let mut taken = run.len();
-        if stops && let Some((place, _)) = bad.first() {
+        if stops && let Some((place, _)) = rejected.first() {
             taken = *place;
             last = run.offsets[*place] - 1;
         }
         open.range.last = last;
         open.bytes += (0..taken).map(|at| payload(run, at)).sum::<usize>();
         open.records += taken;
-        self.bad.extend(bad.into_iter().map(|(place, message)| (run.offsets[place], message)));
+        self.rejected.extend(rejected.into_iter().map(|(place, message)| (run.offsets[place], message)));
         self.next = last + 1;
         Ok(taken)
     }
@@ -316,7 +317,7 @@ impl ObjectWriter {
                 let is_same = read(there).and_then(|mut there| Ok(there.take(&read(content)?)));
                 if !is_same.as_ref().is_ok_and(|same| *same) {
                     let why = is_same.err().unwrap_or_else(|| "its records are different".to_owned());
-                    return Err(self.foreign(&folder, &name, &why));
+                    return Err(self.conflict_error(&folder, &name, &why));
                 }
             }
         }

@@ -77,7 +77,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn placeholders_are_of_the_record() {
+    fn placeholders_are_filled_from_the_record() {
         let template = Template::parse("a/{topic}/y={year}/m={month}/d={day}/h={hour}/{date}-p{partition}").unwrap();
         assert_eq!(template.render("t", 3, 1_357_034_400_000), "a/t/y=2013/m=01/d=01/h=10/2013-01-01-p3");
         assert_eq!((template.window_ms(), Template::parse("x/{topic}").unwrap().window_ms()), (Some(3_600_000), None));

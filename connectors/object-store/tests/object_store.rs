@@ -171,7 +171,7 @@ async fn after_a_crash_between_object_and_commit_no_record_is_in_two_objects() {
 }
 
 #[tokio::test]
-async fn a_registered_schema_gives_the_columns_and_what_does_not_fit_is_a_dead_letter() {
+async fn a_schema_defines_the_columns_and_mismatches_are_dead_letters() {
     let node = Node::new().await;
     let schema =
         r#"{"type": "object", "properties": {"n": {"type": "integer"}, "s": {"type": "string"}}, "required": ["n"]}"#;
@@ -248,7 +248,7 @@ async fn json_lines_hold_one_value_a_line() {
 }
 
 #[tokio::test]
-async fn a_topic_that_was_created_again_is_not_taken_for_the_old_one() {
+async fn a_recreated_topic_conflicts_with_old_objects() {
     for format in ["parquet", "json-lines"] {
         let node = Node::new().await;
         let host = node.start();
@@ -268,7 +268,7 @@ async fn a_topic_that_was_created_again_is_not_taken_for_the_old_one() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_away_is_tried_again_and_loses_nothing() {
+async fn an_unavailable_store_is_retried_without_loss() {
     let node = Node::new().await;
     let blocked = node.folder.path().join("blocked");
     std::fs::write(&blocked, b"a file where a folder should be").unwrap();
@@ -285,7 +285,7 @@ async fn a_store_that_is_away_is_tried_again_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn settings_that_can_not_work_are_refused_with_their_names() {
+async fn invalid_settings_are_refused_by_name() {
     let node = Node::new().await;
     let host = node.start();
     let cases = [

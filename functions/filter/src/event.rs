@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_scan_leaves_the_parse_answers() {
+    fn the_parser_handles_events_that_the_scan_skips() {
         for json in [
             r#"{"id":7,"user":"a\"b","kind":"view","amount":512.30}"#,
             r#"{ "id":7,"user":"é","kind":"view","amount":512.30}"#,
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_is_left_by_the_scan_and_refused_by_the_parse() {
+    fn invalid_json_is_refused_by_the_parser() {
         for json in [
             "",
             "{",

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_care_is_left_to_the_slow_path() {
+    fn unusual_numbers_take_the_slow_path() {
         for text in ["", ".5", "5.", "-1", "1e3", "1.2.3", "01", "0.0001", "12345678", "1234567890.1234567"] {
             assert_eq!(decimal(text), None, "{text}");
         }

@@ -112,7 +112,7 @@ mod tests {
     const FLIGHT: &str = r#"{"year":2013,"month":7,"day":1,"dep_time":10,"sched_dep_time":2359,"dep_delay":11,"arr_time":338,"sched_arr_time":344,"arr_delay":-6,"carrier":"B6","flight":745,"tailnum":"N618JB","origin":"JFK","dest":"PSE","air_time":180,"distance":1617,"hour":23,"minute":59,"time_hour":"2013-07-01 23:00:00"}"#;
 
     #[test]
-    fn a_departure_after_midnight_is_of_the_next_day() {
+    fn a_departure_after_midnight_is_on_the_next_day() {
         let enriched =
             serde_json::to_value(Flight::parse(FLIGHT.as_bytes()).unwrap().enriched(&Settings::default())).unwrap();
         assert_eq!(enriched["scheduled_at"], "2013-07-01T23:59:00-04:00");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_flight_is_refused_with_field_and_value() {
+    fn an_invalid_flight_is_refused_with_field_and_value() {
         for (from, to, reason) in [
             ("\"day\":1", "\"day\":32", "field \"day\" is 32; expected 1 to 31"),
             ("\"dep_time\":10", "\"dep_time\":2561", "field \"dep_time\" is 2561; expected 0 to 2400"),

@@ -11,13 +11,13 @@ pub fn shifted([year, month, day]: [i64; 3], minutes: i64, later: i64) -> String
     let days = days_from_civil(year, month, day) + total.div_euclid(24 * 60);
     let minutes = total.rem_euclid(24 * 60);
     let [year, month, day] = civil_from_days(days);
-    let offset = if summer(year, month, day, minutes) { "-04:00" } else { "-05:00" };
+    let offset = if is_daylight_saving_time(year, month, day, minutes) { "-04:00" } else { "-05:00" };
     format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:00{offset}", minutes / 60, minutes % 60)
 }
 
 /// Returns whether daylight saving time applies: from 02:00 on the second Sunday in March to 02:00 on the first Sunday
 /// in November.
-fn summer(year: i64, month: i64, day: i64, minutes: i64) -> bool {
+fn is_daylight_saving_time(year: i64, month: i64, day: i64, minutes: i64) -> bool {
     let nth_sunday = |month: i64, nth: i64| {
         // 1970-01-01 was a Thursday.
         let weekday_of_first = (days_from_civil(year, month, 1) + 4).rem_euclid(7);

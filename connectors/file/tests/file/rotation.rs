@@ -109,7 +109,7 @@ async fn a_log_that_was_rotated_while_the_node_was_stopped_is_read_to_its_end() 
 }
 
 #[tokio::test]
-async fn a_log_that_was_truncated_and_grew_is_read_from_its_start_and_the_status_says_so() {
+async fn a_truncated_and_regrown_log_is_reread_with_a_notice() {
     let (node, path, host) = while_stopped(|path| std::fs::write(path, "long line 1\nlong line 2\n").unwrap()).await;
     until("the new lines are there", || node.values() == ["a", "b", "long line 1", "long line 2"]).await;
     let notices = notices(&host);
@@ -119,7 +119,7 @@ async fn a_log_that_was_truncated_and_grew_is_read_from_its_start_and_the_status
 }
 
 #[tokio::test]
-async fn a_compression_that_can_not_be_read_is_named() {
+async fn an_unsupported_compression_is_reported() {
     let (node, _, host) = while_stopped(|path| {
         std::fs::write(path.with_file_name("app.log.1.xz"), b"\xfd7zXZ").unwrap();
         std::fs::remove_file(path).unwrap();
@@ -232,7 +232,7 @@ async fn a_connector_that_is_given_another_path_reads_that_file_from_its_start()
 }
 
 #[tokio::test]
-async fn a_line_that_the_topic_refuses_doubles_no_other_line() {
+async fn a_rejected_line_duplicates_no_other_line() {
     let (node, long) = (Node::new(), "x".repeat(3_000));
     let path = node.write("f.log", format!("a\n{long}\nb\n").as_bytes());
     node.topics.set_append_bytes_max(2_000);
@@ -307,7 +307,7 @@ async fn another_log_with_a_similar_name_is_not_taken_for_a_rotated_file() {
 }
 
 #[tokio::test]
-async fn a_finished_file_that_changes_gives_no_doubled_or_split_rows_in_silence() {
+async fn duplicate_or_split_rows_of_a_changed_file_get_a_notice() {
     for (changed, expected) in [("A\nb", "it is read from its start"), ("a\nbc\n", "it is read as two rows")] {
         let (node, _) = crate::harness::read("f", b"a\nb", json!({"format": "lines"})).await;
         node.write("f", changed.as_bytes());
@@ -366,7 +366,7 @@ async fn every_dated_target_of_a_link_is_read() {
 }
 
 #[tokio::test]
-async fn a_followed_file_that_is_replaced_by_a_longer_copy_is_not_doubled_in_silence() {
+async fn duplicates_from_a_replaced_file_get_a_notice() {
     for (first, lines, warnings) in [("x".repeat(2_000), 2, 0), ("x".to_owned(), 3, 1)] {
         let node = Node::new();
         let path = node.write("app.log", format!("{first}\n").as_bytes());

@@ -36,7 +36,7 @@ async fn rows_end_at_cr_lf_or_both() {
 }
 
 #[tokio::test]
-async fn failures_name_their_line_whatever_ends_it() {
+async fn failures_have_their_line_number_for_every_line_ending() {
     for end in ["\r", "\n", "\r\n"] {
         let content = ["a,b", "1,2", "", "3", "4,5", "6", ""].join(end);
         let node = Node::new();
@@ -54,7 +54,7 @@ async fn failures_name_their_line_whatever_ends_it() {
 }
 
 #[tokio::test]
-async fn text_that_would_be_read_wrong_is_refused_in_words() {
+async fn misleading_text_is_refused_with_a_reason() {
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
     let cases = [
         (utf16("\u{feff}id,name\n1,ada\n"), "is UTF-16 text, expected UTF-8: convert it"),

@@ -21,7 +21,7 @@ const TOPIC_PREFIX: &str = "bus.";
 /// Value of the header `content-type` in each record.
 const CONTENT_TYPE: &[u8] = b"application/cloudevents+json";
 /// Number of locks that serialize requests with the same event.
-const TURNS: usize = 64;
+const LOCK_STRIPES: usize = 64;
 /// Size limit of the values in one append.
 const APPEND_BYTES_MAX: usize = 512 << 10;
 /// Size limit of one read.
@@ -59,20 +59,20 @@ pub struct Buses {
     topics: Arc<dyn Topics>,
     config: Config,
     /// Keyed by topic id, so that a recreated bus starts without remembered ids.
-    known: Mutex<BTreeMap<TopicId, Arc<BusHistory>>>,
+    history: Mutex<BTreeMap<TopicId, Arc<BusHistory>>>,
 }
 
 /// Remembered events of one bus.
 struct BusHistory {
     seen: Mutex<RecentIds>,
-    turns: Vec<Arc<AsyncMutex<()>>>,
+    locks: Vec<Arc<AsyncMutex<()>>>,
     rebuilt: OnceCell<()>,
 }
 
 impl Buses {
     #[must_use]
     pub const fn new(runtime: Runtime, topics: Arc<dyn Topics>, config: Config) -> Self {
-        Self { runtime, topics, config, known: Mutex::new(BTreeMap::new()) }
+        Self { runtime, topics, config, history: Mutex::new(BTreeMap::new()) }
     }
 
     /// Returns the topic that stores a bus.
@@ -96,18 +96,25 @@ impl Buses {
     pub async fn put(&self, bus: &str, headers: &[(String, String)], body: Bytes) -> Result<Accepted, TaskError> {
         let events = receive(headers, &body)?;
         let topic = self.topics.topic(&Self::topic(bus)).ok_or_else(|| Error::NoBus { bus: bus.to_owned() })?;
-        let known = self.known(topic.id);
-        known.rebuilt.get_or_try_init(|| self.rebuild(&topic, &known)).await?;
+        let history = self.history(topic.id);
+        history.rebuilt.get_or_try_init(|| self.rebuild(&topic, &history)).await?;
 
         let identities: Vec<String> =
             events.iter().map(|event| RecentIds::identity(event.source(), event.id())).collect();
         // The locks are always taken in the same order, which prevents deadlocks.
-        let turns: BTreeSet<usize> = identities.iter().map(|identity| turn_of(identity)).collect();
-        let mut held = Vec::with_capacity(turns.len());
-        for turn in turns {
-            held.push(known.turns[turn].clone().lock_owned().await);
+        let locks: BTreeSet<usize> = identities.iter().map(|identity| lock_index(identity)).collect();
+        let mut held = Vec::with_capacity(locks.len());
+        for turn in locks {
+            held.push(history.locks[turn].clone().lock_owned().await);
         }
-        let put = Put { topics: self.topics.clone(), topic, known, events, identities, now: self.runtime.clock.now() };
+        let put = PutRequest {
+            topics: self.topics.clone(),
+            topic,
+            history,
+            events,
+            identities,
+            now: self.runtime.clock.now(),
+        };
         // The caller is dropped when its client stops waiting. Its events must be remembered even then, because that
         // client sends them again.
         let (done, outcome) = oneshot::channel();
@@ -120,8 +127,8 @@ impl Buses {
         outcome.await.map_err(stopping)?
     }
 
-    fn known(&self, topic: TopicId) -> Arc<BusHistory> {
-        let mut all = self.known.lock();
+    fn history(&self, topic: TopicId) -> Arc<BusHistory> {
+        let mut all = self.history.lock();
         if !all.contains_key(&topic) {
             // Remove deleted buses. Requests that still use one hold their own reference.
             let live: BTreeSet<TopicId> = self.topics.topics().iter().map(|topic| topic.id).collect();
@@ -131,14 +138,14 @@ impl Buses {
         let limits = Limits { window_ms, ids: self.config.ids_max, bytes: self.config.id_bytes_max };
         let new = || BusHistory {
             seen: Mutex::new(RecentIds::new(limits)),
-            turns: (0..TURNS).map(|_| Arc::default()).collect(),
+            locks: (0..LOCK_STRIPES).map(|_| Arc::default()).collect(),
             rebuilt: OnceCell::new(),
         };
         all.entry(topic).or_insert_with(|| Arc::new(new())).clone()
     }
 
     /// Reads the events of the window back from the topic after a restart.
-    async fn rebuild(&self, topic: &TopicView, known: &BusHistory) -> Result<(), TaskError> {
+    async fn rebuild(&self, topic: &TopicView, history: &BusHistory) -> Result<(), TaskError> {
         let window_ms = i64::try_from(self.config.window.as_millis()).unwrap_or(i64::MAX);
         let since = TimestampMs(self.runtime.clock.now().0.saturating_sub(window_ms));
         let mut found = Vec::new();
@@ -151,7 +158,7 @@ impl Buses {
             self.read_identities(partition, (start, end), &mut found).await?;
         }
         found.sort();
-        let mut seen = known.seen.lock();
+        let mut seen = history.seen.lock();
         found.into_iter().for_each(|(at, identity)| seen.insert(identity, at));
         Ok(())
     }
@@ -198,24 +205,24 @@ impl Buses {
 }
 
 /// The checked events of one request.
-struct Put {
+struct PutRequest {
     topics: Arc<dyn Topics>,
     topic: TopicView,
-    known: Arc<BusHistory>,
+    history: Arc<BusHistory>,
     events: Vec<CloudEvent>,
     identities: Vec<String>,
     now: TimestampMs,
 }
 
-impl Put {
+impl PutRequest {
     /// Appends and remembers the new events. The caller holds the locks of all events.
     async fn write(&self) -> Result<Accepted, TaskError> {
-        let Self { topic, known, events, identities, now, .. } = self;
+        let Self { topic, history, events, identities, now, .. } = self;
         let mut accepted = Accepted::default();
         let mut new: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
         let mut within = BTreeSet::new();
         for (place, event) in events.iter().enumerate() {
-            if known.seen.lock().contains(&identities[place], now.0) || !within.insert(&identities[place]) {
+            if history.seen.lock().contains(&identities[place], now.0) || !within.insert(&identities[place]) {
                 accepted.duplicates += 1;
             } else {
                 new.entry(partition_of(event.key().as_bytes(), topic.partitions)).or_default().push(place);
@@ -225,7 +232,7 @@ impl Put {
             let partition = TopicPartition::new(topic.id, PartitionIndex(partition));
             for chunk in chunks(events, &places) {
                 self.append(partition, chunk).await?;
-                let mut seen = known.seen.lock();
+                let mut seen = history.seen.lock();
                 chunk.iter().for_each(|place| seen.insert(identities[*place].clone(), now.0));
                 accepted.accepted += chunk.len();
             }
@@ -251,16 +258,16 @@ impl Put {
 /// Returns the identity of a stored event, or `None` if the record is not an event.
 fn identity_in(value: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
-    struct Identified {
+    struct EventIdentity {
         source: String,
         id: String,
     }
-    let event: Identified = serde_json::from_slice(value).ok()?;
+    let event: EventIdentity = serde_json::from_slice(value).ok()?;
     Some(RecentIds::identity(&event.source, &event.id))
 }
 
-fn turn_of(identity: &str) -> usize {
-    usize::try_from(partition_of(identity.as_bytes(), i32::try_from(TURNS).unwrap_or(1))).unwrap_or(0)
+fn lock_index(identity: &str) -> usize {
+    usize::try_from(partition_of(identity.as_bytes(), i32::try_from(LOCK_STRIPES).unwrap_or(1))).unwrap_or(0)
 }
 
 /// Splits events into groups that each fit one append.

@@ -1,6 +1,6 @@
 //! A CloudEvent 1.0 with validated attributes and unchanged data.
 
-use crate::error::{Error, THE_EVENT};
+use crate::error::{EVENT_PREFIX, Error};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -46,11 +46,11 @@ impl CloudEvent {
         }
         for name in ["id", "source", "specversion", "type"] {
             if !attributes.contains_key(name) {
-                return Err(refused(name, "a string, since it is required", "nothing".into()));
+                return Err(invalid_attribute(name, "a string, since it is required", "nothing".into()));
             }
         }
         if attributes["specversion"] != VERSION {
-            return Err(refused("specversion", "\"1.0\"", attributes["specversion"].to_string()));
+            return Err(invalid_attribute("specversion", "\"1.0\"", attributes["specversion"].to_string()));
         }
         let structured = Structured { attributes: &attributes, data: &data };
         let json = serde_json::to_vec(&structured).map_err(|error| Error::Json { problem: error.to_string() })?;
@@ -69,22 +69,26 @@ impl CloudEvent {
         let mut names = BTreeSet::new();
         for (name, value) in fields {
             if !names.insert(name.clone()) {
-                return Err(refused(&name, "one field of this name", "two".into()));
+                return Err(invalid_attribute(&name, "one field of this name", "two".into()));
             }
             match name.as_str() {
                 "data" => json = Some(value),
-                "data_base64" => base64 = parsed(&name, &value)?,
+                "data_base64" => base64 = parse_field(&name, &value)?,
                 _ => {
-                    attributes.extend(parsed(&name, &value)?.map(|value| (name, value)));
+                    attributes.extend(parse_field(&name, &value)?.map(|value| (name, value)));
                 }
             }
         }
         let data = match (json, base64) {
-            (Some(_), Some(_)) => return Err(refused("data_base64", "nothing, since there is data", "both".into())),
+            (Some(_), Some(_)) => {
+                return Err(invalid_attribute("data_base64", "nothing, since there is data", "both".into()));
+            }
             (Some(json), None) => Data::Json(json),
             (None, None) => Data::None,
             (None, Some(Value::String(text))) if STANDARD.decode(&text).is_ok() => Data::Base64(text),
-            (None, Some(other)) => return Err(refused("data_base64", "a string in base64", shown(&other))),
+            (None, Some(other)) => {
+                return Err(invalid_attribute("data_base64", "a string in base64", abbreviate(&other)));
+            }
         };
         Self::new(attributes, data)
     }
@@ -146,21 +150,25 @@ impl Serialize for Structured<'_> {
 }
 
 /// Parses the value of a field. Returns `None` for null, which means that the attribute is absent.
-fn parsed(name: &str, value: &RawValue) -> Result<Option<Value>, Error> {
+fn parse_field(name: &str, value: &RawValue) -> Result<Option<Value>, Error> {
     let value: Value = serde_json::from_str(value.get())
-        .map_err(|error| refused(name, "a string, a number, true or false", error.to_string()))?;
+        .map_err(|error| invalid_attribute(name, "a string, a number, true or false", error.to_string()))?;
     Ok((!value.is_null()).then_some(value))
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
     if matches!(name, "data" | "data_base64") {
-        return Err(refused(name, "another name, because this one is reserved for the data", format!("{name:?}")));
+        return Err(invalid_attribute(
+            name,
+            "another name, because this one is reserved for the data",
+            format!("{name:?}"),
+        ));
     }
     let is_legal = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     if is_legal && (1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    Err(refused(name, "an attribute name of lower-case letters and digits", format!("{name:?}")))
+    Err(invalid_attribute(name, "an attribute name of lower-case letters and digits", format!("{name:?}")))
 }
 
 fn check_value(name: &str, value: &Value) -> Result<(), Error> {
@@ -170,30 +178,30 @@ fn check_value(name: &str, value: &Value) -> Result<(), Error> {
             Value::String(text),
         ) => check_text(name, text),
         ("id" | "source" | "type" | "specversion" | "subject" | "dataschema" | "datacontenttype" | "time", other) => {
-            Err(refused(name, "a string that is not empty", shown(other)))
+            Err(invalid_attribute(name, "a string that is not empty", abbreviate(other)))
         }
         (_, Value::String(text)) => check_characters(name, text),
         (_, Value::Bool(_)) => Ok(()),
         (_, Value::Number(number)) if number.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) => Ok(()),
-        (_, other) => Err(refused(name, "a string, a 32-bit integer, true or false", shown(other))),
+        (_, other) => Err(invalid_attribute(name, "a string, a 32-bit integer, true or false", abbreviate(other))),
     }
 }
 
 fn check_text(name: &str, text: &str) -> Result<(), Error> {
     let found = || format!("{text:?}");
     if text.is_empty() {
-        return Err(refused(name, "a string that is not empty", found()));
+        return Err(invalid_attribute(name, "a string that is not empty", found()));
     }
     check_characters(name, text)?;
     match name {
         "source" | "dataschema" if text.chars().any(char::is_whitespace) => {
-            Err(refused(name, "a URI reference", found()))
+            Err(invalid_attribute(name, "a URI reference", found()))
         }
         "time" if chrono::DateTime::parse_from_rfc3339(text).is_err() => {
-            Err(refused(name, "a time as in RFC 3339, such as 2013-01-01T05:15:00Z", found()))
+            Err(invalid_attribute(name, "a time as in RFC 3339, such as 2013-01-01T05:15:00Z", found()))
         }
         "datacontenttype" if !text.contains('/') => {
-            Err(refused(name, "a media type such as application/json", found()))
+            Err(invalid_attribute(name, "a media type such as application/json", found()))
         }
         _ => Ok(()),
     }
@@ -204,19 +212,19 @@ fn check_characters(name: &str, text: &str) -> Result<(), Error> {
     let is_none =
         |character: char| matches!(u32::from(character), 0xfdd0..=0xfdef) || u32::from(character) & 0xfffe == 0xfffe;
     match text.chars().find(|character| character.is_control() || is_none(*character)) {
-        Some(character) => Err(refused(name, "a text without control characters", format!("{character:?}"))),
+        Some(character) => Err(invalid_attribute(name, "a text without control characters", format!("{character:?}"))),
         None => Ok(()),
     }
 }
 
-pub(crate) fn refused(attribute: &str, expected: &'static str, found: String) -> Error {
-    Error::NotAnEvent { event: THE_EVENT.to_owned(), attribute: attribute.to_owned(), expected, found }
+pub(crate) fn invalid_attribute(attribute: &str, expected: &'static str, found: String) -> Error {
+    Error::NotAnEvent { event: EVENT_PREFIX.to_owned(), attribute: attribute.to_owned(), expected, found }
 }
 
 const SHOWN_CHARACTERS_MAX: usize = 120;
 
 /// Formats a value for an error message and shortens long ones.
-fn shown(value: &Value) -> String {
+fn abbreviate(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
         Some((at, _)) => format!("{}...", &text[..at]),

@@ -3,15 +3,15 @@
 use crate::spec::{Http, Retry};
 use bytes::Bytes;
 use millstream_runtime::Runtime;
-use millstream_task::secret::{Secrets, whole_words};
+use millstream_task::secret::{Secrets, drop_partial_word};
 use millstream_types::ErrorKind;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Response, StatusCode, redirect};
 use std::time::Duration;
 
-const WAIT_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
 /// With this maximum, 185 attempts, the default limit, take more than 24 hours.
-const WAIT_MAX: Duration = Duration::from_secs(12 * 60);
+const BACKOFF_MAX: Duration = Duration::from_secs(12 * 60);
 /// Maximum length of a response body in an error message.
 const SHOWN_CHARACTERS_MAX: usize = 200;
 /// Number of bytes to read from a response body, so that the connection can be reused.
@@ -34,9 +34,9 @@ pub struct Delivery {
 pub enum Attempt {
     Delivered,
     /// The endpoint rejects the event permanently.
-    Refused(String),
+    Rejected(String),
     /// The endpoint may accept the event later, after the given time if it sent one.
-    Later(String, Option<Duration>),
+    Retriable(String, Option<Duration>),
 }
 
 impl Delivery {
@@ -79,13 +79,15 @@ impl Delivery {
         let request =
             self.client.post(url).header(CONTENT_TYPE, self.content_type).headers(self.headers.clone()).body(body);
         let outcome = match request.send().await {
-            Ok(response) => answered(url, response).await,
-            Err(error) => Attempt::Later(format!("{url} can't be reached: {}", root_cause(&error.without_url())), None),
+            Ok(response) => describe_response(url, response).await,
+            Err(error) => {
+                Attempt::Retriable(format!("{url} can't be reached: {}", root_cause(&error.without_url())), None)
+            }
         };
         match outcome {
             Attempt::Delivered => Attempt::Delivered,
-            Attempt::Refused(why) => Attempt::Refused(self.secrets.hide_in(&why)),
-            Attempt::Later(why, after) => Attempt::Later(self.secrets.hide_in(&why), after),
+            Attempt::Rejected(reason) => Attempt::Rejected(self.secrets.mask_in(&reason)),
+            Attempt::Retriable(reason, after) => Attempt::Retriable(self.secrets.mask_in(&reason), after),
         }
     }
 }
@@ -93,28 +95,31 @@ impl Delivery {
 /// Returns the delay after a number of attempts. It doubles with each attempt, and a quarter of it is random to spread the
 /// retries.
 fn delay(attempts: u32, draw: u64) -> Duration {
-    let whole = WAIT_MIN.saturating_mul(1u32.checked_shl(attempts.saturating_sub(1)).unwrap_or(u32::MAX)).min(WAIT_MAX);
+    let whole =
+        BACKOFF_MIN.saturating_mul(1u32.checked_shl(attempts.saturating_sub(1)).unwrap_or(u32::MAX)).min(BACKOFF_MAX);
     let quarter_ms = u64::try_from(whole.as_millis() / 4).unwrap_or(0);
     whole * 3 / 4 + Duration::from_millis(draw % (quarter_ms + 1))
 }
 
-async fn answered(url: &str, response: Response) -> Attempt {
+async fn describe_response(url: &str, response: Response) -> Attempt {
     let status = response.status();
     let is_later = status.is_server_error()
         || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS | StatusCode::TOO_EARLY);
     let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-    let body = start_of(response).await;
+    let body = body_excerpt(response).await;
     let said = if body.is_empty() { String::new() } else { format!(": {body}") };
-    let why = format!("{url} responded with {status}{said}");
+    let reason = format!("{url} responded with {status}{said}");
     match (status.is_success(), is_later) {
         (true, _) => Attempt::Delivered,
-        (false, false) => Attempt::Refused(why),
-        (false, true) => Attempt::Later(why, seconds.map(|seconds| Duration::from_secs(seconds).min(WAIT_MAX))),
+        (false, false) => Attempt::Rejected(reason),
+        (false, true) => {
+            Attempt::Retriable(reason, seconds.map(|seconds| Duration::from_secs(seconds).min(BACKOFF_MAX)))
+        }
     }
 }
 
 /// Returns the start of a response body as one line.
-async fn start_of(mut response: Response) -> String {
+async fn body_excerpt(mut response: Response) -> String {
     let (mut start, mut read) = (Vec::new(), 0);
     while let Ok(Some(chunk)) = response.chunk().await {
         read += chunk.len();
@@ -131,7 +136,7 @@ async fn start_of(mut response: Response) -> String {
 fn shown(start: &[u8]) -> String {
     let words = String::from_utf8_lossy(start).split_whitespace().collect::<Vec<_>>().join(" ");
     match words.char_indices().nth(SHOWN_CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}...", whole_words(&words[..end])),
+        Some((end, _)) => format!("{}...", drop_partial_word(&words[..end])),
         None => words,
     }
 }
@@ -156,11 +161,11 @@ mod tests {
         let shortest: Duration = (1..retry.attempts).map(|attempts| delay(attempts, 0)).sum();
         assert!(shortest >= Duration::from_secs(retry.max_age_seconds), "{shortest:?}");
         assert_eq!(retry.max_age_seconds, 24 * 60 * 60);
-        assert!(delay(u32::MAX, u64::MAX) <= WAIT_MAX && delay(1, 0) >= WAIT_MIN / 2);
+        assert!(delay(u32::MAX, u64::MAX) <= BACKOFF_MAX && delay(1, 0) >= BACKOFF_MIN / 2);
     }
 
     #[test]
-    fn a_long_answer_is_not_cut_within_a_secret() {
+    fn a_long_response_is_not_truncated_within_a_secret() {
         let start = format!("{} Bearer ", "x".repeat(SHOWN_CHARACTERS_MAX - 20));
         assert_eq!(shown(format!("{start}0123456789abcdef0123456789").as_bytes()), format!("{start}..."));
     }

@@ -1,16 +1,16 @@
 //! Sends the events of one partition concurrently with the task that reads it.
 //!
 //! ```text
-//! push -> lanes: first attempts -> retry topic and queue: later attempts -> delivered | given up
+//! push -> delivery queue: first attempts -> retry topic and retry queue: later attempts -> delivered | abandoned
 //! ```
 
 mod retries;
 
 use crate::delivery::{Attempt, Delivery};
-use crate::lanes::{Event, Lanes};
+use crate::queue::{DeliveryQueue, Event};
 use crate::retry_queue::RetryQueue;
-use crate::retry_topic::{Owner, RetryTopic};
-use crate::spec::Checked;
+use crate::retry_topic::{RetryTopic, RulePartition};
+use crate::spec::ValidatedRule;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -28,23 +28,23 @@ use tokio::sync::{Notify, Semaphore};
 /// Longest time for open requests to finish when the rule stops.
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for room in the queue before the task shows that the rule is blocked.
-const ROOM_WAIT: Duration = Duration::from_secs(3);
+const CAPACITY_WAIT: Duration = Duration::from_secs(3);
 /// Longest retry delay for which an event stays in memory. An event with a longer delay goes to the retry topic.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Deliveries of one partition. They stop on drop.
-pub struct Dispatch {
+pub struct Dispatcher {
     shared: Arc<Shared>,
     tasks: Tasks,
 }
 
 /// Destination of the events of one partition.
 pub struct Route {
-    pub rule: Arc<Checked>,
+    pub rule: Arc<ValidatedRule>,
     pub delivery: Delivery,
     pub topic: Arc<RetryTopic>,
     /// Owner of the events in the retry topic.
-    pub owner: Owner,
+    pub owner: RulePartition,
 }
 
 struct Shared {
@@ -65,13 +65,13 @@ struct Shared {
 struct State {
     /// Set once the retry topic is loaded. Until then no event may be sent, because it could overtake a stored event.
     is_loaded: bool,
-    lanes: Lanes,
+    queue: DeliveryQueue,
     retries: RetryQueue,
     /// Error of the last failed attempt.
     last_error: Option<String>,
 }
 
-impl Dispatch {
+impl Dispatcher {
     pub fn start(route: Route) -> Self {
         let tasks = route.delivery.runtime.tasks.child();
         let shared = Arc::new(Shared {
@@ -106,11 +106,11 @@ impl Dispatch {
         loop {
             let held: Vec<(Event, u32)> = {
                 let mut state = self.shared.state.lock();
-                let held = state.held(events, &stored);
+                let held = state.blocked_by_stored(events, &stored);
                 if held.is_empty() {
                     let new = events.iter().filter(|event| !stored.contains(&event.offset));
                     let new: Vec<&Event> = new.filter(|event| !state.retries.contains(event.offset)).collect();
-                    new.into_iter().for_each(|event| state.lanes.push(event.clone()));
+                    new.into_iter().for_each(|event| state.queue.push(event.clone()));
                     break;
                 }
                 held
@@ -126,12 +126,12 @@ impl Dispatch {
     ///
     /// # Errors
     /// A retriable error if the queue stays full for a while, so that the task can report that and do other work.
-    pub async fn room(&self) -> Result<(), OperatorError> {
+    pub async fn wait_for_capacity(&self) -> Result<(), OperatorError> {
         let clock = &self.shared.route.delivery.runtime.clock;
         let room = async {
             loop {
                 let freed = self.shared.freed.notified();
-                if self.shared.state.lock().has_room() {
+                if self.shared.state.lock().has_capacity() {
                     return;
                 }
                 freed.await;
@@ -140,10 +140,10 @@ impl Dispatch {
         tokio::select! {
             biased;
             () = room => Ok(()),
-            () = clock.sleep(ROOM_WAIT) => {
+            () = clock.sleep(CAPACITY_WAIT) => {
                 let error = self.shared.state.lock().last_error.clone();
-                let why = error.unwrap_or_else(|| "its target is slower than its input".to_owned());
-                let message = format!("{why}; many events wait, and the rule reads more when some are delivered");
+                let reason = error.unwrap_or_else(|| "its target is slower than its input".to_owned());
+                let message = format!("{reason}; many events wait, and the rule reads more when some are delivered");
                 Err(OperatorError::new(ErrorKind::Unavailable, message))
             }
         }
@@ -151,17 +151,17 @@ impl Dispatch {
 
     /// Returns the offset at which a restart must read again.
     pub fn first(&self) -> Option<i64> {
-        self.shared.state.lock().lanes.first()
+        self.shared.state.lock().queue.first()
     }
 
     /// Returns the records that could not be delivered, with the reasons.
-    pub fn given_up(&self) -> (Columns, Vec<Failure>) {
-        self.shared.state.lock().lanes.given_up()
+    pub fn abandoned(&self) -> (Columns, Vec<Failure>) {
+        self.shared.state.lock().queue.abandoned()
     }
 
     /// Removes the first `count` undeliverable records.
     pub fn forget(&self, count: usize) {
-        let offsets = self.shared.state.lock().lanes.forget(count);
+        let offsets = self.shared.state.lock().queue.forget(count);
         if offsets.is_empty() {
             return;
         }
@@ -180,25 +180,25 @@ impl Dispatch {
     }
 }
 
-impl Drop for Dispatch {
+impl Drop for Dispatcher {
     fn drop(&mut self) {
         self.tasks.stop();
     }
 }
 
 impl State {
-    fn has_room(&self) -> bool {
-        self.is_loaded && self.lanes.has_room() && self.retries.has_room()
+    fn has_capacity(&self) -> bool {
+        self.is_loaded && self.queue.has_capacity() && self.retries.has_capacity()
     }
 
     /// Returns the events that must go to the retry topic because it holds an earlier event of their subject. Later
     /// events of that subject in the batch go there too, even if the earlier event is delivered in the meantime.
-    fn held(&self, events: &[Event], stored: &HashSet<i64>) -> Vec<(Event, u32)> {
+    fn blocked_by_stored(&self, events: &[Event], stored: &HashSet<i64>) -> Vec<(Event, u32)> {
         let mut subjects: HashSet<&Bytes> = HashSet::new();
         let mut held = Vec::new();
         for event in events.iter().filter(|event| !stored.contains(&event.offset)) {
             let Some(subject) = &event.subject else { continue };
-            let is_held = self.retries.holds(Some(subject)) && !self.lanes.has_subject(Some(subject));
+            let is_held = self.retries.holds(Some(subject)) && !self.queue.has_subject(Some(subject));
             if (is_held || subjects.contains(subject)) && !self.retries.contains(event.offset) {
                 subjects.insert(subject);
                 held.push((event.clone(), 0));
@@ -215,10 +215,10 @@ impl Shared {
             () = self.shutdown.requested() => return,
             () = self.load() => {}
         }
-        let mut under_way: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
+        let mut in_flight: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         let clock = self.route.delivery.runtime.clock.clone();
         loop {
-            let next = self.start_all(&mut under_way, clock.elapsed());
+            let next = self.start_all(&mut in_flight, clock.elapsed());
             let due = async {
                 match next {
                     Some(at) => clock.sleep(at.saturating_sub(clock.elapsed())).await,
@@ -228,30 +228,30 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = self.shutdown.requested() => break,
-                Some(()) = under_way.next() => {}
+                Some(()) = in_flight.next() => {}
                 () = self.changed.notified() => {}
                 () = due => {}
             }
         }
         tokio::select! {
-            () = async { while under_way.next().await.is_some() {} } => {}
+            () = async { while in_flight.next().await.is_some() {} } => {}
             () = clock.sleep(STOP_MAX) => {}
         }
     }
 
     /// Starts every event that may be sent now. Returns when the next one is due.
-    fn start_all<'a>(&'a self, under_way: &mut FuturesUnordered<BoxFuture<'a, ()>>, now: Duration) -> Option<Duration> {
+    fn start_all<'a>(&'a self, in_flight: &mut FuturesUnordered<BoxFuture<'a, ()>>, now: Duration) -> Option<Duration> {
         let parallel = self.route.delivery.parallel();
         let mut state = self.state.lock();
-        while let Some(event) = state.lanes.start(parallel, now) {
-            under_way.push(self.deliver(event).boxed());
+        while let Some(event) = state.queue.start(parallel, now) {
+            in_flight.push(self.deliver(event).boxed());
         }
         // While new events wait, retries get only a few request slots, because a failing endpoint is often slow too.
-        let parallel_retries = if state.lanes.is_empty() { parallel } else { (parallel / 4).max(1) };
+        let parallel_retries = if state.queue.is_empty() { parallel } else { (parallel / 4).max(1) };
         while let Some(event) = state.retries.start(now, parallel_retries) {
-            under_way.push(self.redeliver(event).boxed());
+            in_flight.push(self.redeliver(event).boxed());
         }
-        let times = [state.lanes.next_start(parallel), state.retries.next_due()];
+        let times = [state.queue.next_start(parallel), state.retries.next_due()];
         // An event that is due now waits for the end of another request.
         times.into_iter().flatten().filter(|at| *at > now).min()
     }
@@ -260,22 +260,22 @@ impl Shared {
     /// queue.
     async fn deliver(&self, event: Event) {
         let mut attempts = 0;
-        let given_up = loop {
+        let abandoned = loop {
             attempts += 1;
-            let (why, asked) = match self.attempt(event.body.clone()).await {
+            let (reason, asked) = match self.attempt(event.body.clone()).await {
                 Some(Attempt::Delivered) => break None,
-                Some(Attempt::Refused(why)) => break Some(why),
-                Some(Attempt::Later(why, asked)) => (why, asked),
+                Some(Attempt::Rejected(reason)) => break Some(reason),
+                Some(Attempt::Retriable(reason, asked)) => (reason, asked),
                 None => return,
             };
             let Some(wait) = self.route.delivery.retry_in(attempts, self.age(event.received), asked) else {
-                break Some(over(attempts, &why));
+                break Some(exhausted_reason(attempts, &reason));
             };
-            self.failed(why);
-            self.state.lock().lanes.retry(event.offset);
+            self.report_failure(reason);
+            self.state.lock().queue.retry(event.offset);
             self.changed.notify_one();
             if wait > MEMORY_WAIT_MAX {
-                return self.hand_over(event, attempts, wait).await;
+                return self.move_to_retry_topic(event, attempts, wait).await;
             }
             tokio::select! {
                 biased;
@@ -285,17 +285,17 @@ impl Shared {
         };
         {
             let mut state = self.state.lock();
-            if given_up.is_none() {
+            if abandoned.is_none() {
                 self.wake(&mut state);
             }
-            state.lanes.finish(event, given_up);
+            state.queue.finish(event, abandoned);
         }
-        self.settled(attempts > 1);
+        self.on_finished(attempts > 1);
     }
 
     /// Retries all events at once if the endpoint was unavailable before this delivery.
     fn wake(&self, state: &mut State) {
-        if state.lanes.is_down(self.route.delivery.parallel()) {
+        if state.queue.is_down(self.route.delivery.parallel()) {
             state.retries.wake(self.route.delivery.runtime.clock.elapsed());
         }
     }
@@ -318,18 +318,18 @@ impl Shared {
     }
 
     /// Reports an error after which the delivery continues.
-    fn failed(&self, why: String) {
-        self.state.lock().last_error = Some(why.clone());
+    fn report_failure(&self, reason: String) {
+        self.state.lock().last_error = Some(reason.clone());
         if let Some(report) = self.report.get() {
-            report.retrying(OperatorError::new(ErrorKind::Unavailable, why));
+            report.retrying(OperatorError::new(ErrorKind::Unavailable, reason));
         }
     }
 
     /// Clears the reported error after the last retry, and makes room for other events.
-    fn settled(&self, was_retried: bool) {
+    fn on_finished(&self, was_retried: bool) {
         let is_last = {
             let state = self.state.lock();
-            !state.lanes.is_retrying() && state.retries.is_empty()
+            !state.queue.is_retrying() && state.retries.is_empty()
         };
         if was_retried
             && is_last
@@ -342,6 +342,6 @@ impl Shared {
 }
 
 /// Returns the reason for giving up an event after its last attempt.
-fn over(attempts: u32, why: &str) -> String {
-    format!("it was given up after {attempts} attempts: {why}")
+fn exhausted_reason(attempts: u32, reason: &str) -> String {
+    format!("it was given up after {attempts} attempts: {reason}")
 }

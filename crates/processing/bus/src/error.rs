@@ -3,7 +3,7 @@
 use millstream_types::ErrorKind;
 
 /// Start of a message about a single event.
-pub(crate) const THE_EVENT: &str = "the event ";
+pub(crate) const EVENT_PREFIX: &str = "the event ";
 
 /// An invalid event or rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -72,7 +72,7 @@ impl Error {
             millstream_pattern::Error::Json { problem, .. } => problem,
             other => other.to_string(),
         };
-        Self::Unreadable { event: THE_EVENT.to_owned(), problem }
+        Self::Unreadable { event: EVENT_PREFIX.to_owned(), problem }
     }
 
     /// Adds the position of the event within its batch to the message.

@@ -1,8 +1,8 @@
 //! Operator of a rule: passes on the records that match the pattern and drops the others.
 
-use crate::dispatch::Dispatch;
-use crate::lanes::Event as Delivery;
-use crate::spec::{Checked, Input};
+use crate::dispatch::Dispatcher;
+use crate::queue::Event as Delivery;
+use crate::spec::{Input, ValidatedRule};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_pattern::Event;
@@ -21,9 +21,9 @@ const RESULTS_BYTES_MAX: usize = 64 << 20;
 /// Worker for one partition.
 pub struct RuleOperator {
     pub runtime: Runtime,
-    pub rule: Arc<Checked>,
+    pub rule: Arc<ValidatedRule>,
     /// Delivery to an HTTP endpoint. Without it, matches go to the output topic.
-    pub dispatch: Option<Dispatch>,
+    pub dispatch: Option<Dispatcher>,
 }
 
 /// A matching record.
@@ -50,7 +50,7 @@ impl Operator for RuleOperator {
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         if let Some(dispatch) = &self.dispatch {
-            dispatch.room().await?;
+            dispatch.wait_for_capacity().await?;
         }
         let mut matches = Output::default();
         let (mut failures, mut deliveries) = (Vec::new(), Vec::new());
@@ -86,16 +86,16 @@ impl Operator for RuleOperator {
         true
     }
 
-    fn settled(&self, processed: Offset) -> Offset {
-        let first = self.dispatch.as_ref().and_then(Dispatch::first);
+    fn committable_offset(&self, processed: Offset) -> Offset {
+        let first = self.dispatch.as_ref().and_then(Dispatcher::first);
         first.map_or(processed, |first| processed.min(Offset(first)))
     }
 
-    fn given_up(&self) -> (Columns, Vec<Failure>) {
-        self.dispatch.as_ref().map(Dispatch::given_up).unwrap_or_default()
+    fn abandoned(&self) -> (Columns, Vec<Failure>) {
+        self.dispatch.as_ref().map(Dispatcher::abandoned).unwrap_or_default()
     }
 
-    fn forget_given_up(&mut self, count: usize) {
+    fn clear_abandoned(&mut self, count: usize) {
         if let Some(dispatch) = &self.dispatch {
             dispatch.forget(count);
         }
@@ -134,7 +134,7 @@ impl RuleOperator {
 }
 
 /// Matches the value of a record. The error says why the value cannot be read.
-fn find(rule: &Checked, value: &[u8], key: Option<&[u8]>) -> Result<Option<Match>, String> {
+fn find(rule: &ValidatedRule, value: &[u8], key: Option<&[u8]>) -> Result<Option<Match>, String> {
     let event = Event::parse(value).map_err(|error| error.to_string())?;
     if !rule.pattern.matches(&event).map_err(|error| error.to_string())? {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! Parses CloudEvents from an HTTP request in structured, batched or binary mode.
 
-use crate::cloud_event::{CloudEvent, Data, refused};
-use crate::error::{Error, THE_EVENT};
+use crate::cloud_event::{CloudEvent, Data, invalid_attribute};
+use crate::error::{EVENT_PREFIX, Error};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
@@ -89,17 +89,17 @@ fn structured(value: &RawValue) -> Result<CloudEvent, Error> {
     let Fields(fields) = match serde_json::from_str(value.get()) {
         Ok(fields) => fields,
         Err(error) if value.get().starts_with('{') => {
-            return Err(Error::Unreadable { event: THE_EVENT.to_owned(), problem: error.to_string() });
+            return Err(Error::Unreadable { event: EVENT_PREFIX.to_owned(), problem: error.to_string() });
         }
-        Err(_) => return Err(refused("event", "a JSON object", cut(value.get()))),
+        Err(_) => return Err(invalid_attribute("event", "a JSON object", truncate(value.get()))),
     };
     CloudEvent::from_fields(fields)
 }
 
 fn batch(body: &[u8]) -> Result<Vec<CloudEvent>, Error> {
     let whole: Box<RawValue> = json(body)?;
-    let values: Vec<Box<RawValue>> =
-        serde_json::from_str(whole.get()).map_err(|_| refused("batch", "a JSON array of events", cut(whole.get())))?;
+    let values: Vec<Box<RawValue>> = serde_json::from_str(whole.get())
+        .map_err(|_| invalid_attribute("batch", "a JSON array of events", truncate(whole.get())))?;
     if values.len() > EVENTS_PER_REQUEST_MAX {
         let what = "the batch".to_owned();
         return Err(Error::TooLarge { what, found: values.len(), limit: EVENTS_PER_REQUEST_MAX, unit: "events" });
@@ -112,8 +112,8 @@ fn binary(headers: &[(String, String)], content_type: &str, body: &[u8]) -> Resu
     let mut attributes = BTreeMap::new();
     for (name, value) in headers {
         let Some(name) = name.strip_prefix(PREFIX) else { continue };
-        if attributes.insert(name.to_owned(), Value::from(decoded(name, value)?)).is_some() {
-            return Err(refused(name, "one header", "several".into()));
+        if attributes.insert(name.to_owned(), Value::from(decode_header(name, value)?)).is_some() {
+            return Err(invalid_attribute(name, "one header", "several".into()));
         }
     }
     if !content_type.is_empty() {
@@ -123,12 +123,12 @@ fn binary(headers: &[(String, String)], content_type: &str, body: &[u8]) -> Resu
 }
 
 /// Decodes the value of a header, which can be percent-encoded, quoted or plain.
-fn decoded(name: &str, value: &str) -> Result<String, Error> {
+fn decode_header(name: &str, value: &str) -> Result<String, Error> {
     let value = value.trim();
     let value = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
     match percent_decode_str(value).decode_utf8() {
         Ok(text) => Ok(text.into_owned()),
-        Err(_) => Err(refused(name, "UTF-8, percent-encoded where it is not ASCII", format!("{value:?}"))),
+        Err(_) => Err(invalid_attribute(name, "UTF-8, percent-encoded where it is not ASCII", format!("{value:?}"))),
     }
 }
 
@@ -143,7 +143,7 @@ fn data(content_type: &str, body: &[u8]) -> Result<Data, Error> {
     if is_json {
         return parsed()
             .map(Data::Json)
-            .map_err(|error| refused("data", "JSON, as the content type says", error.to_string()));
+            .map_err(|error| invalid_attribute("data", "JSON, as the content type says", error.to_string()));
     }
     // The specification treats data without a content type as JSON, so it is used as such if it is valid.
     if let (true, Ok(json)) = (media_type.is_empty(), parsed()) {
@@ -159,7 +159,7 @@ fn data(content_type: &str, body: &[u8]) -> Result<Data, Error> {
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(80).collect()
 }
 

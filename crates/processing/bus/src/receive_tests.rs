@@ -67,7 +67,7 @@ fn binary_mode_takes_attributes_from_headers_and_data_from_the_body() {
 }
 
 #[test]
-fn what_is_not_an_event_is_named_by_its_attribute() {
+fn an_invalid_event_is_reported_with_its_attribute() {
     let of = |body: Value| refusal(&[JSON], &body.to_string());
     let with = |name: &str, value: Value| {
         let mut event = json!({"specversion": "1.0", "id": "1", "source": "s", "type": "t"});
@@ -148,7 +148,7 @@ fn events_that_rules_cannot_parse_are_refused_on_receipt() {
 }
 
 #[test]
-fn attributes_are_refused_where_they_are_ambiguous_or_no_text() {
+fn ambiguous_and_non_text_attributes_are_refused() {
     let with =
         |field: &str| refusal(&[JSON], &format!(r#"{{"specversion":"1.0","id":"1","source":"s","type":"t",{field}}}"#));
     assert!(with(r#""id":"2""#).ends_with("id: expected one field of this name, found two"));

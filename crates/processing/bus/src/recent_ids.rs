@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_when_there_are_too_many_or_they_are_too_long() {
+    fn the_oldest_ids_are_evicted_at_the_limits() {
         let mut many = seen(100, 2, 1_000);
         ["a", "b", "c"].into_iter().for_each(|id| many.insert(id.into(), 0));
         assert_eq!(["a", "b", "c"].map(|id| many.contains(id, 0)), [false, true, true]);

@@ -5,7 +5,7 @@
 //! push -> (behind earlier events of its subject) -> waits until it is due -> start -> retry | finish
 //! ```
 
-use crate::retry_topic::Stored;
+use crate::retry_topic::StoredEvent;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -17,16 +17,16 @@ const EVENTS_MAX: usize = 100_000;
 /// Stored events that are neither delivered nor given up. Times are those of the monotonic clock.
 #[derive(Default)]
 pub struct RetryQueue {
-    events: BTreeMap<i64, Stored>,
+    events: BTreeMap<i64, StoredEvent>,
     /// Offsets by subject. Only the first event of a subject is sent.
     subjects: HashMap<Bytes, BTreeSet<i64>>,
     /// Waiting events with the time of their next attempt.
     due: BTreeSet<(Duration, i64)>,
-    under_way: usize,
+    in_flight: usize,
 }
 
 impl RetryQueue {
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.events.len() < EVENTS_MAX
     }
 
@@ -44,7 +44,7 @@ impl RetryQueue {
     }
 
     /// Adds an event, which is due at `at` unless an earlier event of its subject is stored.
-    pub fn push(&mut self, event: Stored, at: Duration) {
+    pub fn push(&mut self, event: StoredEvent, at: Duration) {
         let is_first = match &event.subject {
             None => true,
             Some(subject) => {
@@ -65,25 +65,25 @@ impl RetryQueue {
     }
 
     /// Removes and returns a due event, if fewer than `parallel` are being sent.
-    pub fn start(&mut self, now: Duration, parallel: usize) -> Option<Stored> {
-        if self.under_way >= parallel || self.next_due()? > now {
+    pub fn start(&mut self, now: Duration, parallel: usize) -> Option<StoredEvent> {
+        if self.in_flight >= parallel || self.next_due()? > now {
             return None;
         }
         let (_, offset) = self.due.pop_first()?;
-        self.under_way += 1;
+        self.in_flight += 1;
         self.events.get(&offset).cloned()
     }
 
     /// Schedules the next attempt of a started event.
-    pub fn retry(&mut self, event: &Stored, at: Duration) {
-        self.under_way -= 1;
+    pub fn retry(&mut self, event: &StoredEvent, at: Duration) {
+        self.in_flight -= 1;
         self.due.insert((at, event.offset));
         self.events.insert(event.offset, event.clone());
     }
 
     /// Removes a started event that was delivered or given up. The next event of its subject is due at once.
-    pub fn finish(&mut self, event: &Stored, now: Duration) {
-        self.under_way -= 1;
+    pub fn finish(&mut self, event: &StoredEvent, now: Duration) {
+        self.in_flight -= 1;
         self.events.remove(&event.offset);
         let Some(subject) = &event.subject else { return };
         let Some(offsets) = self.subjects.get_mut(subject) else { return };
@@ -107,9 +107,9 @@ mod tests {
 
     const S: fn(u64) -> Duration = Duration::from_secs;
 
-    fn event(offset: i64, subject: &'static str) -> Stored {
+    fn event(offset: i64, subject: &'static str) -> StoredEvent {
         let subject = (!subject.is_empty()).then(|| Bytes::from_static(subject.as_bytes()));
-        Stored { offset, at: Offset(0), subject, received: TimestampMs(0), attempts: 1 }
+        StoredEvent { offset, at: Offset(0), subject, received: TimestampMs(0), attempts: 1 }
     }
 
     fn started(queue: &mut RetryQueue, now: Duration) -> Vec<i64> {
@@ -133,7 +133,7 @@ mod tests {
         assert!(queue.holds(Some(&"a".into())) && !queue.holds(Some(&"b".into())) && !queue.holds(None));
         queue.finish(&event(2, "a"), S(9));
         queue.finish(&event(4, ""), S(9));
-        assert!(queue.is_empty() && queue.subjects.is_empty() && queue.due.is_empty() && queue.under_way == 0);
+        assert!(queue.is_empty() && queue.subjects.is_empty() && queue.due.is_empty() && queue.in_flight == 0);
     }
 
     #[test]

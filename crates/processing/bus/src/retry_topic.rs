@@ -6,7 +6,7 @@
 //! key "<rule>/<topic id>-<partition>/<offset>/attempts"   number of attempts, in decimal
 //! ```
 
-use crate::lanes::Event;
+use crate::queue::Event;
 use millstream_record::{Batch, Columns, Limits, split};
 use millstream_runtime::Runtime;
 use millstream_task::{Error, Fetched, TopicView, Topics};
@@ -36,7 +36,7 @@ const APPEND_RECORDS: usize = 1_000;
 
 /// A stored event, without its record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredEvent {
     /// Offset in the input partition.
     pub offset: i64,
     /// Offset in the retry topic.
@@ -59,14 +59,14 @@ pub struct RetryTopic {
 struct Index {
     partition: Option<TopicPartition>,
     read_to: Offset,
-    events: BTreeMap<String, BTreeMap<i64, Stored>>,
+    events: BTreeMap<String, BTreeMap<i64, StoredEvent>>,
 }
 
 /// One input partition of a rule.
 #[derive(Debug, Clone)]
-pub struct Owner(String);
+pub struct RulePartition(String);
 
-impl Owner {
+impl RulePartition {
     pub fn new(rule: &str, partition: TopicPartition) -> Self {
         Self(format!("{rule}/{partition}"))
     }
@@ -78,14 +78,14 @@ impl RetryTopic {
     }
 
     /// Returns the stored events of an input partition, in the order of their offsets.
-    pub async fn load(&self, owner: &Owner) -> Result<Vec<Stored>, Error> {
+    pub async fn load(&self, owner: &RulePartition) -> Result<Vec<StoredEvent>, Error> {
         let mut index = self.index.lock().await;
         self.catch_up(&mut index).await?;
         Ok(index.events.get(&owner.0).into_iter().flat_map(|events| events.values().cloned()).collect())
     }
 
     /// Returns the number of stored events of a rule that belong to none of these owners.
-    pub async fn count_outside(&self, rule: &str, owners: &[Owner]) -> Result<usize, Error> {
+    pub async fn count_outside(&self, rule: &str, owners: &[RulePartition]) -> Result<usize, Error> {
         let mut index = self.index.lock().await;
         self.catch_up(&mut index).await?;
         let prefix = format!("{rule}/");
@@ -94,7 +94,7 @@ impl RetryTopic {
     }
 
     /// Stores events. Storing an event again replaces it.
-    pub async fn store(&self, owner: &Owner, events: &[(Event, u32)]) -> Result<Vec<Stored>, Error> {
+    pub async fn store(&self, owner: &RulePartition, events: &[(Event, u32)]) -> Result<Vec<StoredEvent>, Error> {
         let partition = self.partition().await?;
         let (mut stored, mut records) = (Vec::with_capacity(events.len()), Columns::default());
         let mut first = 0;
@@ -104,7 +104,7 @@ impl RetryTopic {
             if is_last || records.payload_bytes() >= APPEND_BYTES || records.len() >= APPEND_RECORDS {
                 let base = self.topics.append(partition, &std::mem::take(&mut records)).await?;
                 // Each event has two records: itself and its number of attempts.
-                stored.extend(events[first..=place].iter().zip(0i64..).map(|((event, attempts), at)| Stored {
+                stored.extend(events[first..=place].iter().zip(0i64..).map(|((event, attempts), at)| StoredEvent {
                     offset: event.offset,
                     at: base + 2 * at,
                     subject: event.subject.clone(),
@@ -117,7 +117,7 @@ impl RetryTopic {
         Ok(stored)
     }
 
-    fn push(&self, records: &mut Columns, Owner(owner): &Owner, event: &Event, attempts: u32) {
+    fn push(&self, records: &mut Columns, RulePartition(owner): &RulePartition, event: &Event, attempts: u32) {
         let (record, received) = (&event.record, event.received.0.to_string());
         let own =
             [(RECEIVED, Some(received.as_bytes())), (SUBJECT, event.subject.as_deref()), (KEY, record.keys.get(0))];
@@ -133,14 +133,14 @@ impl RetryTopic {
     }
 
     /// Stores the number of attempts of a stored event.
-    pub async fn count(&self, owner: &Owner, offset: i64, attempts: u32) -> Result<(), Error> {
+    pub async fn count(&self, owner: &RulePartition, offset: i64, attempts: u32) -> Result<(), Error> {
         let mut records = Columns::default();
         self.push_attempts(&mut records, &format!("{}/{offset}", owner.0), attempts);
         self.topics.append(self.partition().await?, &records).await.map(|_| ())
     }
 
     /// Returns the record of a stored event as it is in the input partition, or `None` if the topic has lost it.
-    pub async fn read(&self, stored: &Stored) -> Result<Option<Columns>, Error> {
+    pub async fn read(&self, stored: &StoredEvent) -> Result<Option<Columns>, Error> {
         let fetched = self.topics.read(self.partition().await?, stored.at, 1).await?;
         let mut records = Columns::default();
         for batch in batches(fetched)? {
@@ -156,7 +156,7 @@ impl RetryTopic {
     }
 
     /// Deletes stored events of an input partition.
-    pub async fn remove(&self, owner: &Owner, offsets: &[i64]) -> Result<(), Error> {
+    pub async fn remove(&self, owner: &RulePartition, offsets: &[i64]) -> Result<(), Error> {
         self.delete(offsets.iter().map(|offset| format!("{}/{offset}", owner.0)).collect()).await
     }
 
@@ -250,7 +250,7 @@ impl Index {
                 let received = TimestampMs(number(header(RECEIVED)).unwrap_or(records.timestamps[at]));
                 let subject = header(SUBJECT).map(bytes::Bytes::copy_from_slice);
                 let at = Offset(records.offsets[at]);
-                events.insert(offset, Stored { offset, at, subject, received, attempts: 0 });
+                events.insert(offset, StoredEvent { offset, at, subject, received, attempts: 0 });
             }
         }
         if events.is_empty() {

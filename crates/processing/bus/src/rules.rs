@@ -1,11 +1,11 @@
 //! Rules as a kind of deployment, and tests of events against rules.
 
 use crate::delivery::Delivery;
-use crate::dispatch::{Dispatch, Route};
+use crate::dispatch::{Dispatcher, Route};
 use crate::error::Error;
 use crate::operator::RuleOperator;
-use crate::retry_topic::{Owner, RetryTopic};
-use crate::spec::{Checked, Http, Input, RuleSpec, Target};
+use crate::retry_topic::{RetryTopic, RulePartition};
+use crate::spec::{Http, Input, RuleSpec, Target, ValidatedRule};
 use async_trait::async_trait;
 use millstream_pattern::{Event, Matcher};
 use millstream_runtime::Runtime;
@@ -44,7 +44,7 @@ impl Rules {
         let named = serde_json::to_value(http).map_err(|error| unreadable(rule, &error))?;
         let (resolved, secrets) = secret::resolve(&named, &[], &self.environment)?;
         let http: Http = serde_json::from_value(resolved).map_err(|error| unreadable(rule, &error))?;
-        http.check(rule).map_err(|error| TaskError::new(error.kind(), secrets.hide_in(&error.to_string())))?;
+        http.check(rule).map_err(|error| TaskError::new(error.kind(), secrets.mask_in(&error.to_string())))?;
         Ok((http, secrets))
     }
 }
@@ -68,7 +68,7 @@ impl Kind for Rules {
         // The progress of the rule is past its stored events, and only an HTTP target of their partition retries them.
         let retried = input.filter(|_| matches!(checked.spec.target, Target::Http(_)));
         let partitions = retried.iter().flat_map(TopicView::topic_partitions);
-        let owners: Vec<Owner> = partitions.map(|partition| Owner::new(rule, partition)).collect();
+        let owners: Vec<RulePartition> = partitions.map(|partition| RulePartition::new(rule, partition)).collect();
         match self.retries.count_outside(rule, &owners).await? {
             0 => Ok(()),
             events => Err(Error::Undelivered { rule: rule.clone(), events }.into()),
@@ -104,10 +104,13 @@ impl Kind for Rules {
                     rule: rule.clone(),
                     delivery,
                     topic: retries.clone(),
-                    owner: Owner::new(&name, partition),
+                    owner: RulePartition::new(&name, partition),
                 });
-                let operator =
-                    RuleOperator { runtime: runtime.clone(), rule: rule.clone(), dispatch: route.map(Dispatch::start) };
+                let operator = RuleOperator {
+                    runtime: runtime.clone(),
+                    rule: rule.clone(),
+                    dispatch: route.map(Dispatcher::start),
+                };
                 Ok(Box::new(operator) as Box<dyn Operator>)
             }),
         })
@@ -119,7 +122,7 @@ impl Kind for Rules {
 }
 
 /// Without a transform the body is the event itself.
-fn content_type(checked: &Checked) -> &'static str {
+fn content_type(checked: &ValidatedRule) -> &'static str {
     match (&checked.spec.input, &checked.transform) {
         (Input::Bus(_), None) => CLOUD_EVENT,
         _ => JSON,

@@ -109,13 +109,13 @@ const fn parallel() -> usize {
 
 /// Validated spec.
 #[derive(Debug, Clone)]
-pub struct Checked {
+pub struct ValidatedRule {
     pub spec: RuleSpec,
     pub pattern: Pattern,
     pub transform: Option<Compiled>,
 }
 
-impl Checked {
+impl ValidatedRule {
     /// Returns the body of an HTTP request or of an output record for a matching event.
     ///
     /// # Errors
@@ -140,12 +140,12 @@ impl Input {
 
 impl RuleSpec {
     /// Parses and validates the spec of a deployment, except for checks that need the log.
-    pub(crate) fn of(deployment: &Deployment) -> Result<Checked, Error> {
+    pub(crate) fn of(deployment: &Deployment) -> Result<ValidatedRule, Error> {
         Self::checked(&deployment.key.name, &deployment.spec)
     }
 
     /// Parses and validates a spec.
-    pub(crate) fn checked(rule: &str, spec: &Value) -> Result<Checked, Error> {
+    pub(crate) fn checked(rule: &str, spec: &Value) -> Result<ValidatedRule, Error> {
         let in_spec = |problem: String| Error::Spec { rule: rule.to_owned(), problem };
         let spec: Self = serde_json::from_value(spec.clone()).map_err(|error| {
             in_spec(format!("{error}; `millstream rule create --help` lists the options of a rule"))
@@ -155,7 +155,7 @@ impl RuleSpec {
         let field = |(field, expected, found)| Error::Field { rule: rule.to_owned(), field, expected, found };
         let transform = spec.transform.as_ref().map(Transform::compile).transpose().map_err(field)?;
         spec.check(rule)?;
-        Ok(Checked { spec, pattern, transform })
+        Ok(ValidatedRule { spec, pattern, transform })
     }
 
     /// Returns the topic for events that could not be delivered or read.
@@ -164,7 +164,7 @@ impl RuleSpec {
     }
 
     fn check(&self, rule: &str) -> Result<(), Error> {
-        let field = |field: &str, expected: &str, found: String| wrong_field(rule, field, expected, found);
+        let field = |field: &str, expected: &str, found: String| invalid_field(rule, field, expected, found);
         let input = self.input.topic();
         let target = match &self.target {
             Target::Topic(topic) => Some(topic),
@@ -177,7 +177,7 @@ impl RuleSpec {
         let dead_letters = self.dead_letter_topic().to_owned();
         let written = written.chain(std::iter::once((&dead_letters, "dead_letter_topic")));
         for (topic, name) in std::iter::once((&input, "input")).chain(written.clone()) {
-            if !legal(topic) {
+            if !is_valid_topic_name(topic) {
                 return Err(field(name, "a name of 1 to 249 letters, digits, '.', '_' and '-'", format!("{topic:?}")));
             }
         }
@@ -197,15 +197,15 @@ impl RuleSpec {
 
 impl Http {
     pub(crate) fn check(&self, rule: &str) -> Result<(), Error> {
-        let field = |field: &str, expected: &str, found: String| wrong_field(rule, field, expected, found);
+        let field = |field: &str, expected: &str, found: String| invalid_field(rule, field, expected, found);
         let url = reqwest::Url::parse(&self.url)
             .ok()
             .filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
-        if url.is_none() && !secret::is_named_in(&self.url) {
+        if url.is_none() && !secret::has_reference(&self.url) {
             return Err(field(
                 "target.http.url",
                 "an address such as https://example.com/events",
-                secret::hide_field("url", &Value::from(self.url.as_str())).to_string(),
+                secret::mask_field("url", &Value::from(self.url.as_str())).to_string(),
             ));
         }
         for (name, value) in &self.headers {
@@ -233,12 +233,12 @@ impl Http {
     }
 }
 
-fn wrong_field(rule: &str, field: &str, expected: &str, found: String) -> Error {
+fn invalid_field(rule: &str, field: &str, expected: &str, found: String) -> Error {
     Error::Field { rule: rule.to_owned(), field: field.to_owned(), expected: expected.to_owned(), found }
 }
 
 /// Returns whether Kafka allows a topic name.
-fn legal(topic: &str) -> bool {
+fn is_valid_topic_name(topic: &str) -> bool {
     let characters = topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     characters && (1..=249).contains(&topic.len()) && topic != "." && topic != ".."
 }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_lines_specs_are_taken() {
+    fn specs_from_the_cli_are_valid() {
         for target in [json!({"topic": "alerts"}), json!({"http": {"url": "http://127.0.0.1:1/x"}})] {
             let spec = json!({"input": {"bus": "shop"}, "pattern": {"type": ["order"]}, "target": target, "dead_letter_topic": "dead"});
             let checked = RuleSpec::checked("r", &spec).unwrap();

@@ -108,7 +108,7 @@ impl Compiled {
 fn fill(template: &Value, values: &BTreeMap<&str, &str>) -> String {
     match template {
         Value::String(text) => {
-            if let Some(name) = alone(text) {
+            if let Some(name) = sole_placeholder(text) {
                 return one_line(values.get(name).copied().unwrap_or("null"));
             }
             let piece = |(literal, name): (&str, Option<&str>)| {
@@ -135,7 +135,7 @@ fn one_line(json: &str) -> String {
 }
 
 /// Returns the name if the string is a single placeholder.
-fn alone(text: &str) -> Option<&str> {
+fn sole_placeholder(text: &str) -> Option<&str> {
     let mut pieces = pieces(text);
     match (pieces.next(), pieces.next()) {
         (Some(("", Some(name))), None) => Some(name),
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn values_keep_their_type_alone_and_become_text_among_text() {
+    fn only_a_sole_placeholder_keeps_its_type() {
         let event = json!({"data": {"delay": 121.5, "flight": "UA<1>", "legs": [{"to": "EWR"}], "nothing": null}});
         let paths = json!({"d": "$.data.delay", "f": "$.data.flight", "to": "$.data.legs[0].to", "none": "$.data.gone", "all": "$.data.legs", "n": "$.data.nothing"});
         let template = json!({"late": "<d>", "text": "<f> to <to>: <d> min, a < b <none>!", "list": ["<all>", "<none>", 7, true], "n": "<n>", "two": "<d><d>"});

@@ -32,7 +32,7 @@ pub enum Error {
     },
     /// The external system or its configuration is not usable.
     #[error("{message}")]
-    Outside {
+    External {
         /// Kind of failure.
         kind: ErrorKind,
         /// Message for the user, with the values and how to fix the problem.
@@ -41,24 +41,24 @@ pub enum Error {
 }
 
 impl Error {
-    /// Creates an [`Error::Outside`].
+    /// Creates an [`Error::External`].
     #[must_use]
-    pub fn outside(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self::Outside { kind, message: message.into() }
+    pub fn external(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self::External { kind, message: message.into() }
     }
 
     /// Masks secrets in the values and messages.
-    pub(crate) fn without(self, secrets: &Secrets) -> Self {
+    pub(crate) fn mask_secrets(self, secrets: &Secrets) -> Self {
         match self {
             Self::Spec(problems) => {
                 let masked = |problem: Problem| Problem {
-                    value: problem.value.map(|value| secrets.hide_in(&value)),
-                    expected: secrets.hide_in(&problem.expected),
+                    value: problem.value.map(|value| secrets.mask_in(&value)),
+                    expected: secrets.mask_in(&problem.expected),
                     ..problem
                 };
                 Self::Spec(problems.into_iter().map(masked).collect())
             }
-            Self::Outside { kind, message } => Self::Outside { kind, message: secrets.hide_in(&message) },
+            Self::External { kind, message } => Self::External { kind, message: secrets.mask_in(&message) },
             Self::UnknownType { .. } | Self::OneTopic { .. } => self,
         }
     }
@@ -68,7 +68,7 @@ impl Error {
     pub const fn kind(&self) -> ErrorKind {
         match self {
             Self::Spec(_) | Self::UnknownType { .. } | Self::OneTopic { .. } => ErrorKind::Invalid,
-            Self::Outside { kind, .. } => *kind,
+            Self::External { kind, .. } => *kind,
         }
     }
 }

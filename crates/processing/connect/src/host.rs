@@ -8,7 +8,7 @@ pub use folders::AllowedFolders;
 use crate::types::{SinkFactory, SourceFactory, WorkerFactory};
 use crate::{ConnectorTypes, Error, LocalPath, SinkContext, SourceContext, Spec};
 use async_trait::async_trait;
-use masked::Masked;
+use masked::MaskedOperator;
 use millstream_runtime::Runtime;
 use millstream_task::secret::{self, Environment, Secrets};
 use millstream_task::{Deployment, DeploymentKind, Guarantee, Kind, Plan, SourcePlan, Topics, Work};
@@ -80,10 +80,10 @@ impl Kind for ConnectorHost {
         let known = self.types.get(&spec.kind)?;
         let written = Value::Object(spec.settings.clone());
         let (settings, secrets) = secret::resolve(&written, known.about().secret_fields, &self.environment)?;
-        let paths = known.local_paths(&settings).map_err(|error| error.without(&secrets))?;
+        let paths = known.local_paths(&settings).map_err(|error| error.mask_secrets(&secrets))?;
         self.check_paths(deployment, &paths).await?;
         let connector = deployment.key.name.clone();
-        Ok(match known.worker_factory(&settings).map_err(|error| error.without(&secrets))? {
+        Ok(match known.worker_factory(&settings).map_err(|error| error.mask_secrets(&secrets))? {
             WorkerFactory::Source { tasks, create } => Work::Source(self.source_plan(connector, spec, tasks, create)),
             WorkerFactory::Sink(create) => Work::Operator(self.sink_plan(connector, &spec, create, secrets)),
         })
@@ -101,8 +101,8 @@ impl ConnectorHost {
                 "connector {:?}: settings.{field} is {written}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
                 deployment.key.name, self.folders.folders
             );
-            let error = Error::outside(ErrorKind::Unauthorized, message);
-            return Err(error.without(&self.types.secrets_in(&deployment.spec)));
+            let error = Error::external(ErrorKind::Unauthorized, message);
+            return Err(error.mask_secrets(&self.types.secrets_in(&deployment.spec)));
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ impl ConnectorHost {
                     partition: partition.partition.0,
                     policy,
                 };
-                Ok(Box::new(Masked { inner: create(context)?, secrets: secrets.clone() }))
+                Ok(Box::new(MaskedOperator { inner: create(context)?, secrets: secrets.clone() }))
             }),
         }
     }

@@ -26,8 +26,8 @@ pub use problem::Problem;
 pub use spec::Spec;
 pub use types::{ConnectorTypes, Resources};
 
-pub use millstream_task::secret::{Environment, SECRET_PREFIX, whole_words};
+pub use millstream_task::secret::{Environment, SECRET_PREFIX, drop_partial_word};
 pub use millstream_task::{
-    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, Refused, Report, SourceBatch, SourceFailure,
+    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, RejectedRecord, Report, SourceBatch, SourceFailure,
     SourceOutput, SourceWorker,
 };

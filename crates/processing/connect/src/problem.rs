@@ -46,12 +46,12 @@ pub(crate) fn check(
     for error in validator.iter_errors(value) {
         let path = error.instance_path().to_string();
         let keyword = error.kind().keyword();
-        let field = dotted(at, &path);
+        let field = field_path(at, &path);
         if keyword == "anyOf" || keyword == "oneOf" {
             match constants(schema.pointer(error.schema_path().as_str())) {
                 Some(names) => problems.push(Problem {
                     field,
-                    value: Some(shown(error.instance())),
+                    value: Some(abbreviate(error.instance())),
                     expected: format!("one of [{}]", names.join(",")),
                 }),
                 None => unclear = true,
@@ -71,7 +71,7 @@ pub(crate) fn check(
     } else if problems.is_empty() && unclear {
         problems.push(Problem {
             field: at.to_owned(),
-            value: Some(shown(value)),
+            value: Some(abbreviate(value)),
             expected: "one of the forms in its schema".to_owned(),
         });
     }
@@ -98,14 +98,14 @@ fn problem(field: String, schema: &Value, error: &jsonschema::ValidationError<'_
         "required" => {
             let missing = message.trim_end_matches(" is a required property").trim_matches('"');
             return Problem {
-                field: within(&field, missing),
+                field: child_path(&field, missing),
                 value: None,
                 expected: "a value; it is required".to_owned(),
             };
         }
         _ => message,
     };
-    Problem { field, value: Some(shown(value)), expected }
+    Problem { field, value: Some(abbreviate(value)), expected }
 }
 
 fn unknown_fields(field: String, schema: &Value, error: &jsonschema::ValidationError<'_>) -> Problem {
@@ -113,29 +113,29 @@ fn unknown_fields(field: String, schema: &Value, error: &jsonschema::ValidationE
     let parent = schema_path.rsplit_once('/').map_or("", |(parent, _)| parent);
     let known = schema.pointer(&format!("{parent}/properties")).and_then(Value::as_object);
     let Some(known) = known else {
-        return Problem { field, value: Some(shown(value)), expected: error.to_string() };
+        return Problem { field, value: Some(abbreviate(value)), expected: error.to_string() };
     };
     let unknown = value.as_object().and_then(|object| object.keys().find(|name| !known.contains_key(*name)));
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
-    let given = unknown.and_then(|name| value.get(name)).map(shown);
+    let given = unknown.and_then(|name| value.get(name)).map(abbreviate);
     Problem {
-        field: unknown.map_or_else(|| field.clone(), |name| within(&field, name)),
+        field: unknown.map_or_else(|| field.clone(), |name| child_path(&field, name)),
         value: given,
         expected: format!("no such field; the fields are {}", names.join(", ")),
     }
 }
 
 /// Joins `settings` and `/fields/0` to `settings.fields.0`.
-fn dotted(at: &str, pointer: &str) -> String {
+fn field_path(at: &str, pointer: &str) -> String {
     let rest = pointer.replace('/', ".");
     if at.is_empty() { rest.trim_start_matches('.').to_owned() } else { format!("{at}{rest}") }
 }
 
-fn within(field: &str, name: &str) -> String {
+fn child_path(field: &str, name: &str) -> String {
     if field.is_empty() { name.to_owned() } else { format!("{field}.{name}") }
 }
 
-fn shown(value: &Value) -> String {
+fn abbreviate(value: &Value) -> String {
     let whole = value.to_string();
     match whole.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &whole[..end]),

@@ -133,7 +133,7 @@ impl Connector for FakeSource {
 
 impl Source for FakeSource {
     fn worker(&self, _: &Arc<Value>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
-        Err(Error::outside(ErrorKind::Invalid, "a fake source cannot run"))
+        Err(Error::external(ErrorKind::Invalid, "a fake source cannot run"))
     }
 }
 

@@ -77,7 +77,8 @@ impl ConnectorTypes {
         let topics =
             topics.iter().filter_map(Value::as_str).filter(|name| !name.is_empty()).map(str::to_owned).collect();
         let known = self.type_of(spec);
-        let needs_admin = known.is_none_or(|known| known.about().needs_admin) || secret::is_named_in(&spec.to_string());
+        let needs_admin =
+            known.is_none_or(|known| known.about().needs_admin) || secret::has_reference(&spec.to_string());
         match known.map(ErasedType::direction) {
             Some(Direction::Sink) => Resources { reads: topics, writes: Vec::new(), needs_admin },
             Some(Direction::Source) | None => Resources { reads: Vec::new(), writes: topics, needs_admin },
@@ -89,7 +90,7 @@ impl ConnectorTypes {
     /// # Errors
     /// All invalid fields.
     pub fn check(&self, spec: &Value) -> Result<Spec, Error> {
-        self.parse(spec).map_err(|error| error.without(&self.secrets_in(spec)))
+        self.parse(spec).map_err(|error| error.mask_secrets(&self.secrets_in(spec)))
     }
 
     pub(crate) fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
@@ -98,7 +99,7 @@ impl ConnectorTypes {
 
     /// Returns the secrets that are written directly into a spec.
     pub(crate) fn secrets_in(&self, spec: &Value) -> Secrets {
-        secret::written_in(&spec["settings"], self.secret_fields(spec))
+        secret::inline_secrets(&spec["settings"], self.secret_fields(spec))
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<&dyn ErasedType, Error> {

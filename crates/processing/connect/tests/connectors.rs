@@ -140,7 +140,7 @@ fn error_message(spec: Value) -> String {
 }
 
 #[test]
-fn every_wrong_field_is_named_with_its_value_and_what_was_expected() {
+fn invalid_fields_are_reported_with_value_and_expectation() {
     let cases = [
         (
             json!({"type": "echo", "topics": ["t"], "settings": {"count": "many"}}),

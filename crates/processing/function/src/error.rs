@@ -67,11 +67,11 @@ pub enum Error {
         reason: String,
     },
     /// A build tool is missing.
-    #[error("{tool} is needed to build this function and was not found. {remedy}")]
+    #[error("{tool} is needed to build this function and was not found. {install_hint}")]
     Tool {
         tool: String,
         /// Instructions for installing the tool.
-        remedy: &'static str,
+        install_hint: &'static str,
     },
     /// A build command failed.
     #[error("{command} failed:\n{output}")]

@@ -1,7 +1,7 @@
 //! Functions as a kind of task deployment.
 
 use crate::components::ComponentStore;
-use crate::logs::Masked;
+use crate::logs::MaskedSink;
 use crate::operator::FunctionOperator;
 use crate::{Error, FunctionSpec, LogLine, Logs};
 use async_trait::async_trait;
@@ -78,9 +78,9 @@ impl Functions {
         while outcomes.len() < records.len() && instance.cpu() < DRY_RUN_CPU_MAX && bytes < DRY_RUN_BYTES_MAX {
             let mut input = Columns::default();
             input.push_from(records, outcomes.len());
-            let misfit =
+            let mismatch =
                 validator.as_ref().zip(input.values.get(0)).and_then(|(schema, value)| schema.check(value).err());
-            let outcome = match misfit.map(|error| error.to_string()) {
+            let outcome = match mismatch.map(|error| error.to_string()) {
                 Some(message) => failed(message),
                 None => match instance.process(&input).await {
                     Ok(outcome) => outcome,
@@ -121,7 +121,7 @@ fn config(spec: &FunctionSpec, function: &str, log: Arc<dyn millstream_wasm::Log
         settings: spec.settings.to_string(),
         outputs: spec.outputs.len(),
         limits: spec.limits(),
-        log: Arc::new(Masked { sink: log, secrets: secret::written_in(&spec.settings, &[]) }),
+        log: Arc::new(MaskedSink { sink: log, secrets: secret::inline_secrets(&spec.settings, &[]) }),
     }
 }
 
@@ -153,7 +153,7 @@ fn operator(
     let topic = named.unwrap_or_else(|| partition.topic.to_string());
     let validator = validator(ports, spec, function, &topic)?;
     let log = ports.logs.sink(function, &topic, partition.partition);
-    let guest = (compiled.instance(config(spec, function, log))?, secret::written_in(&spec.settings, &[]));
+    let guest = (compiled.instance(config(spec, function, log))?, secret::inline_secrets(&spec.settings, &[]));
     Ok(FunctionOperator::new(function, guest, validator, &ports.metrics))
 }
 
@@ -164,8 +164,8 @@ impl Kind for Functions {
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
-        let secrets = secret::written_in(&deployment.spec["settings"], &[]);
-        let masked = |error: Error| millstream_task::Error::new(error.kind(), secrets.hide_in(&error.to_string()));
+        let secrets = secret::inline_secrets(&deployment.spec["settings"], &[]);
+        let masked = |error: Error| millstream_task::Error::new(error.kind(), secrets.mask_in(&error.to_string()));
         self.check(deployment).await.map_err(masked)
     }
 

@@ -79,14 +79,14 @@ impl Logs {
 }
 
 /// Log sink that masks the secrets of a function's settings.
-pub(crate) struct Masked {
+pub(crate) struct MaskedSink {
     pub sink: Arc<dyn LogSink>,
     pub secrets: Secrets,
 }
 
-impl LogSink for Masked {
+impl LogSink for MaskedSink {
     fn line(&self, level: LogLevel, message: &str) {
-        self.sink.line(level, &self.secrets.hide_in(message));
+        self.sink.line(level, &self.secrets.mask_in(message));
     }
 }
 

@@ -22,27 +22,27 @@ struct Gauges {
     cpu_ms: Counter,
     counted_ms: u64,
     memory: Gauge,
-    shown: i64,
+    reported_bytes: i64,
 }
 
 impl Gauges {
-    fn show(&mut self, instance: &Instance) {
+    fn update(&mut self, instance: &Instance) {
         let used = u64::try_from(instance.cpu().as_millis()).unwrap_or(u64::MAX);
         self.cpu_ms.add(used.saturating_sub(self.counted_ms));
         self.counted_ms = used;
-        self.hold(i64::try_from(instance.memory_bytes()).unwrap_or(i64::MAX));
+        self.set_memory(i64::try_from(instance.memory_bytes()).unwrap_or(i64::MAX));
     }
 
     /// Updates the memory gauge by the difference, because all tasks of a function share it.
-    fn hold(&mut self, bytes: i64) {
-        self.memory.add(bytes - self.shown);
-        self.shown = bytes;
+    fn set_memory(&mut self, bytes: i64) {
+        self.memory.add(bytes - self.reported_bytes);
+        self.reported_bytes = bytes;
     }
 }
 
 impl Drop for Gauges {
     fn drop(&mut self) {
-        self.hold(0);
+        self.set_memory(0);
     }
 }
 
@@ -58,17 +58,17 @@ impl FunctionOperator {
             cpu_ms: metrics.counter(&catalogue::GUEST_CPU, &[function]),
             counted_ms: 0,
             memory: metrics.gauge(&catalogue::GUEST_MEMORY, &[function]),
-            shown: 0,
+            reported_bytes: 0,
         };
         Self { instance, secrets, validator, gauges }
     }
 
     async fn run(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let processed = self.instance.process(input).await;
-        self.gauges.show(&self.instance);
+        self.gauges.update(&self.instance);
         let mut outcome =
-            processed.map_err(|error| OperatorError::new(error.kind(), self.secrets.hide_in(&error.to_string())))?;
-        outcome.failures.iter_mut().for_each(|failure| failure.message = self.secrets.hide_in(&failure.message));
+            processed.map_err(|error| OperatorError::new(error.kind(), self.secrets.mask_in(&error.to_string())))?;
+        outcome.failures.iter_mut().for_each(|failure| failure.message = self.secrets.mask_in(&failure.message));
         Ok(outcome)
     }
 }
@@ -79,7 +79,7 @@ impl Operator for FunctionOperator {
         let Some(validator) = &self.validator else {
             return self.run(input).await;
         };
-        let (mut fitting, mut places, mut misfits) = (Columns::default(), Vec::new(), Vec::new());
+        let (mut fitting, mut places, mut mismatches) = (Columns::default(), Vec::new(), Vec::new());
         for index in 0..input.len() {
             let place = u32::try_from(index).unwrap_or(u32::MAX);
             match input.values.get(index).map_or(Ok(()), |value| validator.check(value)) {
@@ -87,28 +87,28 @@ impl Operator for FunctionOperator {
                     fitting.push_from(input, index);
                     places.push(place);
                 }
-                Err(error) => misfits.push(Failure { input: place, message: error.to_string() }),
+                Err(error) => mismatches.push(Failure { input: place, message: error.to_string() }),
             }
         }
-        if misfits.is_empty() {
+        if mismatches.is_empty() {
             return self.run(input).await;
         }
         let mut outcome = self.run(&fitting).await?;
         let place = |at: &mut u32| *at = places.get(*at as usize).copied().unwrap_or(*at);
         outcome.outputs.iter_mut().flat_map(|output| &mut output.inputs).for_each(place);
         outcome.failures.iter_mut().for_each(|failure| place(&mut failure.input));
-        outcome.failures.extend(misfits);
+        outcome.failures.extend(mismatches);
         outcome.failures.sort_by_key(|failure| failure.input);
         Ok(outcome)
     }
 
-    fn written(&mut self) {
-        self.instance.release_turn();
+    fn outputs_written(&mut self) {
+        self.instance.release_permit();
     }
 
     async fn tick(&mut self) -> Result<(), OperatorError> {
         self.instance.release_if_evicted();
-        self.gauges.show(&self.instance);
+        self.gauges.update(&self.instance);
         Ok(())
     }
 }

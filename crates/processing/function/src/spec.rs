@@ -96,7 +96,7 @@ impl FunctionSpec {
             if topics.len() < least || topics.len() > TOPICS_MAX {
                 return Err(field(name, format!("{} topics", topics.len()), &format!("{least} to {TOPICS_MAX}")));
             }
-            if let Some(topic) = topics.iter().find(|topic| !legal(topic)) {
+            if let Some(topic) = topics.iter().find(|topic| !is_valid_topic_name(topic)) {
                 return Err(field(
                     name,
                     format!("\"{topic}\""),
@@ -112,11 +112,15 @@ impl FunctionSpec {
         if !self.settings.is_object() {
             return Err(field("settings", self.settings.to_string(), "a JSON object"));
         }
-        if secret::is_named_in(&self.settings.to_string()) {
+        if secret::has_reference(&self.settings.to_string()) {
             let expected = "the value itself: a function cannot read the node's environment, and would get this text";
             return Err(field("settings", "a reference to a variable (${env:...})".into(), expected));
         }
         self.check_topics(function)?;
+        self.check_ranges(function, engine)
+    }
+
+    fn check_ranges(&self, function: &str, engine: EngineLimits) -> Result<(), Error> {
         let LimitsSpec { memory_bytes, cpu_ms, batch_bytes } = self.limits;
         let ranges = [
             ("commit_interval_ms", self.commit_interval_ms.unwrap_or(1), 1, 60_000),
@@ -125,7 +129,12 @@ impl FunctionSpec {
             ("limits.batch_bytes", batch_bytes, 1 << 10, 64 << 20),
         ];
         match ranges.into_iter().find(|(_, found, least, most)| !(least..=most).contains(&found)) {
-            Some((name, found, least, most)) => Err(field(name, found.to_string(), &format!("{least} to {most}"))),
+            Some((name, found, least, most)) => Err(Error::Field {
+                function: function.to_owned(),
+                field: name,
+                found: found.to_string(),
+                expected: format!("{least} to {most}"),
+            }),
             None => Ok(()),
         }
     }
@@ -141,7 +150,7 @@ impl FunctionSpec {
             (None, ErrorPolicy::DeadLetter) => {
                 return Err(field("missing".into(), "a topic, because on_error is dead-letter"));
             }
-            (Some(topic), ErrorPolicy::DeadLetter) if !legal(topic) => {
+            (Some(topic), ErrorPolicy::DeadLetter) if !is_valid_topic_name(topic) => {
                 return Err(field(format!("\"{topic}\""), "a topic's name"));
             }
             (Some(topic), ErrorPolicy::Fail | ErrorPolicy::Skip) => {
@@ -185,7 +194,7 @@ impl FunctionSpec {
 }
 
 /// Returns whether Kafka accepts this topic name.
-fn legal(topic: &str) -> bool {
+fn is_valid_topic_name(topic: &str) -> bool {
     let characters = topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     characters && (1..=249).contains(&topic.len()) && topic != "." && topic != ".."
 }

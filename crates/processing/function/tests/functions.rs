@@ -136,7 +136,7 @@ async fn a_function_transforms_every_partition_of_its_input() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_generation_goes_on_where_the_last_one_stopped() {
+async fn a_new_generation_resumes_where_the_last_one_stopped() {
     let node = Node::start();
     node.topic("events", 1).await;
     let hostile = node.upload("hostile/hostile.wasm").await;
@@ -182,7 +182,7 @@ async fn failed_records_go_to_the_dead_letter_topic_with_their_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_one_record_that_traps_is_found_and_the_others_go_through() {
+async fn bisection_isolates_the_record_that_traps() {
     let node = Node::start();
     node.topic("events", 1).await;
     let spec = json!({
@@ -253,7 +253,7 @@ async fn partitions_with_large_outputs_take_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_function_logs_can_be_read() {
+async fn function_logs_can_be_read() {
     let node = Node::start();
     node.topic("events", 1).await;
     let spec = json!({"component": node.upload("hostile/hostile-wasi.wasm").await, "inputs": ["events"], "outputs": ["out"], "settings": {"deed": "print"}});
@@ -268,7 +268,7 @@ async fn what_a_function_logs_can_be_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-async fn a_wrong_deploy_is_refused_in_words_and_not_stored() {
+async fn an_invalid_deploy_is_refused_with_a_reason() {
     let node = Node::start();
     let filter = node.upload("filter/filter.wasm").await;
     let flights = node.upload("flights-enrich/flights-enrich.wasm").await;
@@ -333,7 +333,7 @@ async fn a_wrong_deploy_is_refused_in_words_and_not_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_a_component_is_not_kept() {
+async fn an_invalid_component_is_not_stored() {
     let node = Node::start();
     let error = node.functions.upload(Bytes::from_static(b"hello")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
@@ -381,7 +381,7 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
 }
 
 #[tokio::test]
-async fn a_lost_topic_takes_an_upload_without_a_restart() {
+async fn an_upload_recreates_a_lost_topic() {
     let topics = Arc::new(MemoryTopics::new());
     let store = TopicComponents::new(topics.clone());
     let (one, two) = (Bytes::from_static(b"one"), Bytes::from_static(b"two"));

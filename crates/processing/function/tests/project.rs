@@ -48,12 +48,12 @@ async fn from_folder_to_answer(language: Language) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_rust_function_builds_and_answers() {
+async fn a_new_rust_function_builds_and_runs() {
     from_folder_to_answer(Language::Rust).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_javascript_function_builds_and_answers() {
+async fn a_new_javascript_function_builds_and_runs() {
     from_folder_to_answer(Language::JavaScript).await;
 }
 
@@ -82,7 +82,7 @@ export function process(record: Record, out: Output): void {
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn typescript_is_built_and_says_everything_an_output_can_be() {
+async fn typescript_builds_and_writes_every_kind_of_output() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("typed");
     scaffold(&project, Language::JavaScript, "typed").unwrap();
@@ -149,7 +149,7 @@ fn a_folder_in_use_and_a_bad_name_are_refused() {
 }
 
 #[test]
-fn what_the_compiler_says_reaches_the_author() {
+fn compiler_errors_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("broken");
     scaffold(&project, Language::Rust, "broken").unwrap();
@@ -170,7 +170,7 @@ export async function process(record: any, out: any) {
 "#;
 
 /// Function body with the value that it writes, or with the start of its error message.
-const TRIED: [(&str, Result<&str, &str>); 29] = [
+const CASES: [(&str, Result<&str, &str>); 29] = [
     ("return Promise.resolve(7).then((it) => out.json(it))", Ok("7")),
     ("Promise.resolve('later').then((it) => out.value(it))", Ok("later")),
     ("out.json(Math.abs(Date.now() - began) < 60000 && began > 1.7e12)", Ok("true")),
@@ -210,7 +210,7 @@ const TRIED: [(&str, Result<&str, &str>); 29] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn javascript_works_as_its_author_expects_or_says_why_not() {
+async fn javascript_features_work_or_fail_with_a_reason() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("expected");
     scaffold(&project, Language::JavaScript, "expected").unwrap();
@@ -218,10 +218,10 @@ async fn javascript_works_as_its_author_expects_or_says_why_not() {
     std::fs::write(project.join("src/index.ts"), BODIES).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
     let component = Bytes::from(std::fs::read(&built.path).unwrap());
-    let values = TRIED.iter().map(|(body, _)| Bytes::from_static(body.as_bytes())).collect();
+    let values = CASES.iter().map(|(body, _)| Bytes::from_static(body.as_bytes())).collect();
     let trial = Trial { component, settings: "{}".into(), values, cache: None };
     let report = test(&Runtime::real(), trial).await.unwrap();
-    for ((body, expected), row) in TRIED.iter().zip(&report.rows) {
+    for ((body, expected), row) in CASES.iter().zip(&report.rows) {
         match (expected, row) {
             (Ok(expected), TrialRow::Written { value: Some(value), .. }) => assert_eq!(value, expected, "{body}"),
             (Err(expected), TrialRow::Failed { message, .. }) => {
@@ -235,7 +235,7 @@ async fn javascript_works_as_its_author_expects_or_says_why_not() {
 }
 
 #[test]
-fn a_package_that_is_missing_is_named_with_its_remedy() {
+fn a_missing_package_is_reported_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("lacking");
     scaffold(&project, Language::JavaScript, "lacking").unwrap();

@@ -62,7 +62,7 @@ impl Cost {
             Test::NotAny(scalars) => scalars.iter().map(bytes).map(Self::of_bytes).sum(),
             Test::Text(text) => Self::of_text(text),
             Test::NotText(texts) => texts.iter().map(Self::of_text).sum(),
-            Test::Address(_) | Test::InBlock(_) => Self { steps: ENTRY_STEPS, scans: 1 },
+            Test::Address(_) | Test::InCidr(_) => Self { steps: ENTRY_STEPS, scans: 1 },
             Test::InRange(_) | Test::Exists | Test::Absent => Self::of_bytes(0),
         }
     }

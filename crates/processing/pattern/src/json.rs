@@ -55,14 +55,14 @@ pub fn distinct<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::
 }
 
 /// Target type for parsed JSON values.
-trait Form: Sized {
+trait JsonTarget: Sized {
     fn scalar(value: Value) -> Self;
     fn array(elements: Vec<Self>) -> Self;
     /// Returns the object, or the name of a field that is not allowed.
     fn object(fields: Vec<(String, Self)>) -> Result<Self, String>;
 }
 
-impl Form for Node {
+impl JsonTarget for Node {
     fn scalar(value: Value) -> Self {
         Self::Scalar(match value {
             Value::Bool(boolean) => Scalar::Boolean(boolean),
@@ -81,7 +81,7 @@ impl Form for Node {
     }
 }
 
-impl Form for Value {
+impl JsonTarget for Value {
     fn scalar(value: Value) -> Self {
         value
     }
@@ -102,7 +102,7 @@ impl Form for Value {
     }
 }
 
-/// Deserializes any JSON value to a [`Form`].
+/// Deserializes any JSON value to a [`JsonTarget`].
 struct Reader<F>(PhantomData<F>);
 
 impl<F> Default for Reader<F> {
@@ -111,7 +111,7 @@ impl<F> Default for Reader<F> {
     }
 }
 
-impl<'de, F: Form> DeserializeSeed<'de> for Reader<F> {
+impl<'de, F: JsonTarget> DeserializeSeed<'de> for Reader<F> {
     type Value = F;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<F, D::Error> {
@@ -119,7 +119,7 @@ impl<'de, F: Form> DeserializeSeed<'de> for Reader<F> {
     }
 }
 
-impl<'de, F: Form> Visitor<'de> for Reader<F> {
+impl<'de, F: JsonTarget> Visitor<'de> for Reader<F> {
     type Value = F;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

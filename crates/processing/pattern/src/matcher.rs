@@ -1,7 +1,7 @@
 //! Matches an event against many patterns at once: every test is indexed by its field and value, and the event's values
 //! are looked up.
 //!
-//! A pattern is a list of *ways* to match, each a conjunction of conditions on fields. A way is a candidate if the
+//! A pattern is a list of alternatives, each a conjunction of conditions on fields. An alternative is a candidate if the
 //! event's values satisfy all conditions that need a value. If values come from different elements of arrays, the
 //! candidates' patterns are evaluated individually.
 
@@ -10,8 +10,8 @@ mod index;
 use crate::budget::Budget;
 use crate::error::Error;
 use crate::json::Event;
-use crate::pattern::{Pattern, Way};
-use crate::steps::Steps;
+use crate::path_tree::PathTree;
+use crate::pattern::{Alternative, Pattern};
 use crate::test::Test;
 use index::Index;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,15 +20,15 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct Matcher {
     patterns: Vec<Pattern>,
-    ways: Vec<Conjunction>,
-    /// Ways whose fields may all be absent. No lookup by value finds them.
+    alternatives: Vec<Conjunction>,
+    /// Alternatives whose fields may all be absent. No lookup by value finds them.
     free: Vec<usize>,
-    steps: Steps,
+    steps: PathTree,
     /// Index of the tests of each field.
     indexes: Vec<Index>,
 }
 
-/// One way of one pattern.
+/// One alternative of one pattern.
 #[derive(Debug)]
 struct Conjunction {
     rule: usize,
@@ -38,7 +38,7 @@ struct Conjunction {
     optional: Vec<usize>,
 }
 
-/// A condition: the index of its way, and its number within the way.
+/// A condition: the index of its alternative, and its number within the alternative.
 type Condition = (usize, usize);
 
 /// Conditions that an event satisfies.
@@ -55,27 +55,27 @@ impl Matcher {
     pub fn new(patterns: Vec<Pattern>) -> Self {
         let mut matcher = Self::default();
         for (rule, pattern) in patterns.iter().enumerate() {
-            pattern.ways.iter().for_each(|way| matcher.add(rule, pattern, way));
+            pattern.alternatives.iter().for_each(|alternative| matcher.add(rule, pattern, alternative));
         }
         matcher.indexes.iter_mut().for_each(Index::seal);
         matcher.patterns = patterns;
         matcher
     }
 
-    fn add(&mut self, rule: usize, pattern: &Pattern, way: &Way) {
+    fn add(&mut self, rule: usize, pattern: &Pattern, alternative: &Alternative) {
         let (optional, needed): (Vec<_>, Vec<_>) =
-            way.fields.iter().partition(|(_, tests)| tests.contains(&Test::Absent));
-        let mut fields = Vec::with_capacity(way.fields.len());
+            alternative.fields.iter().partition(|(_, tests)| tests.contains(&Test::Absent));
+        let mut fields = Vec::with_capacity(alternative.fields.len());
         for (number, (field, tests)) in needed.iter().chain(&optional).enumerate() {
             let field = self.steps.field(pattern.path(*field));
             self.indexes.resize_with(self.steps.len(), Index::default);
-            tests.iter().for_each(|test| self.indexes[field].add((self.ways.len(), number), test));
+            tests.iter().for_each(|test| self.indexes[field].add((self.alternatives.len(), number), test));
             fields.push(field);
         }
         if needed.is_empty() {
-            self.free.push(self.ways.len());
+            self.free.push(self.alternatives.len());
         }
-        self.ways.push(Conjunction { rule, needed: needed.len(), optional: fields.split_off(needed.len()) });
+        self.alternatives.push(Conjunction { rule, needed: needed.len(), optional: fields.split_off(needed.len()) });
     }
 
     /// Returns the matching rules in order.
@@ -94,21 +94,24 @@ impl Matcher {
         let budget = Budget::for_matching();
         let Some(hits) = self.look_up(event, &budget) else { return Ok(Vec::new()) };
         budget.check()?;
-        let mut counts: BTreeMap<usize, usize> = self.free.iter().map(|way| (*way, 0)).collect();
-        for (way, number) in &hits.satisfied {
-            if *number < self.ways[*way].needed {
-                *counts.entry(*way).or_default() += 1;
+        let mut counts: BTreeMap<usize, usize> = self.free.iter().map(|alternative| (*alternative, 0)).collect();
+        for (alternative, number) in &hits.satisfied {
+            if *number < self.alternatives[*alternative].needed {
+                *counts.entry(*alternative).or_default() += 1;
             }
         }
-        let candidates = counts.into_iter().filter(|(way, count)| self.ways[*way].needed == *count);
+        let candidates =
+            counts.into_iter().filter(|(alternative, count)| self.alternatives[*alternative].needed == *count);
         let (mut rules, mut evaluated) = (BTreeSet::new(), BTreeSet::new());
-        for (way, _) in candidates {
-            let conjunction = &self.ways[way];
+        for (alternative, _) in candidates {
+            let conjunction = &self.alternatives[alternative];
             let is_match = if hits.is_from_arrays {
                 evaluated.insert(conjunction.rule) && self.patterns[conjunction.rule].matches_within(event, &budget)?
             } else {
                 let mut optional = conjunction.optional.iter().zip(conjunction.needed..);
-                optional.all(|(field, number)| !hits.present.contains(field) || hits.satisfied.contains(&(way, number)))
+                optional.all(|(field, number)| {
+                    !hits.present.contains(field) || hits.satisfied.contains(&(alternative, number))
+                })
             };
             if is_match {
                 rules.insert(conjunction.rule);

@@ -4,8 +4,8 @@ use crate::array_consistency::{Leaf, match_fields};
 use crate::budget::{Budget, Cost, ENTRY_STEPS, STEP_BYTES};
 use crate::error::Error;
 use crate::json::{Event, distinct};
-use crate::steps::Steps;
-use crate::test::{Test, refused, shown};
+use crate::path_tree::PathTree;
+use crate::test::{Test, abbreviate, invalid};
 use serde_json::{Deserializer, Map, Value};
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ pub const PATTERN_BYTES_MAX: usize = 64 << 10;
 pub const EVENT_BYTES_MAX: usize = 1 << 20;
 /// Maximum depth of nested objects in a pattern.
 pub const DEPTH_MAX: usize = 32;
-/// Maximum number of ways in which a pattern can match, which is the product of its `$or` alternatives.
-pub const WAYS_MAX: usize = 1_000;
+/// Maximum number of alternatives of a pattern after all its `$or` lists are expanded.
+pub const ALTERNATIVES_MAX: usize = 1_000;
 /// Maximum number of names in the path of a field. Dots nest like objects, and the tree of paths is recursive.
 const PATH_NAMES_MAX: usize = 128;
 
@@ -54,14 +54,14 @@ const RESERVED: [&str; 24] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     /// Paths of the tested fields.
-    steps: Steps,
+    steps: PathTree,
     /// Alternatives: an event matches if it satisfies any of them.
-    pub(crate) ways: Vec<Way>,
+    pub(crate) alternatives: Vec<Alternative>,
 }
 
-/// Tests by field: an event satisfies a way if each field has a value that passes one of its tests.
+/// Tests by field: an event satisfies an alternative if each field has a value that passes one of its tests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct Alternative {
     /// Fields sorted by path, which is also Event Ruler's order of evaluation.
     pub fields: Vec<(usize, Vec<Test>)>,
 }
@@ -88,7 +88,7 @@ impl Pattern {
     /// See [`Pattern::parse`].
     pub fn from_value(value: &Value) -> Result<Self, Error> {
         let Value::Object(object) = value else {
-            return Err(refused("$", "an object whose fields are lists of tests, or objects", shown(value)));
+            return Err(invalid("$", "an object whose fields are lists of tests, or objects", abbreviate(value)));
         };
         check_size("pattern", value.to_string().len(), PATTERN_BYTES_MAX)?;
         let budget = &Budget::for_compiling();
@@ -96,11 +96,12 @@ impl Pattern {
         let drafts = Grammar { has_or: true, budget }.object(&PatternPath::default(), object, 1).or_else(|error| {
             Grammar { has_or: false, budget }.object(&PatternPath::default(), object, 1).map_err(|_| error)
         })?;
-        let mut steps = Steps::default();
-        let way =
-            |draft: Draft| Way { fields: draft.into_iter().map(|(path, tests)| (steps.field(&path), tests)).collect() };
-        let ways = drafts.into_iter().map(way).collect();
-        Ok(Self { steps, ways })
+        let mut steps = PathTree::default();
+        let alternative = |draft: Draft| Alternative {
+            fields: draft.into_iter().map(|(path, tests)| (steps.field(&path), tests)).collect(),
+        };
+        let alternatives = drafts.into_iter().map(alternative).collect();
+        Ok(Self { steps, alternatives })
     }
 
     /// Returns whether an event matches. For many patterns use a [`crate::Matcher`].
@@ -122,8 +123,8 @@ impl Pattern {
         if !is_object {
             return Ok(false);
         }
-        for way in &self.ways {
-            if match_fields(&way.fields, &leaves, budget)? {
+        for alternative in &self.alternatives {
+            if match_fields(&alternative.fields, &leaves, budget)? {
                 return Ok(true);
             }
         }
@@ -161,7 +162,7 @@ impl PatternPath {
     }
 
     fn refuse(&self, expected: &str, found: String) -> Error {
-        refused(if self.shown.is_empty() { "$" } else { &self.shown }, expected, found)
+        invalid(if self.shown.is_empty() { "$" } else { &self.shown }, expected, found)
     }
 }
 
@@ -190,12 +191,13 @@ impl Grammar<'_> {
         for (name, value) in object {
             let within = place.field(name);
             check_path(&within.path)?;
-            let ways = match value {
-                Value::Array(ways) if name == OR && self.has_or => self.alternatives(place, ways, depth)?,
+            let alternatives = match value {
+                Value::Array(alternatives) if name == OR && self.has_or => {
+                    self.alternatives(place, alternatives, depth)?
+                }
                 _ if place.is_in_or && RESERVED.contains(&name.as_str()) => {
-                    return Err(
-                        within.refuse("a field: this is the name of a test, and tests belong in lists", shown(value))
-                    );
+                    return Err(within
+                        .refuse("a field: this is the name of a test, and tests belong in lists", abbreviate(value)));
                 }
                 Value::Object(inner) => self.object(&within, inner, depth + 1)?,
                 Value::Array(tests) if !tests.is_empty() => {
@@ -203,24 +205,24 @@ impl Grammar<'_> {
                     let tests = tests.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
                     vec![Draft::from([(within.path.clone(), tests)])]
                 }
-                other => return Err(within.refuse("a list of tests, or an object", shown(other))),
+                other => return Err(within.refuse("a list of tests, or an object", abbreviate(other))),
             };
-            all = product(all, &ways, &within, self.budget)?;
+            all = product(all, &alternatives, &within, self.budget)?;
         }
         Ok(all)
     }
 
-    fn alternatives(self, place: &PatternPath, ways: &[Value], depth: usize) -> Result<Vec<Draft>, Error> {
+    fn alternatives(self, place: &PatternPath, alternatives: &[Value], depth: usize) -> Result<Vec<Draft>, Error> {
         let within = place.field(OR);
-        if ways.len() < 2 {
-            return Err(within.refuse("a list of two or more patterns", shown(&Value::from(ways))));
+        if alternatives.len() < 2 {
+            return Err(within.refuse("a list of two or more patterns", abbreviate(&Value::from(alternatives))));
         }
         let mut all = Vec::new();
-        for (at, way) in ways.iter().enumerate() {
+        for (at, alternative) in alternatives.iter().enumerate() {
             let within = place.alternative(at);
-            let object = way.as_object().ok_or_else(|| within.refuse("a pattern", shown(way)))?;
+            let object = alternative.as_object().ok_or_else(|| within.refuse("a pattern", abbreviate(alternative)))?;
             all.append(&mut self.object(&within, object, depth + 1)?);
-            check_ways(all.len())?;
+            check_alternative_count(all.len())?;
         }
         Ok(all)
     }
@@ -228,7 +230,7 @@ impl Grammar<'_> {
 
 /// Combines each draft of the first list with each of the second.
 fn product(one: Vec<Draft>, two: &[Draft], place: &PatternPath, budget: &Budget) -> Result<Vec<Draft>, Error> {
-    check_ways(one.len().saturating_mul(two.len()))?;
+    check_alternative_count(one.len().saturating_mul(two.len()))?;
     budget.spend(copy_steps(two) * one.len())?;
     if two.len() > 1 {
         budget.spend(copy_steps(&one) * (two.len() - 1))?;
@@ -260,9 +262,13 @@ fn check_path(path: &str) -> Result<(), Error> {
     if found > limit { Err(Error::TooLarge { what: "pattern", found, limit, unit }) } else { Ok(()) }
 }
 
-fn check_ways(found: usize) -> Result<(), Error> {
+fn check_alternative_count(found: usize) -> Result<(), Error> {
     let unit = "combinations of alternatives";
-    if found > WAYS_MAX { Err(Error::TooLarge { what: "pattern", found, limit: WAYS_MAX, unit }) } else { Ok(()) }
+    if found > ALTERNATIVES_MAX {
+        Err(Error::TooLarge { what: "pattern", found, limit: ALTERNATIVES_MAX, unit })
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

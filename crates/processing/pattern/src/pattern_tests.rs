@@ -101,7 +101,7 @@ fn documented_examples_match_as_documented() {
 }
 
 #[test]
-fn a_matcher_of_all_examples_says_the_same() {
+fn a_matcher_of_all_examples_agrees() {
     let patterns: Vec<Pattern> = CASES.iter().map(|(text, _)| Pattern::parse(text.as_bytes()).unwrap()).collect();
     let expected: Vec<usize> =
         CASES.iter().enumerate().filter(|(_, (_, matches))| *matches).map(|(rule, _)| rule).collect();
@@ -109,7 +109,7 @@ fn a_matcher_of_all_examples_says_the_same() {
 }
 
 #[test]
-fn what_is_not_in_the_grammar_is_named_with_its_field() {
+fn a_grammar_error_names_its_field() {
     let tests = "a string, a number, true, false, null, or an object with one of prefix, suffix, anything-but, numeric, exists, equals-ignore-case, wildcard, cidr, exactly";
     let cases: &[(&str, String)] = &[
         ("[]", "pattern field $: expected an object whose fields are lists of tests, or objects, found []".into()),

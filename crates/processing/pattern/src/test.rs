@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::number::Number;
-use crate::text::{AnyCase, address};
+use crate::text::{CaseInsensitive, address};
 use crate::wildcard::Wildcard;
 use serde_json::{Map, Value};
 use std::net::IpAddr;
@@ -33,9 +33,9 @@ impl Scalar {
 pub enum Text {
     Prefix(String),
     Suffix(String),
-    PrefixIgnoringCase(AnyCase),
-    SuffixIgnoringCase(AnyCase),
-    EqualsIgnoringCase(AnyCase),
+    PrefixIgnoringCase(CaseInsensitive),
+    SuffixIgnoringCase(CaseInsensitive),
+    EqualsIgnoringCase(CaseInsensitive),
     Wildcard(Wildcard),
 }
 
@@ -68,12 +68,12 @@ impl Range {
 
 /// A block of IP addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Block {
+pub struct Cidr {
     network: IpAddr,
     bits: u32,
 }
 
-impl Block {
+impl Cidr {
     fn parse(text: &str) -> Option<Self> {
         let (network, bits) = text.split_once('/')?;
         let (network, bits): (IpAddr, u32) = (address(network)?, bits.parse().ok()?);
@@ -102,7 +102,7 @@ pub enum Test {
     Address(IpAddr),
     Text(Text),
     InRange(Range),
-    InBlock(Block),
+    InCidr(Cidr),
     /// Any value except these.
     NotAny(Vec<Scalar>),
     /// Any value except texts that one of these tests accepts.
@@ -119,11 +119,11 @@ impl Test {
             (Self::Address(expected), Scalar::Text(text)) => address(text) == Some(*expected),
             (Self::Text(test), Scalar::Text(text)) => test.accepts(text),
             (Self::InRange(range), Scalar::Number(number)) => range.contains(*number),
-            (Self::InBlock(block), Scalar::Text(text)) => block.contains(text),
+            (Self::InCidr(block), Scalar::Text(text)) => block.contains(text),
             (Self::NotAny(refused), value) => !refused.contains(value),
             (Self::NotText(refused), Scalar::Text(text)) => !refused.iter().any(|test| test.accepts(text)),
             (Self::Exists | Self::NotText(_), _) => true,
-            (Self::Address(_) | Self::Text(_) | Self::InRange(_) | Self::InBlock(_) | Self::Absent, _) => false,
+            (Self::Address(_) | Self::Text(_) | Self::InRange(_) | Self::InCidr(_) | Self::Absent, _) => false,
         }
     }
 
@@ -133,81 +133,82 @@ impl Test {
             return Ok(value.as_str().and_then(address).map_or(Self::Equals(scalar), Self::Address));
         }
         let expected = "a string, a number, true, false, null, or an object with one of prefix, suffix, anything-but, numeric, exists, equals-ignore-case, wildcard, cidr, exactly";
-        let refuse = |found: String| Err(refused(path, expected, found));
-        let Value::Object(object) = value else { return refuse(shown(value)) };
-        let Some((name, argument)) = only(object) else { return refuse(shown(value)) };
+        let refuse = |found: String| Err(invalid(path, expected, found));
+        let Value::Object(object) = value else { return refuse(abbreviate(value)) };
+        let Some((name, argument)) = only(object) else { return refuse(abbreviate(value)) };
         let within = format!("{path}.{name}");
         match name {
             "prefix" | "suffix" | "equals-ignore-case" | "wildcard" => {
                 Text::parse(&within, name, argument).map(Self::Text)
             }
             "exactly" if argument.is_string() => Ok(Self::Equals(Scalar::of(argument).unwrap_or(Scalar::Null))),
-            "exactly" => Err(refused(&within, "a string", shown(argument))),
+            "exactly" => Err(invalid(&within, "a string", abbreviate(argument))),
             "anything-but" => anything_but(&within, argument),
             "numeric" => numeric(&within, argument).map(Self::InRange),
             "exists" => match argument {
                 Value::Bool(true) => Ok(Self::Exists),
                 Value::Bool(false) => Ok(Self::Absent),
-                other => Err(refused(&within, "true or false", shown(other))),
+                other => Err(invalid(&within, "true or false", abbreviate(other))),
             },
             "cidr" => {
-                let block = argument.as_str().and_then(Block::parse);
+                let block = argument.as_str().and_then(Cidr::parse);
                 block
-                    .map(Self::InBlock)
-                    .ok_or_else(|| refused(&within, "a block of addresses such as 10.0.0.0/24", shown(argument)))
+                    .map(Self::InCidr)
+                    .ok_or_else(|| invalid(&within, "a block of addresses such as 10.0.0.0/24", abbreviate(argument)))
             }
-            _ => refuse(shown(value)),
+            _ => refuse(abbreviate(value)),
         }
     }
 }
 
 impl Text {
     fn parse(path: &str, name: &str, argument: &Value) -> Result<Self, Error> {
-        let text =
-            |value: &Value| value.as_str().map(str::to_owned).ok_or_else(|| refused(path, "a string", shown(value)));
+        let text = |value: &Value| {
+            value.as_str().map(str::to_owned).ok_or_else(|| invalid(path, "a string", abbreviate(value)))
+        };
         if name == "wildcard" {
             let text = text(argument)?;
             return Wildcard::parse(&text)
                 .map(Self::Wildcard)
-                .map_err(|expected| refused(path, expected, shown(argument)));
+                .map_err(|expected| invalid(path, expected, abbreviate(argument)));
         }
         let nested = argument.as_object().and_then(only);
         match (name, nested) {
-            ("equals-ignore-case", _) => Ok(Self::EqualsIgnoringCase(AnyCase::new(&text(argument)?))),
+            ("equals-ignore-case", _) => Ok(Self::EqualsIgnoringCase(CaseInsensitive::new(&text(argument)?))),
             ("prefix", Some(("equals-ignore-case", inner))) => {
-                Ok(Self::PrefixIgnoringCase(AnyCase::new(&text(inner)?)))
+                Ok(Self::PrefixIgnoringCase(CaseInsensitive::new(&text(inner)?)))
             }
             ("suffix", Some(("equals-ignore-case", inner))) => {
-                Ok(Self::SuffixIgnoringCase(AnyCase::new(&text(inner)?)))
+                Ok(Self::SuffixIgnoringCase(CaseInsensitive::new(&text(inner)?)))
             }
             ("prefix", None) if argument.is_string() => Ok(Self::Prefix(text(argument)?)),
             ("suffix", None) if argument.is_string() => Ok(Self::Suffix(text(argument)?)),
-            _ => Err(refused(path, "a string, or an object with equals-ignore-case", shown(argument))),
+            _ => Err(invalid(path, "a string, or an object with equals-ignore-case", abbreviate(argument))),
         }
     }
 }
 
 fn anything_but(path: &str, argument: &Value) -> Result<Test, Error> {
     let expected = "a string or a number, a list of strings or of numbers, or an object with one of prefix, suffix, equals-ignore-case, wildcard";
-    let refuse = |found: &Value| refused(path, expected, shown(found));
+    let refuse = |found: &Value| invalid(path, expected, abbreviate(found));
     if let Some((name, inner)) = argument.as_object().and_then(only) {
         if !matches!(name, "prefix" | "suffix" | "equals-ignore-case" | "wildcard") {
             return Err(refuse(argument));
         }
         let within = format!("{path}.{name}");
         let refused_text = |one: &Value| match one.as_str() {
-            Some("") if matches!(name, "prefix" | "suffix") => Err(refused(
+            Some("") if matches!(name, "prefix" | "suffix") => Err(invalid(
                 &within,
                 "a text that is not empty, because every string begins and ends with the empty text",
                 "\"\"".into(),
             )),
             Some(_) => Text::parse(&within, name, one),
-            None => Err(refused(&within, "a string, or a list of strings", shown(one))),
+            None => Err(invalid(&within, "a string, or a list of strings", abbreviate(one))),
         };
-        let texts = listed(inner).iter().map(refused_text).collect::<Result<Vec<_>, _>>()?;
+        let texts = as_list(inner).iter().map(refused_text).collect::<Result<Vec<_>, _>>()?;
         return if texts.is_empty() { Err(refuse(argument)) } else { Ok(Test::NotText(texts)) };
     }
-    let values = listed(argument);
+    let values = as_list(argument);
     let is_of_one_type = values.iter().all(Value::is_string) || values.iter().all(Value::is_number);
     if values.is_empty() || !is_of_one_type {
         return Err(refuse(argument));
@@ -216,7 +217,7 @@ fn anything_but(path: &str, argument: &Value) -> Result<Test, Error> {
 }
 
 /// Returns the elements of a list, or the value itself as the only element.
-fn listed(value: &Value) -> &[Value] {
+fn as_list(value: &Value) -> &[Value] {
     match value {
         Value::Array(values) => values,
         value => std::slice::from_ref(value),
@@ -225,7 +226,7 @@ fn listed(value: &Value) -> &[Value] {
 
 fn numeric(path: &str, argument: &Value) -> Result<Range, Error> {
     let expected = "a list such as [\"=\", 1], [\">\", 0] or [\">=\", 0, \"<\", 10], with the lower bound first and below the upper one";
-    let refuse = || refused(path, expected, shown(argument));
+    let refuse = || invalid(path, expected, abbreviate(argument));
     let parts = argument.as_array().filter(|parts| matches!(parts.len(), 2 | 4)).ok_or_else(refuse)?;
     let mut range = Range::default();
     if parts.len() == 4 && !parts[0].as_str().is_some_and(|sign| sign.starts_with('>')) {
@@ -259,14 +260,14 @@ fn only(object: &Map<String, Value>) -> Option<(&str, &Value)> {
     }
 }
 
-pub fn refused(path: &str, expected: &str, found: String) -> Error {
+pub fn invalid(path: &str, expected: &str, found: String) -> Error {
     Error::Pattern { path: path.to_owned(), expected: expected.to_owned(), found }
 }
 
 const SHOWN_CHARACTERS_MAX: usize = 120;
 
 /// Formats a value for a message, and truncates it if it is long.
-pub fn shown(value: &Value) -> String {
+pub fn abbreviate(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
         Some((at, _)) => format!("{}...", &text[..at]),

@@ -4,9 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// A text that accepts the lower-case and the upper-case form of each of its characters: `ß` accepts `ß` and `SS`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AnyCase(String);
+pub struct CaseInsensitive(String);
 
-impl AnyCase {
+impl CaseInsensitive {
     pub fn new(text: &str) -> Self {
         Self(text.to_owned())
     }
@@ -68,11 +68,11 @@ mod tests {
     use super::*;
 
     fn equal(pattern: &str, text: &str) -> bool {
-        AnyCase::new(pattern).strip_from(text) == Some("")
+        CaseInsensitive::new(pattern).strip_from(text) == Some("")
     }
 
     #[test]
-    fn each_character_stands_for_both_its_cases() {
+    fn each_character_matches_both_its_cases() {
         for (pattern, text, expected) in [
             ("abC", "ABc", true),
             ("abc", "abcd", false),
@@ -84,13 +84,16 @@ mod tests {
             ("", "", true),
         ] {
             assert_eq!(equal(pattern, text), expected, "{pattern} {text}");
-            assert_eq!(AnyCase::new(pattern).ends(&format!("x{text}")), AnyCase::new(pattern).ends(text));
-            assert!(!expected || AnyCase::new(pattern).folded() == fold(text), "{pattern} {text}");
+            assert_eq!(
+                CaseInsensitive::new(pattern).ends(&format!("x{text}")),
+                CaseInsensitive::new(pattern).ends(text)
+            );
+            assert!(!expected || CaseInsensitive::new(pattern).folded() == fold(text), "{pattern} {text}");
         }
     }
 
     #[test]
-    fn texts_that_a_character_accepts_are_filed_with_it() {
+    fn matching_texts_have_the_same_index_key() {
         for character in '\0'..='\u{ffff}' {
             let (lower, upper): (String, String) =
                 (character.to_lowercase().collect(), character.to_uppercase().collect());

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn stars_stand_for_anything() {
+    fn stars_match_any_text() {
         for (pattern, text, expected) in [
             ("*.png", "a.png", true),
             ("*.png", ".png", true),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_wildcard_is_refused() {
+    fn an_invalid_wildcard_is_refused() {
         for wrong in ["a**b", r"a\b", "a\\"] {
             assert!(Wildcard::parse(wrong).is_err(), "{wrong}");
         }

@@ -4,10 +4,10 @@ mod datum;
 mod default;
 mod default_check;
 mod nodes;
+mod number_literals;
 mod plan;
 mod read_json;
 mod shapes;
-mod spellings;
 mod text;
 mod write_json;
 
@@ -61,17 +61,17 @@ impl Parsed {
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), String> {
         let mut datum = datum::Datum::new(payload);
         let checked = datum.skip(&self.nodes, self.nodes.root, 0).and_then(|()| datum.end());
-        checked.map_err(|misfit| misfit.words())
+        checked.map_err(|mismatch| mismatch.message())
     }
 
     /// Decodes a value to JSON text.
     pub(crate) fn to_json(&self, payload: &[u8]) -> Result<String, String> {
-        write_json::whole(&self.nodes, payload).map_err(|misfit| misfit.words())
+        write_json::whole(&self.nodes, payload).map_err(|mismatch| mismatch.message())
     }
 
     /// Encodes JSON text.
     pub(crate) fn encode_json(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        read_json::encode(&self.nodes, json).map_err(|misfit| misfit.words())
+        read_json::encode(&self.nodes, json).map_err(|mismatch| mismatch.message())
     }
 }
 

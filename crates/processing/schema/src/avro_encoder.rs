@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 /// Returns the text of the schema of a record with this name.
 ///
 /// # Errors
-/// `Misfit` if Avro does not allow the name of a column, or if its type is not supported.
+/// `Mismatch` if Avro does not allow the name of a column, or if its type is not supported.
 pub fn avro_schema(name: &str, schema: &Schema) -> Result<String, Error> {
     let field = |field: &Field| {
         let name = field.name();
         let is_letter = |letter: char| letter.is_ascii_alphabetic() || letter == '_';
         if !name.starts_with(is_letter) || !name.chars().all(|letter| is_letter(letter) || letter.is_ascii_digit()) {
             let reason = format!("the column {name:?} has no valid Avro name: use letters, digits and underscores");
-            return Err(Error::Misfit { reason });
+            return Err(Error::Mismatch { reason });
         }
         Ok(json!({"name": name, "type": ["null", type_of(field)?], "default": null}))
     };
@@ -29,7 +29,7 @@ pub fn avro_schema(name: &str, schema: &Schema) -> Result<String, Error> {
 /// Appends one value per row, with the prefix of schema `id`.
 ///
 /// # Errors
-/// `Misfit` if the type of a column is not supported.
+/// `Mismatch` if the type of a column is not supported.
 pub fn encode_avro(id: i32, batch: &RecordBatch, out: &mut BinaryColumn) -> Result<(), Error> {
     let mut columns = Vec::new();
     for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
@@ -63,7 +63,7 @@ fn type_of(field: &Field) -> Result<Value, Error> {
         }
         other => {
             let reason = format!("the column {:?} has the type {other}, which is not written as Avro", field.name());
-            return Err(Error::Misfit { reason });
+            return Err(Error::Mismatch { reason });
         }
     })
 }

@@ -4,7 +4,7 @@ use crate::avro;
 use crate::column::Column;
 use crate::json::decode::{Plan as JsonPlan, Value as JsonValue};
 use crate::json::scan::Cursor;
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::{Body, Schema};
 use crate::{Error, SchemaLookup, SchemaType, TableSchema, wire};
 use arrow::array::{RecordBatch, RecordBatchOptions};
@@ -116,9 +116,9 @@ impl Decoder {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             match self.row(value, rows.len()) {
                 Ok(()) => rows.push(index),
-                Err(misfit) => {
+                Err(mismatch) => {
                     self.columns.iter_mut().for_each(|column| column.truncate(rows.len()));
-                    bad.push(BadRow { index, reason: misfit.words() });
+                    bad.push(BadRow { index, reason: mismatch.message() });
                 }
             }
         }
@@ -127,7 +127,7 @@ impl Decoder {
         Ok(Decoded { batch, rows: (!all).then_some(rows), bad })
     }
 
-    fn row(&mut self, value: Option<&[u8]>, row: usize) -> Fit {
+    fn row(&mut self, value: Option<&[u8]>, row: usize) -> DecodeResult {
         let Some(value) = value else {
             self.columns.iter_mut().for_each(Column::push_null);
             return Ok(());
@@ -138,7 +138,7 @@ impl Decoder {
                 let Some(column) = self.columns.first_mut() else { return Ok(()) };
                 if cursor.peek() == b'n' {
                     column.push_null();
-                    return cursor.word(b"null");
+                    return cursor.literal(b"null");
                 }
                 one.read(cursor, column, 0)
             }),
@@ -165,11 +165,11 @@ impl Decoder {
     }
 }
 
-fn json_row(value: &[u8], read: impl FnOnce(&mut Cursor<'_>) -> Fit) -> Fit {
+fn json_row(value: &[u8], read: impl FnOnce(&mut Cursor<'_>) -> DecodeResult) -> DecodeResult {
     let text = wire::split(value).payload;
     // Check UTF-8 once for the whole value, which covers every string in it.
     if std::str::from_utf8(text).is_err() {
-        return Err(Misfit::new("not JSON: it is not UTF-8".to_owned()));
+        return Err(Mismatch::new("not JSON: it is not UTF-8".to_owned()));
     }
     let mut cursor = Cursor::new(text);
     read(&mut cursor)?;

@@ -21,17 +21,17 @@ impl Default for Encoder {
 impl Encoder {
     #[must_use]
     pub fn new() -> Self {
-        Self::with(Special { names_floats: false })
+        Self::with(CustomEncoders { non_finite_as_text: false })
     }
 
     /// Creates an encoder for rows without a schema to match. It writes NaN and infinities as strings, like PostgreSQL,
     /// instead of null.
     #[must_use]
     pub fn for_results() -> Self {
-        Self::with(Special { names_floats: true })
+        Self::with(CustomEncoders { non_finite_as_text: true })
     }
 
-    fn with(special: Special) -> Self {
+    fn with(special: CustomEncoders) -> Self {
         Self(EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(special)))
     }
 
@@ -111,11 +111,11 @@ fn nullable(encoder: &mut NullableEncoder<'_>, row: usize, out: &mut Vec<u8>) {
 
 /// Encoders for columns where Arrow's own encoders use another format.
 #[derive(Debug)]
-struct Special {
-    names_floats: bool,
+struct CustomEncoders {
+    non_finite_as_text: bool,
 }
 
-impl EncoderFactory for Special {
+impl EncoderFactory for CustomEncoders {
     fn make_default_encoder<'a>(
         &self,
         field: &'a FieldRef,
@@ -126,7 +126,7 @@ impl EncoderFactory for Special {
             DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => {
                 Ok(Some(NullableEncoder::new(Box::new(Text(array)), array.nulls().cloned())))
             }
-            DataType::Float32 | DataType::Float64 if self.names_floats => {
+            DataType::Float32 | DataType::Float64 if self.non_finite_as_text => {
                 let has_names = (0..array.len()).any(|row| !Floats(array).get(row).is_finite());
                 Ok(has_names.then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }

@@ -44,7 +44,7 @@ pub enum Error {
     },
     /// A value does not match its schema.
     #[error("the value does not fit its schema: {reason}")]
-    Misfit {
+    Mismatch {
         /// Position and reason.
         reason: String,
     },
@@ -68,7 +68,7 @@ impl Error {
             | Self::UnresolvedReference { .. }
             | Self::ReferencesTooDeep { .. }
             | Self::TooLarge { .. }
-            | Self::Misfit { .. } => ErrorKind::Invalid,
+            | Self::Mismatch { .. } => ErrorKind::Invalid,
             Self::Columns { .. } => ErrorKind::Internal,
         }
     }

@@ -52,7 +52,7 @@ impl Parsed {
         let references = self.references.iter().map(|(name, tree)| (name.clone(), tree.to_value())).collect();
         let options =
             jsonschema::options_for::<metered::Metered>().with_base_uri(BASE).with_retriever(References(references));
-        with_large_stack(|| options.build(&self.root.to_value()).map_err(|error| in_words(&error)))
+        with_large_stack(|| options.build(&self.root.to_value()).map_err(|error| describe_error(&error)))
             .map_err(|reason| Error::InvalidSchema { schema_type: SchemaType::Json, reason })
     }
 
@@ -89,7 +89,7 @@ impl Parsed {
 }
 
 /// Formats a validation error with its position.
-pub(crate) fn in_words(error: &jsonschema::ValidationError<'_>) -> String {
+pub(crate) fn describe_error(error: &jsonschema::ValidationError<'_>) -> String {
     match error.instance_path().as_str() {
         "" => error.to_string(),
         path => format!("{error} (at {path})"),

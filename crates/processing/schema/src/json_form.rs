@@ -27,12 +27,12 @@ impl JsonForm {
     /// Decodes a value to JSON text. Values of a JSON Schema are returned unchanged and unchecked.
     ///
     /// # Errors
-    /// `Misfit` if `payload` is not exactly one value of the Avro schema.
+    /// `Mismatch` if `payload` is not exactly one value of the Avro schema.
     pub fn decode<'a>(&self, payload: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
             Body::Json(_) => Ok(Cow::Borrowed(payload)),
             Body::Avro(parsed) => {
-                let text = parsed.to_json(payload).map_err(|reason| Error::Misfit { reason })?;
+                let text = parsed.to_json(payload).map_err(|reason| Error::Mismatch { reason })?;
                 Ok(Cow::Owned(text.into_bytes()))
             }
         }
@@ -41,11 +41,11 @@ impl JsonForm {
     /// Encodes JSON text. For a JSON Schema the result is the text itself, after validation.
     ///
     /// # Errors
-    /// `Misfit`, with the field and the reason.
+    /// `Mismatch`, with the field and the reason.
     pub fn encode<'a>(&self, json: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
             Body::Json(_) => self.validator.check(json).map(|()| Cow::Borrowed(json)),
-            Body::Avro(parsed) => parsed.encode_json(json).map(Cow::Owned).map_err(|reason| Error::Misfit { reason }),
+            Body::Avro(parsed) => parsed.encode_json(json).map(Cow::Owned).map_err(|reason| Error::Mismatch { reason }),
         }
     }
 }
@@ -69,7 +69,7 @@ mod tests {
         JsonForm::new(Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect("a schema")).expect("a form")
     }
 
-    fn there_and_back(form: &JsonForm, json: &str) -> String {
+    fn round_trip(form: &JsonForm, json: &str) -> String {
         let payload = form.encode(json.as_bytes()).expect("it fits");
         String::from_utf8(form.decode(&payload).expect("it was just written").into_owned()).expect("JSON is text")
     }
@@ -78,13 +78,13 @@ mod tests {
     fn an_avro_value_is_written_and_read_as_json() {
         let form = form(SchemaType::Avro, ORDER);
         assert_eq!(
-            there_and_back(
+            round_trip(
                 &form,
                 r#"{"amount":120.5,"user":"ada","price":"-12.5","at":"1970-01-01T00:00:01Z","lines":[{"a":1},{}]}"#
             ),
             r#"{"user":"ada","amount":120.5,"note":null,"state":"NEW","price":"-12.50","at":1000,"lines":[{"a":1},{}]}"#
         );
-        let tagged = there_and_back(&form, r#"{"user":"ada","amount":1,"note":{"string":"x"}}"#);
+        let tagged = round_trip(&form, r#"{"user":"ada","amount":1,"note":{"string":"x"}}"#);
         assert!(tagged.contains(r#""note":"x""#), "{tagged}");
     }
 
@@ -120,17 +120,17 @@ mod tests {
             assert!(error.contains("at most 2 digits after the point and 3 before it"), "{json}: {error}");
         }
         for json in [r#""12.500""#, "12.5", "1.25e1"] {
-            assert_eq!(there_and_back(&price, json), r#""12.50""#, "{json}");
+            assert_eq!(round_trip(&price, json), r#""12.50""#, "{json}");
         }
         let long = form(SchemaType::Avro, &format!(r#"{{"type":"map","values":{}}}"#, decimal(38, 18)));
         assert_eq!(
-            there_and_back(&long, r#"{"a \" 1.0":1.000000000000000001,"b":98765432109876543211}"#),
+            round_trip(&long, r#"{"a \" 1.0":1.000000000000000001,"b":98765432109876543211}"#),
             r#"{"a \" 1.0":"1.000000000000000001","b":"98765432109876543211.000000000000000000"}"#
         );
         assert!(long.encode(br#"{"a":1.000000000000000001,"b":1.0}"#).is_err(), "both parse to the same number");
         assert!(form(SchemaType::Avro, r#""float""#).encode(b"1e40").is_err());
         let either = form(SchemaType::Avro, r#"["float","double"]"#);
-        assert_eq!(there_and_back(&either, "0.123456789012"), "0.123456789012");
+        assert_eq!(round_trip(&either, "0.123456789012"), "0.123456789012");
     }
 
     #[test]
@@ -151,10 +151,10 @@ mod tests {
         let union = format!(r#"["null","string","bytes",{},{}]"#, event("Created"), event("Deleted"));
         let form = form(SchemaType::Avro, &union);
         for json in ["null", r#"{"Deleted":{"id":1}}"#, r#"{"Created":{"id":1}}"#, r#"{"bytes":"a"}"#] {
-            assert_eq!(there_and_back(&form, json), json);
+            assert_eq!(round_trip(&form, json), json);
         }
-        assert_eq!(there_and_back(&form, r#"{"x.Deleted":{"id":1}}"#), r#"{"Deleted":{"id":1}}"#);
-        assert_eq!(there_and_back(&form, r#""a""#), r#"{"string":"a"}"#);
+        assert_eq!(round_trip(&form, r#"{"x.Deleted":{"id":1}}"#), r#"{"Deleted":{"id":1}}"#);
+        assert_eq!(round_trip(&form, r#""a""#), r#"{"string":"a"}"#);
     }
 
     #[test]
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn branches_within_branches_end() {
+    fn nested_unions_are_bounded() {
         let text =
             r#"{"type":"record","name":"N","fields":[{"name":"a","type":["null","N",{"type":"map","values":"N"}]}]}"#;
         let form = form(SchemaType::Avro, text);
@@ -181,7 +181,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_number_and_text_comes_back(long in any::<i64>(), double in any::<f64>(), text in any::<String>(), bytes in any::<Vec<u8>>()) {
+        fn numbers_and_texts_round_trip(long in any::<i64>(), double in any::<f64>(), text in any::<String>(), bytes in any::<Vec<u8>>()) {
             let schema = r#"{"type":"record","name":"R","fields":[{"name":"l","type":"long"},{"name":"d","type":"double"},
                 {"name":"t","type":["null","bytes","string"]},{"name":"b","type":"bytes"}]}"#;
             let form = form(SchemaType::Avro, schema);

@@ -16,7 +16,7 @@ mod error;
 mod json;
 mod json_form;
 mod memory;
-mod misfit;
+mod mismatch;
 mod registered;
 mod schema;
 mod shape;

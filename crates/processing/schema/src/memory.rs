@@ -6,10 +6,10 @@ use std::sync::{PoisonError, RwLock};
 
 /// Registry without compatibility checks. Ids start at 1.
 #[derive(Default)]
-pub struct MemorySchemas(RwLock<Held>);
+pub struct MemorySchemas(RwLock<Registry>);
 
 #[derive(Default)]
-struct Held {
+struct Registry {
     subjects: BTreeMap<String, Vec<Registered>>,
     ids: BTreeMap<String, i32>,
 }
@@ -53,7 +53,7 @@ impl MemorySchemas {
         Ok(registered)
     }
 
-    fn find<T>(&self, search: impl FnOnce(&Held) -> Option<T>) -> Option<T> {
+    fn find<T>(&self, search: impl FnOnce(&Registry) -> Option<T>) -> Option<T> {
         search(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_to_nothing_names_what_is_missing() {
+    fn an_unresolved_reference_is_named() {
         let reference = Reference { name: "money.json".into(), subject: "money".into(), version: 3 };
         let error = Schema::parse(SchemaType::Json, "{}", &[reference], &MemorySchemas::new()).expect_err("missing");
         assert!(error.to_string().contains("version 3 of the subject \"money\""), "{error}");

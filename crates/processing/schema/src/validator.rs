@@ -1,7 +1,7 @@
 //! Validates values against all rules of their schema, such as ranges and patterns. Topics and functions can enable
 //! this for incoming records.
 
-use crate::json::metered::{Counted, Metered, within};
+use crate::json::metered::{Metered, MeteredNode, within};
 use crate::schema::{Body, Schema};
 use crate::{Error, json, wire};
 use serde_json::Value;
@@ -36,27 +36,27 @@ impl Validator {
     /// Validates a value with or without the registry's prefix.
     ///
     /// # Errors
-    /// `Misfit` with position and reason.
+    /// `Mismatch` with position and reason.
     pub fn check(&self, value: &[u8]) -> Result<(), Error> {
-        let misfit = |reason: String| Error::Misfit { reason };
+        let mismatch = |reason: String| Error::Mismatch { reason };
         match &self.0 {
             Check::Json { validator, depth_max } => {
                 let bytes = value.len();
                 let value = serde_json::from_slice(wire::split(value).payload)
-                    .map_err(|error| misfit(format!("not JSON: {error}")))?;
+                    .map_err(|error| mismatch(format!("not JSON: {error}")))?;
                 if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
-                    return Err(misfit(format!(
+                    return Err(mismatch(format!(
                         "it nests more than {depth_max} deep, the limit for a schema with so many $refs"
                     )));
                 }
-                check_json(validator, &value, bytes).map_err(misfit)
+                check_json(validator, &value, bytes).map_err(mismatch)
             }
             Check::Avro(parsed) => {
                 let framed = wire::split(value);
                 if framed.id.is_some() && parsed.check(framed.payload).is_ok() {
                     return Ok(());
                 }
-                parsed.check(value).map_err(misfit)
+                parsed.check(value).map_err(mismatch)
             }
         }
     }
@@ -64,12 +64,12 @@ impl Validator {
 
 fn check_json(validator: &jsonschema::Validator<Metered>, value: &Value, bytes: usize) -> Result<(), String> {
     let steps = |(free, per_byte): (usize, usize)| free + bytes * per_byte;
-    let is_valid = within(steps(CHECK_STEPS), || validator.is_valid(Counted(value)));
+    let is_valid = within(steps(CHECK_STEPS), || validator.is_valid(MeteredNode(value)));
     let too_costly = || format!("its check takes more than {} steps: simplify the schema", steps(CHECK_STEPS));
     if is_valid.ok_or_else(too_costly)? {
         return Ok(());
     }
-    let reason = || validator.validate(Counted(value)).err().map(|error| json::in_words(&error));
+    let reason = || validator.validate(MeteredNode(value)).err().map(|error| json::describe_error(&error));
     let reason = within(steps(REASON_STEPS), reason).flatten();
     Err(reason.unwrap_or_else(|| "it is not valid, and the search for the reason has reached its limit".to_owned()))
 }

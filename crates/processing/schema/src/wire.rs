@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_without_one_is_left_alone() {
+    fn a_value_without_a_prefix_is_unchanged() {
         assert_eq!(split(b"{\"a\":1}"), Framed { id: None, payload: b"{\"a\":1}" });
         assert_eq!(split(&[0, 1, 2]), Framed { id: None, payload: &[0, 1, 2] });
         assert_eq!(split(b""), Framed { id: None, payload: b"" });

@@ -176,7 +176,7 @@ fn nesting_without_an_end_is_refused() {
 
 proptest! {
     #[test]
-    fn what_the_avro_crate_writes_is_read_the_same(numbers in prop::collection::vec(any::<i32>(), 1..6), text in ".{0,12}", wanted in prop::collection::vec(0usize..19, 0..5)) {
+    fn values_of_the_avro_crate_decode_equally(numbers in prop::collection::vec(any::<i32>(), 1..6), text in ".{0,12}", wanted in prop::collection::vec(0usize..19, 0..5)) {
         let schemas = Arc::new(MemorySchemas::new());
         let registered = schemas.register("t", SchemaType::Avro, ALL, &[]).expect("a schema");
         let values: Vec<Vec<u8>> = numbers.iter().map(|i| encode(ALL, value(*i, &text, None))).collect();

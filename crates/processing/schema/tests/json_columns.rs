@@ -60,7 +60,7 @@ fn every_type_becomes_its_column() {
 }
 
 #[test]
-fn what_does_not_fit_is_set_aside_with_field_and_reason() {
+fn a_mismatch_is_a_bad_row_with_field_and_reason() {
     let table: [(&str, &str); 17] = [
         (r#"{"id":"one"}"#, r#"field "id": expected an integer, found "one""#),
         (r#"{"id":1.5}"#, r#"field "id": expected an integer of 64 bits, found 1.5"#),
@@ -95,7 +95,7 @@ fn what_does_not_fit_is_set_aside_with_field_and_reason() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_a_bad_row() {
+fn invalid_utf8_is_a_bad_row() {
     let decoded = decode(&person(), &[Some(b"{\"id\":1,\"name\":\"\xff\"}")]);
     assert!(decoded.bad[0].reason.contains("UTF-8"), "{:?}", decoded.bad);
 }

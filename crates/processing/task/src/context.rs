@@ -19,7 +19,7 @@ pub(crate) enum Halt {
     /// The task was asked to stop.
     Stopped,
     /// The task's transaction was aborted. All work since the last commit is repeated.
-    Again(Error),
+    Aborted(Error),
     /// The task cannot continue without a user's intervention.
     Failed(Error),
 }

@@ -9,7 +9,7 @@ use millstream_types::ErrorKind;
 /// Header with the reason why a record became a dead letter.
 pub(crate) const ERROR: &str = "millstream.error";
 /// Headers with the reason and origin of a dead letter. They are never omitted.
-const CAUSES: [&str; 7] = [
+const CAUSE_HEADERS: [&str; 7] = [
     ERROR,
     "millstream.deployment",
     "millstream.generation",
@@ -22,7 +22,7 @@ const CAUSES: [&str; 7] = [
 const OMITTED: &str = "millstream.omitted";
 /// Header with the size of an omitted value.
 const VALUE_BYTES: &str = "millstream.value.bytes";
-/// Maximum length of a header in `CAUSES` when a dead letter is reduced to these headers.
+/// Maximum length of a header in `CAUSE_HEADERS` when a dead letter is reduced to these headers.
 const CAUSE_BYTES_MAX: usize = 1 << 10;
 
 /// Dead-letter topic of a deployment.
@@ -33,7 +33,7 @@ pub(crate) struct DeadLetterTopic<'a> {
     /// Number of partitions if the topic must be created.
     pub partitions: i32,
     /// Partition for dead letters without a key.
-    pub keyless: i32,
+    pub keyless_partition: i32,
 }
 
 /// Parts omitted from a dead letter.
@@ -42,25 +42,27 @@ enum Omitted {
     /// Nothing. A dead letter without a key gets its origin as the key, because compacted topics require one.
     Nothing,
     Value,
-    /// Key, value, and every header outside of `CAUSES`.
-    AllButCauses,
+    /// Key, value, and every header outside of `CAUSE_HEADERS`.
+    AllButCauseHeaders,
 }
 
 impl Writer<'_> {
     /// Writes dead letters. If the topic refuses one, it is written again without its value, and then with only its
     /// reason and origin. If the topic was deleted, it is created again. If the topic accepts nothing, the task retries
     /// and its status shows the error.
-    pub async fn write_dead_letters(&self, topic: DeadLetterTopic<'_>, letters: &Columns) -> Result<(), Halt> {
+    pub async fn write_dead_letters(&self, topic: DeadLetterTopic<'_>, dead_letters: &Columns) -> Result<(), Halt> {
         let Some(name) = topic.name else {
             let message = "the error policy is dead-letter, but no dead-letter topic is set";
             return Err(Error::new(ErrorKind::Internal, message).into());
         };
         let mut backoff = Backoff::default();
         let mut left: Option<Columns> = None;
-        while let Some((unwritten, error)) = self.write_letters(name, topic, left.as_ref().unwrap_or(letters)).await? {
+        while let Some((unwritten, error)) =
+            self.write_with_fallback(name, topic, left.as_ref().unwrap_or(dead_letters)).await?
+        {
             if let Some(transaction) = self.transaction {
-                transaction.break_off(error.clone());
-                return Err(Halt::Again(error));
+                transaction.mark_failed(error.clone());
+                return Err(Halt::Aborted(error));
             }
             self.progress.error(State::Retrying, &error, self.context.runtime.clock.now());
             backoff.wait(self.context, self.shutdown).await?;
@@ -69,31 +71,31 @@ impl Writer<'_> {
         if left.is_some() {
             self.progress.recovered();
         }
-        self.progress.note(|task| task.counts.dead_letters += letters.len() as u64);
+        self.progress.update(|task| task.counts.dead_letters += dead_letters.len() as u64);
         Ok(())
     }
 
     /// Writes dead letters, shortened if necessary. Returns those that could not be written now, with the error.
-    async fn write_letters(
+    async fn write_with_fallback(
         &self,
         name: &str,
         topic: DeadLetterTopic<'_>,
-        letters: &Columns,
+        dead_letters: &Columns,
     ) -> Result<Option<(Columns, Error)>, Halt> {
         let topics = self.context.topics.as_ref();
-        match start::make_topics(topics, &[name.to_owned()], topic.partitions).await {
+        match start::create_topics(topics, &[name.to_owned()], topic.partitions).await {
             Ok(()) => {}
-            Err(error) if error.kind.is_retriable() => return Ok(Some((letters.clone(), error))),
+            Err(error) if error.kind.is_retriable() => return Ok(Some((dead_letters.clone(), error))),
             Err(error) => return Err(error.into()),
         }
-        let mut refused = self.append_letters(name, topic.keyless, letters).await?;
-        for omitted in [Omitted::Nothing, Omitted::Value, Omitted::AllButCauses] {
+        let mut refused = self.append_dead_letters(name, topic.keyless_partition, dead_letters).await?;
+        for omitted in [Omitted::Nothing, Omitted::Value, Omitted::AllButCauseHeaders] {
             if refused.is_empty() {
                 return Ok(None);
             }
             let mut shorter = Columns::default();
-            refused.iter().for_each(|(at, _)| push_without(&mut shorter, letters, *at as usize, omitted));
-            let again = self.append_letters(name, topic.keyless, &shorter).await?;
+            refused.iter().for_each(|(at, _)| push_without(&mut shorter, dead_letters, *at as usize, omitted));
+            let again = self.append_dead_letters(name, topic.keyless_partition, &shorter).await?;
             refused = again.into_iter().map(|(at, message)| (refused[at as usize].0, message)).collect();
         }
         let Some((_, message)) = refused.first() else { return Ok(None) };
@@ -101,24 +103,29 @@ impl Writer<'_> {
             "the dead-letter topic {name:?} rejects even a dead letter without the record: {message}; correct the topic's options (max.message.bytes), and the task continues automatically"
         );
         let mut unwritten = Columns::default();
-        refused.iter().for_each(|(at, _)| unwritten.push_from(letters, *at as usize));
+        refused.iter().for_each(|(at, _)| unwritten.push_from(dead_letters, *at as usize));
         Ok(Some((unwritten, Error::new(ErrorKind::Unavailable, message))))
     }
 
-    async fn append_letters(&self, topic: &str, keyless: i32, letters: &Columns) -> Result<Vec<Refusal>, Halt> {
-        let timestamp = |at: usize| letters.timestamps[at];
-        self.write(&Write { topic, records: letters, keyless, timestamp: &timestamp }).await
+    async fn append_dead_letters(
+        &self,
+        topic: &str,
+        keyless_partition: i32,
+        dead_letters: &Columns,
+    ) -> Result<Vec<Refusal>, Halt> {
+        let timestamp = |at: usize| dead_letters.timestamps[at];
+        self.write(&Write { topic, records: dead_letters, keyless_partition, timestamp: &timestamp }).await
     }
 }
 
-/// Adds dead letter `at` of `letters` without the `omitted` parts. An omitted value becomes empty rather than null: if
+/// Adds dead letter `at` of `dead_letters` without the `omitted` parts. An omitted value becomes empty rather than null: if
 /// someone sends the record back to a compacted topic, a null would delete the key.
-fn push_without(shorter: &mut Columns, letters: &Columns, at: usize, omitted: Omitted) {
-    let (key, value) = (letters.keys.get(at), letters.values.get(at));
-    let origin = origin(letters, at);
-    let key = key.filter(|_| omitted != Omitted::AllButCauses).unwrap_or(origin.as_bytes());
+fn push_without(shorter: &mut Columns, dead_letters: &Columns, at: usize, omitted: Omitted) {
+    let (key, value) = (dead_letters.keys.get(at), dead_letters.values.get(at));
+    let origin = origin(dead_letters, at);
+    let key = key.filter(|_| omitted != Omitted::AllButCauseHeaders).unwrap_or(origin.as_bytes());
     if omitted == Omitted::Nothing {
-        return shorter.push(letters.timestamps[at], Some(key), value, letters.headers.get(at));
+        return shorter.push(dead_letters.timestamps[at], Some(key), value, dead_letters.headers.get(at));
     }
     let bytes = value.map_or(0, <[u8]>::len).to_string();
     let what = if omitted == Omitted::Value { "value" } else { "key, value, headers" };
@@ -126,21 +133,27 @@ fn push_without(shorter: &mut Columns, letters: &Columns, at: usize, omitted: Om
     let value = value.map(|_| &b""[..]);
     if omitted == Omitted::Value {
         // An error message may quote the value that was too large.
-        let short = |(name, value)| (name, if name == ERROR { Option::map(value, cut) } else { value });
-        return shorter.push(letters.timestamps[at], Some(key), value, letters.headers.get(at).map(short).chain(notes));
+        let short = |(name, value)| (name, if name == ERROR { Option::map(value, truncate) } else { value });
+        return shorter.push(
+            dead_letters.timestamps[at],
+            Some(key),
+            value,
+            dead_letters.headers.get(at).map(short).chain(notes),
+        );
     }
-    let causes = CAUSES.iter().filter_map(|name| Some((*name, Some(cut(cause(letters, at, name)?)))));
-    shorter.push(letters.timestamps[at], Some(key), value, causes.chain(notes));
+    let causes = CAUSE_HEADERS.iter().filter_map(|name| Some((*name, Some(truncate(cause(dead_letters, at, name)?)))));
+    shorter.push(dead_letters.timestamps[at], Some(key), value, causes.chain(notes));
 }
 
 /// Returns the last header with that name. A record that was a dead letter before has several.
-fn cause<'a>(letters: &'a Columns, at: usize, name: &str) -> Option<&'a [u8]> {
-    letters.headers.get(at).filter(|(header, _)| *header == name).last()?.1
+fn cause<'a>(dead_letters: &'a Columns, at: usize, name: &str) -> Option<&'a [u8]> {
+    dead_letters.headers.get(at).filter(|(header, _)| *header == name).last()?.1
 }
 
 /// Returns the origin of a dead letter: `orders-0@41`, or a source's own description.
-fn origin(letters: &Columns, at: usize) -> String {
-    let text = |name: &str| cause(letters, at, name).map(|cause| String::from_utf8_lossy(cut(cause)).into_owned());
+fn origin(dead_letters: &Columns, at: usize) -> String {
+    let text =
+        |name: &str| cause(dead_letters, at, name).map(|cause| String::from_utf8_lossy(truncate(cause)).into_owned());
     let [topic, partition, offset] =
         ["topic", "partition", "offset"].map(|part| text(&format!("millstream.source.{part}")));
     match (topic, partition, offset) {
@@ -149,7 +162,7 @@ fn origin(letters: &Columns, at: usize) -> String {
     }
 }
 
-fn cut(cause: &[u8]) -> &[u8] {
+fn truncate(cause: &[u8]) -> &[u8] {
     match std::str::from_utf8(cause) {
         Ok(text) => &cause[..text.floor_char_boundary(CAUSE_BYTES_MAX)],
         Err(_) => &cause[..cause.len().min(CAUSE_BYTES_MAX)],

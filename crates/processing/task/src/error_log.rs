@@ -60,7 +60,7 @@ mod tests {
     use millstream_types::ErrorKind;
 
     #[test]
-    fn repeated_errors_are_one_line_and_old_ones_leave() {
+    fn repeated_errors_are_merged_and_old_ones_evicted() {
         let log = ErrorLog::default();
         let error = |message: &str| Error::new(ErrorKind::Unavailable, message);
         for at in 1..=3 {

@@ -1,8 +1,8 @@
 //! Task host: reconciles running deployments with the stored ones and implements the lifecycle operations.
 
 mod entry;
+mod lifecycle;
 mod settle;
-mod verbs;
 
 use crate::context::Context;
 use crate::positions::Positions;
@@ -52,7 +52,7 @@ struct Inner {
     kinds: Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>,
     entries: Mutex<BTreeMap<DeploymentKey, Arc<Entry>>>,
     /// Triggers a reconciliation.
-    kick: Notify,
+    reconcile_needed: Notify,
     tasks: Tasks,
 }
 
@@ -70,7 +70,7 @@ impl Host {
             store,
             kinds: Mutex::default(),
             entries: Mutex::default(),
-            kick: Notify::new(),
+            reconcile_needed: Notify::new(),
             tasks,
         };
         Self { inner: Arc::new(inner) }
@@ -79,13 +79,13 @@ impl Host {
     /// Registers a kind. Deployments of unregistered kinds are stored but do not run.
     pub fn register(&self, kind: Arc<dyn Kind>) {
         self.inner.kinds.lock().insert(kind.kind(), kind);
-        self.inner.kick.notify_one();
+        self.inner.reconcile_needed.notify_one();
     }
 
     /// Starts to run the stored deployments.
     pub fn start(&self) {
         let host = self.clone();
-        self.inner.tasks.spawn("task-host", async move { host.manage().await });
+        self.inner.tasks.spawn("task-host", async move { host.reconcile_loop().await });
     }
 
     /// Stops all tasks gracefully: each finishes its batch and commits. Returns whether all of them stopped in time.
@@ -142,7 +142,7 @@ impl Host {
 
     /// Follows the store until the host stops. Each deployment follows it on its own, so that one that is slow to stop
     /// delays no other.
-    async fn manage(&self) {
+    async fn reconcile_loop(&self) {
         let shutdown = self.inner.tasks.shutdown();
         let mut stored = self.inner.store.watch();
         let clock = self.inner.context.runtime.clock.clone();
@@ -173,25 +173,25 @@ impl Host {
                     Ok(()) => has_changed = true,
                     Err(_) => break,
                 },
-                () = self.inner.kick.notified() => has_changed = true,
-                () = clock.sleep(GAUGES_INTERVAL) => self.show(),
+                () = self.inner.reconcile_needed.notified() => has_changed = true,
+                () = clock.sleep(GAUGES_INTERVAL) => self.update_gauges(),
             }
         }
         while steps.next().await.is_some() {}
         let entries: Vec<_> = self.inner.entries.lock().values().cloned().collect();
-        futures::future::join_all(entries.iter().map(|entry| self.inner.halt(entry))).await;
+        futures::future::join_all(entries.iter().map(|entry| self.inner.stop_deployment(entry))).await;
     }
 
-    fn show(&self) {
-        self.status().iter().for_each(|status| instruments::show(&self.inner.context.metrics, status));
+    fn update_gauges(&self) {
+        self.status().iter().for_each(|status| instruments::update_gauges(&self.inner.context.metrics, status));
     }
 
     /// Starts, stops or removes a deployment to match the store, and returns its key.
     async fn reconcile(&self, key: DeploymentKey) -> DeploymentKey {
         let known = self.inner.entries.lock().get(&key).cloned();
         match (self.inner.stored(&key), known) {
-            (Some(deployment), _) => self.inner.follow(&self.entry(&deployment)).await,
-            (None, Some(entry)) => self.inner.bury(&entry).await,
+            (Some(deployment), _) => self.inner.reconcile(&self.entry(&deployment)).await,
+            (None, Some(entry)) => self.inner.remove_deleted(&entry).await,
             (None, None) => {}
         }
         key

@@ -4,7 +4,7 @@ use crate::{DeploymentKey, DeploymentStatus, ErrorPolicy, State};
 use millstream_telemetry::{Counter, Histogram, Metrics, catalogue};
 
 /// Counters of one deployment. The handles are created once.
-pub(crate) struct Instruments {
+pub(crate) struct TaskMetrics {
     pub records_in: Counter,
     pub records_out: Counter,
     pub records_failed: Counter,
@@ -12,7 +12,7 @@ pub(crate) struct Instruments {
     pub batch_time: Histogram,
 }
 
-impl Instruments {
+impl TaskMetrics {
     pub fn new(metrics: &Metrics, key: &DeploymentKey, policy: ErrorPolicy) -> Self {
         let labels = [key.kind.word(), key.name.as_str()];
         let action = match policy {
@@ -31,7 +31,7 @@ impl Instruments {
 }
 
 /// Updates the gauges of a deployment from its status.
-pub(crate) fn show(metrics: &Metrics, status: &DeploymentStatus) {
+pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
     let (kind, name) = (status.key.kind.word(), status.key.name.as_str());
     for state in State::ALL {
         let count = status.tasks.iter().filter(|task| task.state == state).count();

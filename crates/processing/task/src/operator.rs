@@ -90,13 +90,13 @@ pub trait Operator: Send {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError>;
 
     /// Called when the results of [`Self::process`] are written and have left the memory.
-    fn written(&mut self) {}
+    fn outputs_written(&mut self) {}
 
     /// Returns the offset up to which progress may be committed, if all records before `processed` were passed to this
     /// operator. A sink that buffers records returns the first buffered offset, so that it gets these records again
     /// after a restart. This method is not called under [`Guarantee::ExactlyOnce`], where all results of a batch are
     /// written with it.
-    fn settled(&self, processed: Offset) -> Offset {
+    fn committable_offset(&self, processed: Offset) -> Offset {
         processed
     }
 
@@ -108,13 +108,13 @@ pub trait Operator: Send {
 
     /// Returns the records of earlier batches that the operator has given up on, with the errors. The `input` of a
     /// failure is an index into these records. The task applies the error policy to them before it commits. They remain
-    /// unsettled until [`Self::forget_given_up`].
-    fn given_up(&self) -> (Columns, Vec<Failure>) {
+    /// unsettled until [`Self::clear_abandoned`].
+    fn abandoned(&self) -> (Columns, Vec<Failure>) {
         (Columns::default(), Vec::new())
     }
 
     /// Removes the first `count` given-up records, which the task has handled.
-    fn forget_given_up(&mut self, count: usize) {
+    fn clear_abandoned(&mut self, count: usize) {
         let _ = count;
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct Origin {
 
 /// Decision about one batch.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Verdict {
+pub(crate) struct Decision {
     /// Records for the output topics.
     pub writes: Vec<Output>,
     /// Records for the dead-letter topic.
@@ -30,33 +30,33 @@ pub(crate) struct Verdict {
     /// Number of failed inputs, regardless of the policy.
     pub failed: u64,
     /// First failure after which the task continues.
-    pub passed_over: Option<Failure>,
+    pub first_skipped: Option<Failure>,
     /// Failure at which the task stops. All inputs before it are complete.
     pub stop: Option<Failure>,
 }
 
 /// Decides about a batch. The outcome must have passed [`check`].
-pub(crate) fn decide(input: &Columns, outcome: Outcome, policy: ErrorPolicy, origin: &Origin) -> Verdict {
+pub(crate) fn decide(input: &Columns, outcome: Outcome, policy: ErrorPolicy, origin: &Origin) -> Decision {
     let Outcome { outputs, mut failures } = outcome;
     failures.sort_by_key(|failure| failure.input);
-    let (failed, passed_over) = (failures.len() as u64, failures.first().cloned());
+    let (failed, first_skipped) = (failures.len() as u64, failures.first().cloned());
     match policy {
-        ErrorPolicy::Fail => stop_at_the_first(outputs, failures),
-        ErrorPolicy::Skip => Verdict { writes: outputs, failed, passed_over, ..Verdict::default() },
+        ErrorPolicy::Fail => stop_at_first_failure(outputs, failures),
+        ErrorPolicy::Skip => Decision { writes: outputs, failed, first_skipped, ..Decision::default() },
         ErrorPolicy::DeadLetter => {
             let mut dead_letters = Columns::default();
             failures.iter().for_each(|failure| push_dead_letter(&mut dead_letters, input, failure, origin));
-            Verdict { writes: outputs, dead_letters, failed, passed_over, stop: None }
+            Decision { writes: outputs, dead_letters, failed, first_skipped, stop: None }
         }
     }
 }
 
-fn stop_at_the_first(outputs: Vec<Output>, failures: Vec<Failure>) -> Verdict {
+fn stop_at_first_failure(outputs: Vec<Output>, failures: Vec<Failure>) -> Decision {
     let Some(first) = failures.into_iter().next() else {
-        return Verdict { writes: outputs, ..Verdict::default() };
+        return Decision { writes: outputs, ..Decision::default() };
     };
-    let writes = outputs.into_iter().map(|output| only(output, |input| input < first.input)).collect();
-    Verdict { writes, failed: 1, stop: Some(first), ..Verdict::default() }
+    let writes = outputs.into_iter().map(|output| filter_by_input(output, |input| input < first.input)).collect();
+    Decision { writes, failed: 1, stop: Some(first), ..Decision::default() }
 }
 
 /// Adds failures by input to an outcome, and removes all outputs of these inputs.
@@ -64,14 +64,17 @@ pub(crate) fn with_failures(outcome: Outcome, mut failed: BTreeMap<u32, String>)
     if failed.is_empty() {
         return outcome;
     }
-    let outputs =
-        outcome.outputs.into_iter().map(|output| only(output, |input| !failed.contains_key(&input))).collect();
+    let outputs = outcome
+        .outputs
+        .into_iter()
+        .map(|output| filter_by_input(output, |input| !failed.contains_key(&input)))
+        .collect();
     failed.extend(outcome.failures.into_iter().map(|failure| (failure.input, failure.message)));
     Outcome { outputs, failures: failed.into_iter().map(|(input, message)| Failure { input, message }).collect() }
 }
 
 /// Returns the part of an output that results from the wanted inputs.
-fn only(output: Output, is_wanted: impl Fn(u32) -> bool) -> Output {
+fn filter_by_input(output: Output, is_wanted: impl Fn(u32) -> bool) -> Output {
     if output.inputs.iter().all(|from| is_wanted(*from)) {
         return output;
     }
@@ -86,14 +89,14 @@ fn only(output: Output, is_wanted: impl Fn(u32) -> bool) -> Output {
 /// Returns the dead letter of a damaged batch. It has neither key nor value, and the offset of the batch's first
 /// record.
 pub(crate) fn unreadable((first, now): (Offset, TimestampMs), message: &str, origin: &Origin) -> Columns {
-    let mut letters = Columns::default();
-    let causes = causes(message, first.0, origin);
-    letters.push(now.0, None, None, causes.iter().map(|(name, value)| (*name, Some(value.as_bytes()))));
-    letters
+    let mut dead_letters = Columns::default();
+    let causes = cause_headers(message, first.0, origin);
+    dead_letters.push(now.0, None, None, causes.iter().map(|(name, value)| (*name, Some(value.as_bytes()))));
+    dead_letters
 }
 
 /// Returns the headers with the reason of a dead letter and the origin of its record.
-fn causes(message: &str, offset: i64, origin: &Origin) -> [(&'static str, String); 6] {
+fn cause_headers(message: &str, offset: i64, origin: &Origin) -> [(&'static str, String); 6] {
     [
         (dead_letters::ERROR, message.to_owned()),
         ("millstream.deployment", origin.deployment.clone()),
@@ -104,34 +107,34 @@ fn causes(message: &str, offset: i64, origin: &Origin) -> [(&'static str, String
     ]
 }
 
-fn push_dead_letter(letters: &mut Columns, input: &Columns, failure: &Failure, origin: &Origin) {
+fn push_dead_letter(dead_letters: &mut Columns, input: &Columns, failure: &Failure, origin: &Origin) {
     let at = failure.input as usize;
-    let causes = causes(&failure.message, input.offsets[at], origin);
+    let causes = cause_headers(&failure.message, input.offsets[at], origin);
     let causes = causes.iter().map(|(name, value)| (*name, Some(value.as_bytes())));
     let headers = input.headers.get(at).chain(causes);
-    letters.push(input.timestamps[at], input.keys.get(at), input.values.get(at), headers);
+    dead_letters.push(input.timestamps[at], input.keys.get(at), input.values.get(at), headers);
 }
 
 /// Validates an operator's outcome, because guest code is not trusted.
 pub(crate) fn check(input_len: usize, output_topics: usize, outcome: &Outcome) -> Result<(), OperatorError> {
-    let nonsense = |message: String| Err(OperatorError::new(ErrorKind::Guest, message));
+    let invalid = |message: String| Err(OperatorError::new(ErrorKind::Guest, message));
     for output in &outcome.outputs {
         if output.topic >= output_topics {
-            return nonsense(format!("it wrote to output {}; it has {output_topics} (counted from 0)", output.topic));
+            return invalid(format!("it wrote to output {}; it has {output_topics} (counted from 0)", output.topic));
         }
         if output.inputs.len() != output.records.len() {
-            return nonsense(format!(
+            return invalid(format!(
                 "it returned {} records with the inputs of {}",
                 output.records.len(),
                 output.inputs.len()
             ));
         }
         if let Some(input) = output.inputs.iter().find(|input| **input as usize >= input_len) {
-            return nonsense(format!("it returned a record for input {input} of a batch of {input_len}"));
+            return invalid(format!("it returned a record for input {input} of a batch of {input_len}"));
         }
     }
     match outcome.failures.iter().find(|failure| failure.input as usize >= input_len) {
-        Some(failure) => nonsense(format!("it failed input {} of a batch of {input_len}", failure.input)),
+        Some(failure) => invalid(format!("it failed input {} of a batch of {input_len}", failure.input)),
         None => Ok(()),
     }
 }

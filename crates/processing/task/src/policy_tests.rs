@@ -26,47 +26,47 @@ fn outcome() -> Outcome {
     }
 }
 
-fn written(verdict: &Verdict) -> Vec<&[u8]> {
-    verdict.writes.iter().flat_map(|output| output.records.values.iter().flatten()).collect()
+fn written(decision: &Decision) -> Vec<&[u8]> {
+    decision.writes.iter().flat_map(|output| output.records.values.iter().flatten()).collect()
 }
 
 #[test]
-fn fail_writes_what_came_before_and_stops_there() {
-    let verdict = decide(&input(&["a", "b", "c"]), outcome(), ErrorPolicy::Fail, &origin());
-    assert_eq!(written(&verdict), [b"x"]);
-    assert_eq!(verdict.stop, Some(Failure { input: 1, message: "bad".into() }));
-    assert_eq!((verdict.failed, verdict.dead_letters.len()), (1, 0));
+fn fail_writes_earlier_outputs_and_stops() {
+    let decision = decide(&input(&["a", "b", "c"]), outcome(), ErrorPolicy::Fail, &origin());
+    assert_eq!(written(&decision), [b"x"]);
+    assert_eq!(decision.stop, Some(Failure { input: 1, message: "bad".into() }));
+    assert_eq!((decision.failed, decision.dead_letters.len()), (1, 0));
 }
 
 #[test]
 fn fail_stops_at_the_first_of_several_failures_in_any_order() {
     let failures = [2, 0, 1].map(|input| Failure { input, message: input.to_string() });
-    let verdict = decide(
+    let decision = decide(
         &input(&["a", "b", "c"]),
         Outcome { outputs: vec![], failures: failures.into() },
         ErrorPolicy::Fail,
         &origin(),
     );
-    assert_eq!(verdict.stop.map(|failure| failure.input), Some(0));
+    assert_eq!(decision.stop.map(|failure| failure.input), Some(0));
 }
 
 #[test]
-fn skip_writes_the_rest_and_goes_on() {
-    let verdict = decide(&input(&["a", "b", "c"]), outcome(), ErrorPolicy::Skip, &origin());
-    assert_eq!(written(&verdict), [b"x", b"z"]);
-    assert_eq!((verdict.stop, verdict.failed, verdict.dead_letters.len()), (None, 1, 0));
+fn skip_writes_the_other_outputs() {
+    let decision = decide(&input(&["a", "b", "c"]), outcome(), ErrorPolicy::Skip, &origin());
+    assert_eq!(written(&decision), [b"x", b"z"]);
+    assert_eq!((decision.stop, decision.failed, decision.dead_letters.len()), (None, 1, 0));
 }
 
 #[test]
 fn a_dead_letter_is_the_input_with_its_cause_in_headers() {
-    let verdict = decide(&input(&["a", "b", "c"]), outcome(), ErrorPolicy::DeadLetter, &origin());
-    assert_eq!(written(&verdict), [b"x", b"z"]);
-    let letters = &verdict.dead_letters;
+    let decision = decide(&input(&["a", "b", "c"]), outcome(), ErrorPolicy::DeadLetter, &origin());
+    assert_eq!(written(&decision), [b"x", b"z"]);
+    let dead_letters = &decision.dead_letters;
     assert_eq!(
-        (letters.len(), letters.keys.get(0), letters.values.get(0), letters.timestamps[0]),
+        (dead_letters.len(), dead_letters.keys.get(0), dead_letters.values.get(0), dead_letters.timestamps[0]),
         (1, Some(&b"k"[..]), Some(&b"b"[..]), 1)
     );
-    let headers: Vec<_> = letters
+    let headers: Vec<_> = dead_letters
         .headers
         .get(0)
         .map(|(name, value)| (name, String::from_utf8_lossy(value.unwrap()).into_owned()))
@@ -84,7 +84,7 @@ fn a_dead_letter_is_the_input_with_its_cause_in_headers() {
 }
 
 #[test]
-fn an_answer_that_points_outside_its_batch_is_nonsense() {
+fn an_outcome_outside_its_batch_is_invalid() {
     let record = || {
         let mut records = Columns::default();
         records.push(0, None, None, []);

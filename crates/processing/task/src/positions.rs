@@ -18,7 +18,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// Cache of the stored positions, with the next offset of the topic to read.
 pub(crate) struct Positions {
     topics: Arc<dyn Topics>,
-    known: Mutex<PositionCache>,
+    cache: Mutex<PositionCache>,
 }
 
 #[derive(Default)]
@@ -30,14 +30,14 @@ struct PositionCache {
 
 impl Positions {
     pub fn new(topics: Arc<dyn Topics>) -> Self {
-        Self { topics, known: Mutex::default() }
+        Self { topics, cache: Mutex::default() }
     }
 
     /// Returns the stored position of a task, after reading all new records of the topic.
     pub async fn load(&self, key: &DeploymentKey, task: &str) -> Result<Option<Value>, Error> {
-        let mut known = self.known.lock().await;
-        self.catch_up(&mut known).await?;
-        Ok(known.positions.get(&name(key, task)).cloned())
+        let mut cache = self.cache.lock().await;
+        self.catch_up(&mut cache).await?;
+        Ok(cache.positions.get(&name(key, task)).cloned())
     }
 
     /// Stores a task's position. `None` deletes it.
@@ -48,35 +48,35 @@ impl Positions {
         position: Option<&Value>,
         now: TimestampMs,
     ) -> Result<(), Error> {
-        let mut known = self.known.lock().await;
-        self.append(&mut known, &[(name(key, task), position.cloned())], now).await
+        let mut cache = self.cache.lock().await;
+        self.append(&mut cache, &[(name(key, task), position.cloned())], now).await
     }
 
     /// Deletes all positions of a deployment.
     pub async fn forget(&self, key: &DeploymentKey, now: TimestampMs) -> Result<(), Error> {
-        let mut known = self.known.lock().await;
-        self.catch_up(&mut known).await?;
+        let mut cache = self.cache.lock().await;
+        self.catch_up(&mut cache).await?;
         let prefix = name(key, "");
         let entries: Vec<_> =
-            known.positions.keys().filter(|kept| kept.starts_with(&prefix)).map(|kept| (kept.clone(), None)).collect();
-        self.append(&mut known, &entries, now).await
+            cache.positions.keys().filter(|kept| kept.starts_with(&prefix)).map(|kept| (kept.clone(), None)).collect();
+        self.append(&mut cache, &entries, now).await
     }
 
     async fn append(
         &self,
-        known: &mut PositionCache,
+        cache: &mut PositionCache,
         entries: &[(String, Option<Value>)],
         now: TimestampMs,
     ) -> Result<(), Error> {
         if entries.is_empty() {
             return Ok(());
         }
-        let partition = self.partition(known).await?;
+        let partition = self.partition(cache).await?;
         self.topics.append(partition, &records(entries, now)).await?;
         for (key, position) in entries {
             match position {
-                Some(position) => known.positions.insert(key.clone(), position.clone()),
-                None => known.positions.remove(key),
+                Some(position) => cache.positions.insert(key.clone(), position.clone()),
+                None => cache.positions.remove(key),
             };
         }
         Ok(())
@@ -84,7 +84,7 @@ impl Positions {
 
     /// Returns the topic's only partition. If the topic was lost, it is created again with the known positions, so that
     /// no source starts over.
-    async fn partition(&self, known: &mut PositionCache) -> Result<TopicPartition, Error> {
+    async fn partition(&self, cache: &mut PositionCache) -> Result<TopicPartition, Error> {
         let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
         let topic = match self.topics.topic(SOURCE_POSITIONS_TOPIC) {
             Some(topic) => topic,
@@ -97,37 +97,37 @@ impl Positions {
         };
         let none = || Error::new(ErrorKind::Internal, format!("{SOURCE_POSITIONS_TOPIC} has no partition"));
         let partition = topic.topic_partitions().next().ok_or_else(none)?;
-        if known.partition != Some(partition) {
-            if !known.positions.is_empty() {
-                let entries = known.positions.iter().map(|(key, position)| (key.clone(), Some(position.clone())));
+        if cache.partition != Some(partition) {
+            if !cache.positions.is_empty() {
+                let entries = cache.positions.iter().map(|(key, position)| (key.clone(), Some(position.clone())));
                 let now = TimestampMs::default();
                 self.topics.append(partition, &records(&entries.collect::<Vec<_>>(), now)).await?;
             }
-            (known.partition, known.read_to) = (Some(partition), Offset(0));
+            (cache.partition, cache.read_to) = (Some(partition), Offset(0));
         }
         Ok(partition)
     }
 
-    async fn catch_up(&self, known: &mut PositionCache) -> Result<(), Error> {
-        let partition = self.partition(known).await?;
+    async fn catch_up(&self, cache: &mut PositionCache) -> Result<(), Error> {
+        let partition = self.partition(cache).await?;
         let start = self.topics.bounds(partition).await?.log_start;
-        known.read_to = known.read_to.max(start);
+        cache.read_to = cache.read_to.max(start);
         loop {
-            let fetched = self.topics.read(partition, known.read_to, READ_BYTES_MAX).await?;
-            let before = known.read_to;
+            let fetched = self.topics.read(partition, cache.read_to, READ_BYTES_MAX).await?;
+            let before = cache.read_to;
             for bytes in fetched.batches {
-                let batches = split(bytes).map_err(|error| unreadable(known.read_to, &error))?;
+                let batches = split(bytes).map_err(|error| unreadable(cache.read_to, &error))?;
                 for batch in batches {
                     let mut records = Columns::default();
                     if !batch.is_control() {
-                        let appended = records.append_batch(&batch, known.read_to, &Limits::default());
+                        let appended = records.append_batch(&batch, cache.read_to, &Limits::default());
                         appended.map_err(|error| unreadable(batch.base_offset(), &error))?;
                     }
-                    known.replay(&records)?;
-                    known.read_to = known.read_to.max(batch.next_offset());
+                    cache.replay(&records)?;
+                    cache.read_to = cache.read_to.max(batch.next_offset());
                 }
             }
-            if known.read_to == before {
+            if cache.read_to == before {
                 return Ok(());
             }
         }

@@ -2,11 +2,11 @@
 //! A task that fails stops alone, unless it breaks the transaction that it shares with the others.
 
 use crate::context::{Backoff, Context, Halt};
+use crate::handle::{Job, TaskHandle};
 use crate::input::Input;
-use crate::instruments::Instruments;
+use crate::instruments::TaskMetrics;
 use crate::latest;
-use crate::ledger::{Ends, ends};
-use crate::outlet::{Job, Outlet};
+use crate::pending_commit::{ErrorScope, error_scope};
 use crate::positions::Positions;
 use crate::source_task::{SourceJob, SourceTask};
 use crate::start;
@@ -40,27 +40,27 @@ pub(crate) struct Runner {
 }
 
 /// Tasks of a run, and the notification that one of them has ended.
-struct RunningTasks {
+struct TaskGroup {
     tasks: Tasks,
     ended: Arc<Notify>,
 }
 
 /// Parameters for starting the tasks that read from the log.
-struct Operation<'a> {
+struct OperatorRun<'a> {
     job: Arc<Job>,
     plan: &'a Plan,
     inputs: &'a [TopicView],
-    crew: &'a RunningTasks,
+    running_tasks: &'a TaskGroup,
     transaction: Option<Arc<Transaction>>,
 }
 
-impl Operation<'_> {
+impl OperatorRun<'_> {
     fn input(&self, topic: &TopicView, partition: TopicPartition) -> Input {
         Input { topic: topic.name.clone(), partition, bytes_max: self.plan.batch_bytes_max }
     }
 }
 
-impl RunningTasks {
+impl TaskGroup {
     fn new() -> Self {
         Self { tasks: Tasks::new(), ended: Arc::new(Notify::new()) }
     }
@@ -72,7 +72,7 @@ impl Runner {
         match self.work().await {
             Ok(()) => self.board.state(State::Finished),
             Err(Halt::Stopped) => {}
-            Err(Halt::Failed(error) | Halt::Again(error)) => {
+            Err(Halt::Failed(error) | Halt::Aborted(error)) => {
                 tracing::error!(kind = self.deployment.key.kind.word(), name = %self.deployment.key.name, %error, "a deployment failed");
                 self.board.error(State::Failed, &error, self.context.runtime.clock.now());
             }
@@ -89,16 +89,16 @@ impl Runner {
             }
             Work::Stateful(plan) => self.run_stateful(plan).await,
             Work::Source(plan) => {
-                let crew = RunningTasks::new();
-                let ended = self.run_source(plan, &crew).await;
-                self.disband(&crew).await;
+                let running_tasks = TaskGroup::new();
+                let ended = self.run_source(plan, &running_tasks).await;
+                self.stop_tasks(&running_tasks).await;
                 ended
             }
         }
     }
 
-    async fn disband(&self, crew: &RunningTasks) {
-        if !crew.tasks.stop_and_wait(self.context.config.stop_grace + STOP_SLACK).await {
+    async fn stop_tasks(&self, running_tasks: &TaskGroup) {
+        if !running_tasks.tasks.stop_and_wait(self.context.config.stop_grace + STOP_SLACK).await {
             tracing::error!(deployment = %self.deployment.key.name, "tasks of a deployment did not stop in time");
         }
     }
@@ -130,7 +130,7 @@ impl Runner {
         start::check_topics(&plan.inputs, plan.outputs.iter().chain(&plan.dead_letter_topic))?;
         // The state of an earlier generation would be outdated after a rollback.
         self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key)).await?;
-        self.board.note(|head| {
+        self.board.update(|head| {
             head.inputs.clone_from(&plan.inputs);
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
@@ -141,8 +141,8 @@ impl Runner {
         }
         let inputs = self.retry(|| async { start::inputs(self.context.topics.as_ref(), &plan.inputs) }).await?;
         let partitions = inputs.iter().map(|topic| topic.partitions).max().unwrap_or(1);
-        let made: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
-        self.retry(|| start::make_topics(self.context.topics.as_ref(), &made, partitions)).await?;
+        let written: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
+        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions)).await?;
         let job = Arc::new(Job {
             context: self.context.clone(),
             key: self.deployment.key.clone(),
@@ -151,24 +151,29 @@ impl Runner {
             policy: plan.policy,
             dead_letter_topic: plan.dead_letter_topic.clone(),
             partitions,
-            instruments: Instruments::new(&self.context.metrics, &self.deployment.key, plan.policy),
+            instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
             commit_interval: plan.commit_interval.unwrap_or(self.context.config.commit_interval),
         });
+        self.run_operator_attempts(&plan, &job, &inputs).await
+    }
+
+    /// Runs the tasks, and starts them again from the last commit after each aborted transaction.
+    async fn run_operator_attempts(&self, plan: &Plan, job: &Arc<Job>, inputs: &[TopicView]) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
         let mut is_first = true;
         loop {
-            let crew = RunningTasks::new();
-            let transaction = self.transaction(&plan, &job, &crew).await?;
-            let operation = Operation {
+            let running_tasks = TaskGroup::new();
+            let transaction = self.transaction(plan, job, &running_tasks).await?;
+            let operation = OperatorRun {
                 job: job.clone(),
-                plan: &plan,
-                inputs: &inputs,
-                crew: &crew,
+                plan,
+                inputs,
+                running_tasks: &running_tasks,
                 transaction: transaction.clone(),
             };
             let Err(ended) = self.attempt(&operation, is_first).await;
             is_first = false;
-            self.disband(&crew).await;
+            self.stop_tasks(&running_tasks).await;
             if let Some(transaction) = &transaction {
                 transaction.finish().await;
                 if transaction.commits() > 0 {
@@ -177,8 +182,8 @@ impl Runner {
             }
             // If several tasks ended together, the error of a failed one takes precedence.
             let error = match (ended, self.failed()) {
-                (Halt::Again(error), None) if ends(error.kind) == Ends::Attempt => error,
-                (Halt::Again(error), failed) => return Err(failed.unwrap_or(error).into()),
+                (Halt::Aborted(error), None) if error_scope(error.kind) == ErrorScope::Attempt => error,
+                (Halt::Aborted(error), failed) => return Err(failed.unwrap_or(error).into()),
                 (ended, _) => return Err(ended),
             };
             self.board.error(State::Retrying, &error, self.context.runtime.clock.now());
@@ -189,45 +194,52 @@ impl Runner {
 
     /// Starts the transaction of the next attempt if the plan has exactly-once outputs. In any case it aborts an open
     /// transaction of an earlier run: otherwise that run's offsets could be committed after the offsets are read.
-    async fn transaction(&self, plan: &Plan, job: &Job, crew: &RunningTasks) -> Result<Option<Arc<Transaction>>, Halt> {
+    async fn transaction(
+        &self,
+        plan: &Plan,
+        job: &Job,
+        running_tasks: &TaskGroup,
+    ) -> Result<Option<Arc<Transaction>>, Halt> {
         if !plan.is_transactional() {
             self.retry(|| async { self.context.topics.abort(&job.key.group()).await }).await?;
             return Ok(None);
         }
-        let begin = || Transaction::begin(job, crew.ended.clone(), Duration::ZERO);
+        let begin = || Transaction::begin(job, running_tasks.ended.clone(), Duration::ZERO);
         Ok(Some(Arc::new(self.retry(begin).await?)))
     }
 
     /// Runs tasks from the last commit until they are stopped, all of them have failed, or the transaction breaks. The
     /// board shows the error of the previous attempt until this attempt has run for a while.
-    async fn attempt(&self, operation: &Operation<'_>, is_first: bool) -> Result<Infallible, Halt> {
-        let Operation { job, inputs, crew, transaction, .. } = operation;
+    async fn attempt(&self, operation: &OperatorRun<'_>, is_first: bool) -> Result<Infallible, Halt> {
+        let OperatorRun { job, inputs, running_tasks, transaction, .. } = operation;
         let mut started = BTreeSet::new();
         // Tasks that failed and left the transaction intact.
         let mut contained: BTreeSet<String> = BTreeSet::new();
         self.start_tasks(operation, inputs, &mut started).await?;
         if let Some(transaction) = transaction.clone() {
-            let (interval, shutdown) = (job.commit_interval, crew.tasks.shutdown());
-            crew.tasks.spawn("commits", async move { transaction.keep(interval, &shutdown).await });
+            let (interval, shutdown) = (job.commit_interval, running_tasks.tasks.shutdown());
+            running_tasks
+                .tasks
+                .spawn("commits", async move { transaction.commit_periodically(interval, &shutdown).await });
         }
         if is_first {
             self.board.state(State::Running);
         }
         loop {
-            let is_restart = self.watch(crew).await?;
+            let is_restart = self.watch(running_tasks).await?;
             // A task that fails during a write breaks the transaction first, so its state is read before that check.
             let failed = self.failed_tasks();
             if let (true, Some(transaction)) = (is_restart, transaction) {
                 // A failed task continues from its committed offset, which must cover all that it has written.
                 transaction.commit().await;
             }
-            if let Some(error) = transaction.as_ref().and_then(|transaction| transaction.broken()) {
+            if let Some(error) = transaction.as_ref().and_then(|transaction| transaction.failure_cause()) {
                 // These tasks did not break the transaction, and the next attempt starts them with the others.
                 contained.iter().for_each(|task| self.board.task(task).state(State::Starting));
-                return Err(Halt::Again(error));
+                return Err(Halt::Aborted(error));
             }
             contained = failed;
-            let now = start::known(self.context.topics.as_ref(), inputs);
+            let now = start::refresh_topics(self.context.topics.as_ref(), inputs);
             if is_restart {
                 self.restart_tasks(operation, &now, &std::mem::take(&mut contained)).await?;
             }
@@ -240,7 +252,7 @@ impl Runner {
     /// Starts the named tasks again at their committed offsets.
     async fn restart_tasks(
         &self,
-        operation: &Operation<'_>,
+        operation: &OperatorRun<'_>,
         inputs: &[TopicView],
         names: &BTreeSet<String>,
     ) -> Result<(), Halt> {
@@ -261,7 +273,7 @@ impl Runner {
     /// Starts a task for each partition without one.
     async fn start_tasks(
         &self,
-        operation: &Operation<'_>,
+        operation: &OperatorRun<'_>,
         inputs: &[TopicView],
         started: &mut BTreeSet<TopicPartition>,
     ) -> Result<(), Halt> {
@@ -283,49 +295,49 @@ impl Runner {
         Ok(())
     }
 
-    async fn start_task(&self, operation: &Operation<'_>, input: Input, position: Offset) -> Result<(), Halt> {
-        let Operation { job, plan, crew, transaction, .. } = operation;
+    async fn start_task(&self, operation: &OperatorRun<'_>, input: Input, position: Offset) -> Result<(), Halt> {
+        let OperatorRun { job, plan, running_tasks, transaction, .. } = operation;
         let partition = input.partition;
         let operator = self.retry(|| async { (plan.operator)(partition) }).await?;
         let progress = self.board.task(&input.name());
-        progress.note(|task| task.commit(position));
-        let shutdown = crew.tasks.shutdown();
+        progress.update(|task| task.commit(position));
+        let shutdown = running_tasks.tasks.shutdown();
         if let Some(transaction) = transaction {
             transaction.watch(partition, progress.clone());
         }
         let (input, transaction) = (Arc::new(input), transaction.clone());
-        let outlet = Outlet { job: job.clone(), input, progress: progress.clone(), shutdown, transaction };
+        let handle = TaskHandle { job: job.clone(), input, progress: progress.clone(), shutdown, transaction };
         let epoch = LeaderEpoch::NONE;
-        let task = Task { outlet, operator, position, epoch, committed: position, is_commit_failing: false };
-        self.spawn(crew, progress, task.run());
+        let task = Task { handle, operator, position, epoch, committed: position, is_commit_failing: false };
+        self.spawn(running_tasks, progress, task.run());
         Ok(())
     }
 
-    async fn run_source(&self, plan: SourcePlan, crew: &RunningTasks) -> Result<(), Halt> {
-        self.board.note(|head| {
+    async fn run_source(&self, plan: SourcePlan, running_tasks: &TaskGroup) -> Result<(), Halt> {
+        self.board.update(|head| {
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
-        let made: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
+        let written: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
         let partitions = plan.partitions;
-        self.retry(|| start::make_topics(self.context.topics.as_ref(), &made, partitions)).await?;
+        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions)).await?;
         let job = Arc::new(SourceJob {
             context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,
-            instruments: Instruments::new(&self.context.metrics, &self.deployment.key, plan.policy),
+            instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
             positions: self.positions.clone(),
             plan,
         });
         let start = |name: String| {
             let progress = self.board.task(&name);
-            let task = SourceTask::new(job.clone(), name, progress.clone(), crew.tasks.shutdown());
-            self.spawn(crew, progress, task.run());
+            let task = SourceTask::new(job.clone(), name, progress.clone(), running_tasks.tasks.shutdown());
+            self.spawn(running_tasks, progress, task.run());
         };
         job.plan.tasks.iter().cloned().for_each(start);
         self.board.state(State::Running);
         loop {
-            if self.watch(crew).await? {
+            if self.watch(running_tasks).await? {
                 self.failed_tasks().into_iter().for_each(start);
             }
             self.require_working_task()?;
@@ -338,16 +350,17 @@ impl Runner {
     /// Spawns a task that reports its result. A task that does not stop in time is dropped, so it commits nothing more.
     fn spawn(
         &self,
-        crew: &RunningTasks,
+        running_tasks: &TaskGroup,
         progress: Arc<Progress>,
         run: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
-        let (clock, ended, shutdown) = (self.context.runtime.clock.clone(), crew.ended.clone(), crew.tasks.shutdown());
+        let (clock, ended, shutdown) =
+            (self.context.runtime.clock.clone(), running_tasks.ended.clone(), running_tasks.tasks.shutdown());
         let (grace, key) = (self.context.config.stop_grace, self.deployment.key.clone());
         if progress.status().state == State::Failed {
             progress.state(State::Starting);
         }
-        crew.tasks.spawn("task", async move {
+        running_tasks.tasks.spawn("task", async move {
             let overdue = async {
                 shutdown.requested().await;
                 clock.sleep(grace).await;
@@ -374,11 +387,11 @@ impl Runner {
 
     /// Waits until a task has ended, it is time to check for new partitions, or a user restarts the failed tasks.
     /// Returns whether it was the restart.
-    async fn watch(&self, crew: &RunningTasks) -> Result<bool, Halt> {
+    async fn watch(&self, running_tasks: &TaskGroup) -> Result<bool, Halt> {
         tokio::select! {
             biased;
             () = self.shutdown.requested() => Err(Halt::Stopped),
-            () = crew.ended.notified() => Ok(false),
+            () = running_tasks.ended.notified() => Ok(false),
             () = self.board.restart_failed.notified() => Ok(true),
             () = self.context.runtime.clock.sleep(self.context.config.topology_interval) => Ok(false),
         }

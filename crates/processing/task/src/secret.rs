@@ -6,7 +6,7 @@
 //! Secret are the settings that a kind declares ([`Kind::secret_fields`](crate::Kind::secret_fields), called `declared`
 //! here), fields with names such as `password` or `token`, HTTP headers, and the credentials, query and path of URLs.
 
-mod hidden;
+mod masking;
 mod url;
 
 use crate::Error;
@@ -14,7 +14,7 @@ use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
 
-pub use hidden::{hide, hide_field, restore};
+pub use masking::{hide, mask_field, restore};
 
 /// Prefix of the environment variables that deployments may read. Without it, anyone who can create a deployment could
 /// send any variable to an external system.
@@ -23,9 +23,9 @@ pub const SECRET_PREFIX: &str = "MILLSTREAM_SECRET_";
 /// Looks up an environment variable. The composition root provides it.
 pub type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-const OPEN: &str = "${env:";
+const REFERENCE_PREFIX: &str = "${env:";
 /// Minimum length of a secret that is masked in messages. Shorter texts occur in too many words.
-const HIDDEN_BYTES_MIN: usize = 4;
+const MASKED_BYTES_MIN: usize = 4;
 
 /// Secrets of one deployment, for masking them in messages.
 #[derive(Clone, Default)]
@@ -37,12 +37,12 @@ pub struct Secrets {
 impl Secrets {
     /// Replaces every secret in a message.
     #[must_use]
-    pub fn hide_in(&self, message: &str) -> String {
+    pub fn mask_in(&self, message: &str) -> String {
         self.texts.iter().fold(message.to_owned(), |message, (text, shown)| message.replace(text, shown))
     }
 
     fn add(&mut self, text: &str, shown: &str) {
-        if text.len() >= HIDDEN_BYTES_MIN && text != shown {
+        if text.len() >= MASKED_BYTES_MIN && text != shown {
             self.texts.push((text.to_owned(), shown.to_owned()));
         }
     }
@@ -55,31 +55,31 @@ impl Secrets {
 pub fn resolve(settings: &Value, declared: &[&str], environment: &Environment) -> Result<(Value, Secrets), Error> {
     let mut secrets = Secrets::default();
     let resolved = resolve_value(settings, environment, &mut secrets)?;
-    hidden::collect(&resolved, declared, &mut secrets);
+    masking::collect(&resolved, declared, &mut secrets);
     secrets.texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     Ok((resolved, secrets))
 }
 
 /// Returns the secrets that are written directly into settings, for masking them in errors of their validation.
 #[must_use]
-pub fn written_in(settings: &Value, declared: &[&str]) -> Secrets {
+pub fn inline_secrets(settings: &Value, declared: &[&str]) -> Secrets {
     let mut secrets = Secrets::default();
-    hidden::collect(settings, declared, &mut secrets);
+    masking::collect(settings, declared, &mut secrets);
     secrets.texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     secrets
 }
 
-/// Returns the start of an answer that was cut, without its last word. That word may be a part of a secret, which
-/// [`Secrets::hide_in`] would not recognize.
+/// Returns the text of a truncated response without its last word. That word may be a part of a secret, which
+/// [`Secrets::mask_in`] would not recognize.
 #[must_use]
-pub fn whole_words(cut: &str) -> &str {
-    cut.trim_end_matches(|letter: char| !letter.is_whitespace() && !"\"',;<>{}()".contains(letter))
+pub fn drop_partial_word(truncated: &str) -> &str {
+    truncated.trim_end_matches(|letter: char| !letter.is_whitespace() && !"\"',;<>{}()".contains(letter))
 }
 
 /// Returns whether a text contains a reference to a variable.
 #[must_use]
-pub fn is_named_in(text: &str) -> bool {
-    text.contains(OPEN)
+pub fn has_reference(text: &str) -> bool {
+    text.contains(REFERENCE_PREFIX)
 }
 
 fn resolve_value(settings: &Value, environment: &Environment, secrets: &mut Secrets) -> Result<Value, Error> {
@@ -101,7 +101,7 @@ fn resolve_value(settings: &Value, environment: &Environment, secrets: &mut Secr
 fn resolve_text(text: &str, environment: &Environment, secrets: &mut Secrets) -> Result<String, Error> {
     let mut resolved = String::new();
     let mut rest = text;
-    while let Some((before, after)) = rest.split_once(OPEN) {
+    while let Some((before, after)) = rest.split_once(REFERENCE_PREFIX) {
         let Some((variable, after)) = after.split_once('}') else { break };
         let value = look_up(variable, environment)?;
         secrets.add(&value, url::MASK);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_put_in_wherever_it_is_named() {
+    fn references_are_resolved_at_any_depth() {
         let settings =
             json!({"headers": {"x": "Bearer ${env:MILLSTREAM_SECRET_A}!"}, "list": ["${env:MILLSTREAM_SECRET_A}", 1]});
         let expected = json!({"headers": {"x": "Bearer from-outside!"}, "list": ["from-outside", 1]});
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_stays() {
+    fn other_text_is_unchanged() {
         for text in ["plain", "${other}", "${env:unclosed", ""] {
             assert_eq!(resolve(&json!(text), &[], &environment()).unwrap().0, json!(text));
         }
@@ -168,7 +168,7 @@ mod tests {
         let urls = json!(["http://me:p%40ss@example.com/?key=a%2Fb%2Fc", "http://token@example.com/?b=c d"]);
         let (_, secrets) = resolve(&urls, &[], &environment()).unwrap();
         assert_eq!(
-            secrets.hide_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c c%20d"),
+            secrets.mask_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c c%20d"),
             "Basic *** Basic *** *** *** ***"
         );
     }
@@ -180,7 +180,7 @@ mod tests {
         let (_, secrets) = resolve(&target, &[], &environment()).unwrap();
         let message = "POST https://me:word@example.com/from-outside?token=abcd1234&v=1 answered 401: no \"hush\", text/plain; abcd1234, Basic bWU6d29yZA==";
         assert_eq!(
-            secrets.hide_in(message),
+            secrets.mask_in(message),
             "POST https://***@example.com/***?token=***&v=*** answered 401: no \"***\", text/plain; ***, Basic ***"
         );
     }

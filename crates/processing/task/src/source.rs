@@ -57,7 +57,7 @@ pub struct SourceBatch {
 
 /// A record that the log refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedRecord {
     /// Index in [`SourceBatch::outputs`].
     pub output: usize,
     /// Index of the record in that output.
@@ -76,7 +76,7 @@ pub trait SourceWorker: Send {
 
     /// Called when all records of the last poll are in the log, except for `refused`, so that the worker can
     /// acknowledge them to their sender.
-    async fn appended(&mut self, refused: &[Refused]) {
+    async fn appended(&mut self, refused: &[RejectedRecord]) {
         let _ = refused;
     }
 

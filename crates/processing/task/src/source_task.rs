@@ -3,11 +3,13 @@
 
 use crate::context::{Backoff, Context, Halt};
 use crate::dead_letters::{self, DeadLetterTopic};
-use crate::instruments::Instruments;
+use crate::instruments::TaskMetrics;
 use crate::positions::Positions;
 use crate::status::Progress;
 use crate::writer::{Write, Writer};
-use crate::{DeploymentKey, Error, ErrorPolicy, Refused, SourceBatch, SourceFailure, SourcePlan, SourceWorker, State};
+use crate::{
+    DeploymentKey, Error, ErrorPolicy, RejectedRecord, SourceBatch, SourceFailure, SourcePlan, SourceWorker, State,
+};
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
 use millstream_types::ErrorKind;
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 /// Time after which a worker that was created after an error is considered healthy, even if it has returned no records
 /// yet.
-const QUIET: Duration = Duration::from_secs(5);
+const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// State shared by the tasks of one source.
 pub(crate) struct SourceJob {
@@ -26,7 +28,7 @@ pub(crate) struct SourceJob {
     pub generation: u32,
     pub plan: SourcePlan,
     pub positions: Arc<Positions>,
-    pub instruments: Instruments,
+    pub instruments: TaskMetrics,
 }
 
 pub(crate) struct SourceTask {
@@ -37,7 +39,7 @@ pub(crate) struct SourceTask {
     /// Position up to which all records are in the log.
     pub position: Option<Value>,
     /// Set while `position` is not stored.
-    pub unstored: bool,
+    pub is_position_dirty: bool,
     /// Set after an error until the next worker is healthy.
     pub is_retrying: bool,
     /// Number of batches, which distributes records without a key over the partitions.
@@ -46,13 +48,13 @@ pub(crate) struct SourceTask {
 
 impl SourceTask {
     pub fn new(job: Arc<SourceJob>, task: String, progress: Arc<Progress>, shutdown: Shutdown) -> Self {
-        Self { job, task, progress, shutdown, position: None, unstored: false, is_retrying: false, batches: 0 }
+        Self { job, task, progress, shutdown, position: None, is_position_dirty: false, is_retrying: false, batches: 0 }
     }
 
     /// Runs until the task is stopped or finished (`Ok`), or fails (`Err`).
     pub async fn run(mut self) -> Result<(), Error> {
         let halt = self.work().await;
-        if self.unstored
+        if self.is_position_dirty
             && let Err(error) = self.store_position().await
         {
             tracing::warn!(task = %self.task, %error, "a source could not store its position before it stopped; it will repeat some records");
@@ -60,11 +62,11 @@ impl SourceTask {
         match halt {
             Ok(()) => {
                 self.progress.state(State::Finished);
-                self.progress.note(|task| task.caught_up = true);
+                self.progress.update(|task| task.caught_up = true);
                 Ok(())
             }
             Err(Halt::Stopped) => Ok(()),
-            Err(Halt::Failed(error) | Halt::Again(error)) => Err(error),
+            Err(Halt::Failed(error) | Halt::Aborted(error)) => Err(error),
         }
     }
 
@@ -81,7 +83,7 @@ impl SourceTask {
                     if !self.is_retrying {
                         self.progress.state(State::Running);
                     }
-                    let driven = self.drive(worker.as_mut()).await;
+                    let driven = self.poll_until_done(worker.as_mut()).await;
                     worker.close().await;
                     match driven {
                         Err(Halt::Failed(error)) => error,
@@ -101,7 +103,7 @@ impl SourceTask {
         loop {
             match self.job.positions.load(&self.job.key, &self.task).await {
                 Ok(position) => {
-                    self.progress.note(|task| task.position.clone_from(&position));
+                    self.progress.update(|task| task.position.clone_from(&position));
                     self.position = position;
                     return Ok(());
                 }
@@ -120,20 +122,20 @@ impl SourceTask {
     }
 
     /// Polls a worker until it finishes (`Ok`), it fails, or the task is stopped.
-    async fn drive(&mut self, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
+    async fn poll_until_done(&mut self, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
         let clock = self.job.context.runtime.clock.clone();
         let interval = self.job.context.config.position_interval;
         let mut stored_at = clock.elapsed();
         loop {
             let batch = self.poll(worker).await?;
-            self.answered();
+            self.mark_healthy();
             let finished = batch.finished;
-            self.take(batch, worker).await?;
+            self.write_batch(batch, worker).await?;
             if finished {
-                return self.store_finally().await;
+                return self.store_last_position().await;
             }
-            if self.unstored && clock.elapsed().saturating_sub(stored_at) >= interval {
-                self.store_or_note().await?;
+            if self.is_position_dirty && clock.elapsed().saturating_sub(stored_at) >= interval {
+                self.try_store_position().await?;
                 stored_at = clock.elapsed();
             }
         }
@@ -150,15 +152,15 @@ impl SourceTask {
                 biased;
                 () = self.shutdown.requested() => return Err(Halt::Stopped),
                 polled = &mut poll => return polled.map_err(|error| Halt::Failed(error.into())),
-                () = clock.sleep(context.config.position_interval), if self.unstored || !is_quiet => {
-                    is_quiet = clock.elapsed().saturating_sub(began) >= QUIET;
+                () = clock.sleep(context.config.position_interval), if self.is_position_dirty || !is_quiet => {
+                    is_quiet = clock.elapsed().saturating_sub(began) >= HEALTHY_AFTER;
                     if is_quiet {
-                        self.answered();
+                        self.mark_healthy();
                     }
                     // The worker is waiting for more input, so it has caught up.
-                    self.progress.note(|task| task.caught_up |= task.state == State::Running);
-                    if self.unstored {
-                        self.store_or_note().await?;
+                    self.progress.update(|task| task.caught_up |= task.state == State::Running);
+                    if self.is_position_dirty {
+                        self.try_store_position().await?;
                     }
                 }
             }
@@ -166,14 +168,14 @@ impl SourceTask {
     }
 
     /// Clears the last error, because the worker is healthy.
-    fn answered(&mut self) {
+    fn mark_healthy(&mut self) {
         if std::mem::take(&mut self.is_retrying) {
             self.progress.recovered();
         }
     }
 
     /// Writes one batch, and then advances the position.
-    async fn take(&mut self, batch: SourceBatch, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
+    async fn write_batch(&mut self, batch: SourceBatch, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
         let reads = batch.position.is_some();
         let stops_at_failure = self.job.plan.policy == ErrorPolicy::Fail;
         if reads
@@ -192,7 +194,7 @@ impl SourceTask {
             // The worker has already reported the refused records to their sender.
             batch.failures
         };
-        self.progress.note(|task| {
+        self.progress.update(|task| {
             task.lag.clone_from(&batch.lag);
             // A source that does not report its lag counts as caught up.
             task.caught_up |= batch.lag.as_ref().is_none_or(|lag| lag.amount == 0);
@@ -205,25 +207,25 @@ impl SourceTask {
         // The position must not pass a record that is in neither its topic nor the dead-letter topic.
         let is_complete = if stops_at_failure { refused.is_empty() } else { applied.is_ok() };
         if let Some(position) = batch.position.filter(|_| is_complete) {
-            self.unstored |= self.position.as_ref() != Some(&position);
+            self.is_position_dirty |= self.position.as_ref() != Some(&position);
             self.position = Some(position);
         }
         applied
     }
 
     /// Returns the first record of a batch that its topic would refuse.
-    async fn first_refusal(&self, batch: &SourceBatch) -> Option<Refused> {
+    async fn first_refusal(&self, batch: &SourceBatch) -> Option<RejectedRecord> {
         for (output, written) in batch.outputs.iter().enumerate() {
             let topic = self.job.plan.outputs.get(written.topic)?;
             let refusals = self.job.context.topics.refusals(topic, &written.records).await;
             if let Some((record, message)) = refusals.into_iter().next() {
-                return Some(Refused { output, record, message });
+                return Some(RejectedRecord { output, record, message });
             }
         }
         None
     }
 
-    async fn write(&mut self, batch: &SourceBatch) -> Result<Vec<Refused>, Halt> {
+    async fn write(&mut self, batch: &SourceBatch) -> Result<Vec<RejectedRecord>, Halt> {
         let now = self.job.context.runtime.clock.now().0;
         self.batches = self.batches.wrapping_add(1) & i32::MAX;
         let mut all = Vec::new();
@@ -233,16 +235,17 @@ impl SourceTask {
                     format!("the connector wrote to output {}; it has {}", written.topic, self.job.plan.outputs.len());
                 Error::new(ErrorKind::Internal, message)
             })?;
-            let write = Write { topic, records: &written.records, keyless: self.batches, timestamp: &|_| now };
+            let write =
+                Write { topic, records: &written.records, keyless_partition: self.batches, timestamp: &|_| now };
             let refused = self.writer().write(&write).await?;
             let (read, kept) = (written.records.len() as u64, (written.records.len() - refused.len()) as u64);
             self.job.instruments.records_in.add(read);
             self.job.instruments.records_out.add(kept);
-            self.progress.note(|task| {
+            self.progress.update(|task| {
                 task.counts.records_in += read;
                 task.counts.records_out += kept;
             });
-            all.extend(refused.into_iter().map(|(record, message)| Refused {
+            all.extend(refused.into_iter().map(|(record, message)| RejectedRecord {
                 output,
                 record: record as usize,
                 message,
@@ -255,7 +258,7 @@ impl SourceTask {
         Writer { context: &self.job.context, progress: &self.progress, shutdown: &self.shutdown, transaction: None }
     }
 
-    fn explain(&self, batch: &SourceBatch, refused: &Refused) -> SourceFailure {
+    fn explain(&self, batch: &SourceBatch, refused: &RejectedRecord) -> SourceFailure {
         let output = &batch.outputs[refused.output];
         let topic = &self.job.plan.outputs[output.topic];
         let position = batch.position.as_ref().map(Value::to_string).unwrap_or_default();
@@ -270,7 +273,7 @@ impl SourceTask {
         let Some(first) = failures.first() else { return Ok(()) };
         let failed = failures.len() as u64;
         self.job.instruments.records_failed.add(failed);
-        self.progress.note(|task| task.counts.records_failed += failed);
+        self.progress.update(|task| task.counts.records_failed += failed);
         match self.job.plan.policy {
             ErrorPolicy::Fail => {
                 let name = &self.job.key.name;
@@ -302,7 +305,7 @@ impl SourceTask {
         let now = self.job.context.runtime.clock.now().0;
         let deployment = format!("{}/{}", self.job.key.kind.word(), self.job.key.name);
         let generation = self.job.generation.to_string();
-        let mut letters = Columns::default();
+        let mut dead_letters = Columns::default();
         for failure in failures {
             let causes = [
                 (dead_letters::ERROR, failure.message.as_str()),
@@ -310,25 +313,33 @@ impl SourceTask {
                 ("millstream.generation", &generation),
                 ("millstream.source.place", &failure.place),
             ];
-            letters.push(now, None, Some(&failure.raw), causes.map(|(name, value)| (name, Some(value.as_bytes()))));
+            dead_letters.push(
+                now,
+                None,
+                Some(&failure.raw),
+                causes.map(|(name, value)| (name, Some(value.as_bytes()))),
+            );
         }
         let SourcePlan { dead_letter_topic, partitions, .. } = &self.job.plan;
-        let topic =
-            DeadLetterTopic { name: dead_letter_topic.as_deref(), partitions: *partitions, keyless: self.batches };
-        self.writer().write_dead_letters(topic, &letters).await
+        let topic = DeadLetterTopic {
+            name: dead_letter_topic.as_deref(),
+            partitions: *partitions,
+            keyless_partition: self.batches,
+        };
+        self.writer().write_dead_letters(topic, &dead_letters).await
     }
 
     async fn store_position(&mut self) -> Result<(), Error> {
         let now = self.job.context.runtime.clock.now();
         self.job.positions.store(&self.job.key, &self.task, self.position.as_ref(), now).await?;
-        self.unstored = false;
+        self.is_position_dirty = false;
         let stored = self.position.clone();
-        self.progress.note(|task| task.position = stored);
+        self.progress.update(|task| task.position = stored);
         Ok(())
     }
 
     /// Stores the position. After a retriable error, the next interval tries again.
-    async fn store_or_note(&mut self) -> Result<(), Halt> {
+    async fn try_store_position(&mut self) -> Result<(), Halt> {
         match self.store_position().await {
             Ok(()) => {
                 self.progress.recovered();
@@ -342,9 +353,9 @@ impl SourceTask {
         }
     }
 
-    async fn store_finally(&mut self) -> Result<(), Halt> {
+    async fn store_last_position(&mut self) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
-        while self.unstored {
+        while self.is_position_dirty {
             if let Err(error) = self.store_position().await {
                 self.retry(error, &mut backoff).await?;
             }

@@ -50,14 +50,14 @@ pub(crate) fn inputs(topics: &dyn Topics, names: &[String]) -> Result<Vec<TopicV
 
 /// Returns the current state of these topics. A topic that was deleted or recreated is returned unchanged; its tasks
 /// detect the change.
-pub(crate) fn known(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<TopicView> {
+pub(crate) fn refresh_topics(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<TopicView> {
     let now =
         |topic: &TopicView| topics.topic(&topic.name).filter(|now| now.id == topic.id).unwrap_or_else(|| topic.clone());
     inputs.iter().map(now).collect()
 }
 
 /// Creates any missing topics that a deployment writes to. Refuses internal topics and those of materialized views.
-pub(crate) async fn make_topics(topics: &dyn Topics, names: &[String], partitions: i32) -> Result<(), Error> {
+pub(crate) async fn create_topics(topics: &dyn Topics, names: &[String], partitions: i32) -> Result<(), Error> {
     names.iter().try_for_each(|name| topics.check_writable(name))?;
     for name in names.iter().filter(|name| topics.topic(name).is_none()) {
         match topics.create(name, partitions, &BTreeMap::new()).await {

@@ -13,7 +13,7 @@ mod task;
 mod tombstones;
 
 use crate::context::Halt;
-use crate::ledger::{Ends, ends};
+use crate::pending_commit::{ErrorScope, error_scope};
 use crate::{Error, ErrorPolicy, Failure, Output, StartAt};
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
@@ -141,5 +141,5 @@ impl StatefulPlan {
 
 /// Converts an error of the log. A temporary one ends only the current attempt.
 fn halt(error: Error) -> Halt {
-    if ends(error.kind) == Ends::Attempt { Halt::Again(error) } else { Halt::Failed(error) }
+    if error_scope(error.kind) == ErrorScope::Attempt { Halt::Aborted(error) } else { Halt::Failed(error) }
 }

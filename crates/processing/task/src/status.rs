@@ -131,17 +131,17 @@ impl TaskStatus {
     /// Records a committed offset.
     pub(crate) fn commit(&mut self, offset: Offset) {
         self.committed = Some(offset);
-        self.count_lag();
+        self.update_lag();
     }
 
     /// Records the end offset of the input.
-    pub(crate) fn see_end(&mut self, offset: Offset) {
+    pub(crate) fn observe_end(&mut self, offset: Offset) {
         self.end = Some(offset);
         self.backlog_end.get_or_insert(offset);
-        self.count_lag();
+        self.update_lag();
     }
 
-    fn count_lag(&mut self) {
+    fn update_lag(&mut self) {
         self.caught_up |= self.backlog_end.is_some_and(|end| self.committed >= Some(end));
         if let (Some(committed), Some(end)) = (self.committed, self.end) {
             let amount = u64::try_from(end.0.saturating_sub(committed.0)).unwrap_or_default();
@@ -220,13 +220,13 @@ impl Progress {
         Self { status: Mutex::new(status), errors }
     }
 
-    pub fn note(&self, change: impl FnOnce(&mut TaskStatus)) {
+    pub fn update(&self, change: impl FnOnce(&mut TaskStatus)) {
         change(&mut self.status.lock());
     }
 
     /// Enters `state` and clears the current error.
     pub fn state(&self, state: State) {
-        self.note(|task| {
+        self.update(|task| {
             task.state = state;
             task.error = None;
         });
@@ -235,7 +235,7 @@ impl Progress {
     /// Enters `state` because of an error.
     pub fn error(&self, state: State, error: &Error, at: TimestampMs) {
         let error = self.errors.push(error, at);
-        self.note(|task| {
+        self.update(|task| {
             task.state = state;
             task.error = Some(error);
             task.counts.retries += u64::from(state == State::Retrying);
@@ -243,7 +243,7 @@ impl Progress {
     }
 
     pub fn notice(&self, message: String, at: TimestampMs) {
-        self.note(|task| {
+        self.update(|task| {
             if task.notices.len() == NOTICES_MAX {
                 task.notices.remove(0);
             }
@@ -254,7 +254,7 @@ impl Progress {
     /// Adds a notice unless the task has it already.
     pub fn notice_once(&self, message: String, at: TimestampMs) {
         let mut is_known = false;
-        self.note(|task| is_known = task.notices.iter().any(|notice| notice.message == message));
+        self.update(|task| is_known = task.notices.iter().any(|notice| notice.message == message));
         if !is_known {
             self.notice(message, at);
         }
@@ -262,7 +262,7 @@ impl Progress {
 
     /// Clears the current error after a successful retry.
     pub fn recovered(&self) {
-        self.note(|task| {
+        self.update(|task| {
             if task.state == State::Retrying {
                 task.state = State::Running;
                 task.error = None;
@@ -309,13 +309,13 @@ impl StatusBoard {
         Self { head: Mutex::new(head), tasks: Mutex::default(), errors, restart_failed: Notify::new() }
     }
 
-    pub fn note(&self, change: impl FnOnce(&mut DeploymentStatus)) {
+    pub fn update(&self, change: impl FnOnce(&mut DeploymentStatus)) {
         change(&mut self.head.lock());
     }
 
     /// Enters `state` and clears the current error.
     pub fn state(&self, state: State) {
-        self.note(|head| {
+        self.update(|head| {
             head.state = state;
             head.error = None;
         });
@@ -324,7 +324,7 @@ impl StatusBoard {
     /// Enters `state` because of an error.
     pub fn error(&self, state: State, error: &Error, at: TimestampMs) {
         let error = self.errors.push(error, at);
-        self.note(|head| {
+        self.update(|head| {
             head.state = state;
             head.error = Some(error);
         });
@@ -338,7 +338,7 @@ impl StatusBoard {
     /// Shows the run as paused. Its counters remain visible.
     pub fn pause(&self, generation: u32) {
         self.state(State::Paused);
-        self.note(|head| head.generation = generation);
+        self.update(|head| head.generation = generation);
         self.tasks.lock().values().for_each(|task| task.state(State::Paused));
     }
 
@@ -360,15 +360,15 @@ impl StatusBoard {
             && !status.tasks.is_empty()
             && status.tasks.iter().all(|task| task.caught_up);
         if status.state == State::Running {
-            status.state = worst(status.tasks.iter().map(|task| task.state)).unwrap_or(State::Running);
+            status.state = most_severe(status.tasks.iter().map(|task| task.state)).unwrap_or(State::Running);
         }
-        status.lag = total(status.tasks.iter().filter_map(|task| task.lag.as_ref()));
+        status.lag = total_lag(status.tasks.iter().filter_map(|task| task.lag.as_ref()));
         status
     }
 }
 
 /// Returns the most severe state.
-fn worst(states: impl Iterator<Item = State>) -> Option<State> {
+fn most_severe(states: impl Iterator<Item = State>) -> Option<State> {
     states.max_by_key(|state| match state {
         State::Finished => 0,
         State::Paused => 1,
@@ -380,7 +380,7 @@ fn worst(states: impl Iterator<Item = State>) -> Option<State> {
 }
 
 /// Returns the sum of lags with the same unit, or `None` if the units differ or no lag is known.
-fn total<'a>(lags: impl Iterator<Item = &'a Lag>) -> Option<Lag> {
+fn total_lag<'a>(lags: impl Iterator<Item = &'a Lag>) -> Option<Lag> {
     lags.cloned().map(Some).reduce(|left, right| {
         let (left, right) = (left?, right?);
         (left.unit == right.unit).then(|| Lag { amount: left.amount.saturating_add(right.amount), unit: left.unit })
@@ -393,37 +393,37 @@ mod tests {
 
     #[test]
     fn the_state_of_a_deployment_is_that_of_its_worst_task() {
-        assert_eq!(worst([State::Running, State::Retrying, State::Finished].into_iter()), Some(State::Retrying));
-        assert_eq!(worst([State::Finished, State::Finished].into_iter()), Some(State::Finished));
-        assert_eq!(worst(std::iter::empty()), None);
+        assert_eq!(most_severe([State::Running, State::Retrying, State::Finished].into_iter()), Some(State::Retrying));
+        assert_eq!(most_severe([State::Finished, State::Finished].into_iter()), Some(State::Finished));
+        assert_eq!(most_severe(std::iter::empty()), None);
     }
 
     #[test]
     fn uncommitted_work_counts_as_lag() {
         let progress = Progress::new("orders-0".into(), Arc::default());
         let lag = || progress.status().lag.map(|lag| lag.amount);
-        progress.note(|task| task.commit(Offset(3)));
+        progress.update(|task| task.commit(Offset(3)));
         assert_eq!(lag(), None, "the end of the input is not known yet");
-        progress.note(|task| task.see_end(Offset(10)));
+        progress.update(|task| task.observe_end(Offset(10)));
         assert_eq!(lag(), Some(7));
-        progress.note(|task| task.commit(Offset(10)));
+        progress.update(|task| task.commit(Offset(10)));
         assert_eq!(lag(), Some(0));
     }
 
     #[test]
-    fn a_task_has_caught_up_when_what_it_found_at_first_is_committed() {
+    fn a_task_has_caught_up_when_its_initial_backlog_is_committed() {
         let progress = Progress::new("orders-0".into(), Arc::default());
-        progress.note(|task| task.commit(Offset(0)));
+        progress.update(|task| task.commit(Offset(0)));
         assert!(!progress.status().caught_up, "the end of the input is not known yet");
-        progress.note(|task| task.see_end(Offset(3)));
-        progress.note(|task| task.see_end(Offset(9)));
+        progress.update(|task| task.observe_end(Offset(3)));
+        progress.update(|task| task.observe_end(Offset(9)));
         assert!(!progress.status().caught_up);
-        progress.note(|task| task.commit(Offset(3)));
+        progress.update(|task| task.commit(Offset(3)));
         assert!(progress.status().caught_up, "what came later does not count");
     }
 
     #[test]
-    fn an_error_is_shown_while_it_lasts_and_kept_as_the_last_one() {
+    fn a_resolved_error_remains_as_the_last_error() {
         let progress = Progress::new("orders-0".into(), Arc::default());
         progress.error(State::Retrying, &Error::new(ErrorKind::Unavailable, "away"), TimestampMs(5));
         assert_eq!(progress.status().error.map(|error| error.message), Some("away".to_owned()));
@@ -435,8 +435,8 @@ mod tests {
     #[test]
     fn lags_add_up_in_one_unit_only() {
         let lag = |amount, unit: &str| Lag { amount, unit: unit.into() };
-        assert_eq!(total([&lag(1, "records"), &lag(2, "records")].into_iter()), Some(lag(3, "records")));
-        assert_eq!(total([&lag(1, "records"), &lag(2, "bytes")].into_iter()), None);
-        assert_eq!(total(std::iter::empty()), None);
+        assert_eq!(total_lag([&lag(1, "records"), &lag(2, "records")].into_iter()), Some(lag(3, "records")));
+        assert_eq!(total_lag([&lag(1, "records"), &lag(2, "bytes")].into_iter()), None);
+        assert_eq!(total_lag(std::iter::empty()), None);
     }
 }

@@ -6,9 +6,9 @@
 //! ```
 
 use crate::context::{Backoff, Halt};
+use crate::handle::TaskHandle;
 use crate::input::Batch;
-use crate::ledger::InputPosition;
-use crate::outlet::Outlet;
+use crate::pending_commit::InputPosition;
 use crate::policy;
 use crate::{Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
 use millstream_record::Columns;
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Minimum tick interval of an idle operator.
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of attempts at the last commit of a stopping task.
-const LAST_COMMITS: u32 = 3;
+const FINAL_COMMIT_ATTEMPTS_MAX: u32 = 3;
 /// Time after which a bisection writes its results so far.
 const BISECTION_TIME_MAX: Duration = Duration::from_secs(1);
 /// Size of the results so far at which a bisection writes them.
@@ -30,7 +30,7 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// Task of one input partition.
 pub(crate) struct Task {
-    pub outlet: Outlet,
+    pub handle: TaskHandle,
     pub operator: Box<dyn Operator>,
     /// Offset up to which all records are processed and written.
     pub position: Offset,
@@ -45,19 +45,19 @@ pub(crate) struct Task {
 impl Task {
     /// Runs until the task is stopped (`Ok`) or fails (`Err`). In both cases its progress is committed.
     pub async fn run(mut self) -> Result<(), Error> {
-        self.outlet.progress.state(State::Running);
-        self.operator.report_to(self.outlet.report());
+        self.handle.progress.state(State::Running);
+        self.operator.report_to(self.handle.report());
         let Err(halt) = self.work().await;
         if halt == Halt::Stopped
             && let Err(error) = self.operator.close().await
         {
-            tracing::warn!(task = %self.outlet.input.name(), %error, "a task could not close its operator; its records are read again");
+            tracing::warn!(task = %self.handle.input.name(), %error, "a task could not close its operator; its records are read again");
         }
-        self.commit_last().await;
+        self.commit_final().await;
         match halt {
             Halt::Stopped => Ok(()),
-            Halt::Again(error) => {
-                self.outlet.progress.error(State::Retrying, &error, self.outlet.job.context.runtime.clock.now());
+            Halt::Aborted(error) => {
+                self.handle.progress.error(State::Retrying, &error, self.handle.job.context.runtime.clock.now());
                 Ok(())
             }
             Halt::Failed(error) => Err(error),
@@ -65,19 +65,19 @@ impl Task {
     }
 
     async fn work(&mut self) -> Result<Infallible, Halt> {
-        let context = self.outlet.job.context.clone();
-        let input = self.outlet.input.clone();
+        let context = self.handle.job.context.clone();
+        let input = self.handle.input.clone();
         let mut last_commit = context.runtime.clock.elapsed();
         let mut ahead: Option<Batch> = None;
         loop {
-            if self.outlet.shutdown.is_requested() {
+            if self.handle.shutdown.is_requested() {
                 return Err(Halt::Stopped);
             }
             let batch = match ahead.take() {
                 Some(batch) => batch,
                 None => self.read().await?,
             };
-            self.outlet.progress.note(|task| task.see_end(batch.bounds.high_watermark));
+            self.handle.progress.update(|task| task.observe_end(batch.bounds.high_watermark));
             if batch.next == self.position {
                 self.idle(&batch).await?;
             } else {
@@ -87,7 +87,7 @@ impl Task {
                 // An error is ignored here, because the next read encounters and handles it.
                 ahead = more.ok();
             }
-            if context.runtime.clock.elapsed().saturating_sub(last_commit) >= self.outlet.job.commit_interval {
+            if context.runtime.clock.elapsed().saturating_sub(last_commit) >= self.handle.job.commit_interval {
                 self.tick().await?;
                 self.commit().await?;
                 last_commit = context.runtime.clock.elapsed();
@@ -101,14 +101,14 @@ impl Task {
         if len <= part_len {
             return self.process_batch(batch).await;
         }
-        let clock = self.outlet.job.context.runtime.clock.clone();
+        let clock = self.handle.job.context.runtime.clock.clone();
         let mut last_commit = clock.elapsed();
         for start in (0..len).step_by(part_len) {
-            if self.outlet.shutdown.is_requested() {
+            if self.handle.shutdown.is_requested() {
                 return Err(Halt::Stopped);
             }
             self.process_batch(&part(batch, &(start..len.min(start + part_len)))).await?;
-            if clock.elapsed().saturating_sub(last_commit) >= self.outlet.job.commit_interval {
+            if clock.elapsed().saturating_sub(last_commit) >= self.handle.job.commit_interval {
                 self.commit().await?;
                 last_commit = clock.elapsed();
             }
@@ -120,26 +120,27 @@ impl Task {
     async fn read(&mut self) -> Result<Batch, Halt> {
         let mut backoff = Backoff::default();
         loop {
-            match self.outlet.input.read(&self.outlet.job.context, self.position).await {
+            match self.handle.input.read(&self.handle.job.context, self.position).await {
                 Ok(batch) => {
                     if backoff.has_waited() {
                         self.recovered();
                     }
                     return Ok(batch);
                 }
-                Err(error) => self.outlet.retry(error, &mut backoff).await?,
+                Err(error) => self.handle.retry(error, &mut backoff).await?,
             }
         }
     }
 
     /// Waits for input, the next tick or the stop of the task.
     async fn idle(&mut self, seen: &Batch) -> Result<(), Halt> {
-        let unsettled = self.outlet.transaction.is_none() && self.operator.settled(self.position) > self.committed;
-        let (outlet, position) = (&self.outlet, self.position);
-        let (context, interval) = (&outlet.job.context, outlet.job.commit_interval);
+        let unsettled =
+            self.handle.transaction.is_none() && self.operator.committable_offset(self.position) > self.committed;
+        let (handle, position) = (&self.handle, self.position);
+        let (context, interval) = (&handle.job.context, handle.job.commit_interval);
         let wait = if unsettled { interval } else { interval.max(TICK_MAX) };
         let readable = async {
-            let readable = context.topics.readable(outlet.input.partition, position).await;
+            let readable = context.topics.readable(handle.input.partition, position).await;
             if seen.bounds.high_watermark > position {
                 // Records above the current position are not readable yet, so the wait avoids a busy loop.
                 context.runtime.clock.sleep(interval).await;
@@ -148,15 +149,15 @@ impl Task {
         };
         let woken = tokio::select! {
             biased;
-            () = outlet.shutdown.requested() => return Err(Halt::Stopped),
+            () = handle.shutdown.requested() => return Err(Halt::Stopped),
             woken = readable => woken,
             () = context.runtime.clock.sleep(wait) => Ok(()),
         };
         match woken {
             Ok(()) => Ok(()),
             Err(error) => {
-                let error = outlet.input.explain(error);
-                outlet.retry(error, &mut Backoff::default()).await?;
+                let error = handle.input.explain(error);
+                handle.retry(error, &mut Backoff::default()).await?;
                 // The next read reports the error again if it persists.
                 self.recovered();
                 Ok(())
@@ -167,14 +168,14 @@ impl Task {
     async fn process_batch(&mut self, batch: &Batch) -> Result<(), Halt> {
         let len = batch.records.len();
         if len == 0 {
-            return self.settle(batch, Outcome::default()).await;
+            return self.write_results(batch, Outcome::default()).await;
         }
-        let clock = self.outlet.job.context.runtime.clock.clone();
+        let clock = self.handle.job.context.runtime.clock.clone();
         let mut waiting: Vec<Range<usize>> = std::iter::once(0..len).collect();
         loop {
             let started = clock.elapsed();
             let (done, outcome) = self.process(&batch.records, &mut waiting).await?;
-            self.outlet.job.instruments.batch_time.observe(clock.elapsed().saturating_sub(started));
+            self.handle.job.instruments.batch_time.observe(clock.elapsed().saturating_sub(started));
             if done.len() == len {
                 return self.finish(batch, outcome).await;
             }
@@ -185,7 +186,7 @@ impl Task {
             if waiting.is_empty() {
                 return Ok(());
             }
-            if self.outlet.shutdown.is_requested() {
+            if self.handle.shutdown.is_requested() {
                 return Err(Halt::Stopped);
             }
         }
@@ -194,33 +195,33 @@ impl Task {
     /// Writes and counts the results of processed records.
     async fn finish(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
         let len = batch.records.len();
-        let dropped = if self.outlet.job.outputs.is_empty() { 0 } else { policy::dropped(len, &outcome) };
-        let settled = self.settle(batch, outcome).await;
+        let dropped = if self.handle.job.outputs.is_empty() { 0 } else { policy::dropped(len, &outcome) };
+        let settled = self.write_results(batch, outcome).await;
         // A task that stops at a record has processed the records before it.
         let processed = batch.records.offsets.partition_point(|offset| *offset < self.position.0) as u64;
-        self.outlet.job.instruments.records_in.add(processed);
-        self.outlet.progress.note(|task| task.counts.records_in += processed);
+        self.handle.job.instruments.records_in.add(processed);
+        self.handle.progress.update(|task| task.counts.records_in += processed);
         settled?;
-        self.operator.written();
-        self.outlet.progress.note(|task| task.counts.records_dropped += dropped);
+        self.operator.outputs_written();
+        self.handle.progress.update(|task| task.counts.records_dropped += dropped);
         Ok(())
     }
 
     /// Writes the results of a batch, and advances the position to its end or to the record at which the task stops.
-    async fn settle(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
-        let transaction = self.outlet.transaction.clone();
+    async fn write_results(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
+        let transaction = self.handle.transaction.clone();
         let writing = match &transaction {
             Some(transaction) => Some(transaction.write().await),
             None => None,
         };
         let stop = match &batch.damage {
-            Some(damage) => self.outlet.settle_damage(damage).await?,
-            None => self.outlet.settle(&batch.records, outcome).await?,
+            Some(damage) => self.handle.handle_damage(damage).await?,
+            None => self.handle.write_results(&batch.records, outcome).await?,
         };
         self.position = stop.as_ref().map_or(batch.next, |(at, _)| *at);
         self.epoch = batch.epoch;
         if let Some(writing) = writing {
-            writing.done(self.outlet.input.partition, InputPosition { offset: self.position, epoch: self.epoch });
+            writing.done(self.handle.input.partition, InputPosition { offset: self.position, epoch: self.epoch });
         }
         stop.map_or(Ok(()), |(_, error)| Err(Halt::Failed(error)))
     }
@@ -233,7 +234,7 @@ impl Task {
         input: &Columns,
         waiting: &mut Vec<Range<usize>>,
     ) -> Result<(Range<usize>, Outcome), Halt> {
-        let clock = self.outlet.job.context.runtime.clock.clone();
+        let clock = self.handle.job.context.runtime.clock.clone();
         let until = clock.elapsed().saturating_add(BISECTION_TIME_MAX);
         let first = waiting.last().map_or(input.len(), |range| range.start);
         let (mut merged, mut end, mut bytes) = (Outcome::default(), first, 0);
@@ -250,7 +251,9 @@ impl Task {
                     end = range.end;
                 }
                 Err(error) if range.len() == 1 => {
-                    merged.failures.push(Failure { input: place(range.start - first), message: error.message });
+                    merged
+                        .failures
+                        .push(Failure { input: input_position(range.start - first), message: error.message });
                     end = range.end;
                 }
                 Err(_) => {
@@ -261,7 +264,7 @@ impl Task {
             }
             // Records after a failure are not processed before the failure is resolved: otherwise a sink would send
             // them twice.
-            let must_stop = self.outlet.job.policy == ErrorPolicy::Fail && !merged.failures.is_empty();
+            let must_stop = self.handle.job.policy == ErrorPolicy::Fail && !merged.failures.is_empty();
             if must_stop || bytes >= BISECTION_BYTES_MAX || clock.elapsed() >= until {
                 break;
             }
@@ -275,7 +278,7 @@ impl Task {
         loop {
             let outcome = self.operator.process(input).await;
             let outcome = outcome.and_then(|outcome| {
-                policy::check(input.len(), self.outlet.job.outputs.len(), &outcome)?;
+                policy::check(input.len(), self.handle.job.outputs.len(), &outcome)?;
                 Ok(outcome)
             });
             match outcome {
@@ -291,9 +294,9 @@ impl Task {
                         backoff.reset();
                     }
                     // Given-up records and earlier progress must not wait for the end of this batch, which may take hours.
-                    self.settle_given_up().await?;
+                    self.handle_abandoned().await?;
                     self.commit().await?;
-                    self.outlet.retry(error.into(), &mut backoff).await?;
+                    self.handle.retry(error.into(), &mut backoff).await?;
                 }
             }
         }
@@ -302,7 +305,7 @@ impl Task {
     async fn tick(&mut self) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
         while let Err(error) = self.operator.tick().await {
-            self.outlet.retry(error.into(), &mut backoff).await?;
+            self.handle.retry(error.into(), &mut backoff).await?;
         }
         if backoff.has_waited() {
             self.recovered();
@@ -313,74 +316,74 @@ impl Task {
     /// Clears the current error after a successful retry.
     fn recovered(&self) {
         if !self.is_commit_failing {
-            self.outlet.progress.recovered();
+            self.handle.progress.recovered();
         }
     }
 
     /// Applies the error policy to the records that the operator has given up.
-    async fn settle_given_up(&mut self) -> Result<(), Halt> {
-        let (records, failures) = self.operator.given_up();
+    async fn handle_abandoned(&mut self) -> Result<(), Halt> {
+        let (records, failures) = self.operator.abandoned();
         if records.is_empty() {
             return Ok(());
         }
-        let stop = self.outlet.settle(&records, Outcome { outputs: Vec::new(), failures }).await?;
+        let stop = self.handle.write_results(&records, Outcome { outputs: Vec::new(), failures }).await?;
         if let Some((_, error)) = stop {
             return Err(Halt::Failed(error));
         }
-        self.operator.forget_given_up(records.len());
+        self.operator.clear_abandoned(records.len());
         Ok(())
     }
 
     /// Commits the task's progress unless a transaction does. After a retriable error, the next commit tries again.
     async fn commit(&mut self) -> Result<(), Halt> {
-        if self.outlet.transaction.is_some() {
+        if self.handle.transaction.is_some() {
             return Ok(());
         }
-        self.settle_given_up().await?;
-        let settled = self.operator.settled(self.position).min(self.position);
+        self.handle_abandoned().await?;
+        let settled = self.operator.committable_offset(self.position).min(self.position);
         if settled <= self.committed {
             return Ok(());
         }
-        let offset = InputPosition { offset: settled, epoch: self.epoch }.of(self.outlet.input.partition);
-        let context = &self.outlet.job.context;
-        match context.topics.commit(&self.outlet.job.key.group(), &[offset]).await {
+        let offset = InputPosition { offset: settled, epoch: self.epoch }.of(self.handle.input.partition);
+        let context = &self.handle.job.context;
+        match context.topics.commit(&self.handle.job.key.group(), &[offset]).await {
             Ok(()) => {
                 self.committed = settled;
                 self.is_commit_failing = false;
-                self.outlet.progress.note(|task| task.commit(settled));
-                self.outlet.progress.recovered();
+                self.handle.progress.update(|task| task.commit(settled));
+                self.handle.progress.recovered();
                 Ok(())
             }
             // NotFound means that the input topic does not exist.
-            Err(error) if error.kind == ErrorKind::NotFound => Err(Halt::Failed(self.outlet.input.explain(error))),
+            Err(error) if error.kind == ErrorKind::NotFound => Err(Halt::Failed(self.handle.input.explain(error))),
             Err(error) => {
                 let error = Error::new(
                     error.kind,
-                    format!("could not commit offset {settled} of {}: {error}", self.outlet.input.name()),
+                    format!("could not commit offset {settled} of {}: {error}", self.handle.input.name()),
                 );
                 if !error.kind.is_retriable() {
                     return Err(Halt::Failed(error));
                 }
-                self.outlet.progress.error(State::Retrying, &error, context.runtime.clock.now());
+                self.handle.progress.error(State::Retrying, &error, context.runtime.clock.now());
                 self.is_commit_failing = true;
                 Ok(())
             }
         }
     }
 
-    async fn commit_last(&mut self) {
-        if self.outlet.transaction.is_some() {
+    async fn commit_final(&mut self) {
+        if self.handle.transaction.is_some() {
             return;
         }
-        for attempt in 1..=LAST_COMMITS {
-            let settled = self.operator.settled(self.position).min(self.position);
+        for attempt in 1..=FINAL_COMMIT_ATTEMPTS_MAX {
+            let settled = self.operator.committable_offset(self.position).min(self.position);
             match self.commit().await {
                 Ok(()) if settled <= self.committed => return,
-                Ok(()) if attempt < LAST_COMMITS => {
-                    self.outlet.job.context.runtime.clock.sleep(self.outlet.job.context.config.retry_min).await;
+                Ok(()) if attempt < FINAL_COMMIT_ATTEMPTS_MAX => {
+                    self.handle.job.context.runtime.clock.sleep(self.handle.job.context.config.retry_min).await;
                 }
                 Ok(()) | Err(_) => {
-                    tracing::warn!(task = %self.outlet.input.name(), "a task could not commit before it stopped; it will repeat some records");
+                    tracing::warn!(task = %self.handle.input.name(), "a task could not commit before it stopped; it will repeat some records");
                     return;
                 }
             }
@@ -388,7 +391,7 @@ impl Task {
     }
 }
 
-fn place(at: usize) -> u32 {
+fn input_position(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
@@ -410,7 +413,7 @@ fn slice(records: &Columns, range: &Range<usize>) -> Columns {
 
 /// Adds the outcome of a part of the batch that starts at input `start`.
 fn merge(merged: &mut Outcome, mut outcome: Outcome, start: usize) {
-    let start = place(start);
+    let start = input_position(start);
     for output in &mut outcome.outputs {
         output.inputs.iter_mut().for_each(|input| *input += start);
     }

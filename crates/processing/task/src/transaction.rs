@@ -9,8 +9,8 @@
 //! If a task ends during a write, the transaction contains part of a batch and must not be committed.
 
 use crate::context::Context;
-use crate::ledger::{Due, InputPosition, Ledger};
-use crate::outlet::Job;
+use crate::handle::Job;
+use crate::pending_commit::{CommitDeadline, InputPosition, PendingCommit};
 use crate::status::Progress;
 use crate::{CommittedOffset, Error, Producer};
 use millstream_record::Columns;
@@ -34,7 +34,7 @@ pub(crate) struct Transaction {
     context: Arc<Context>,
     producer: Arc<dyn Producer>,
     group: String,
-    ledger: Mutex<Ledger>,
+    pending_commit: Mutex<PendingCommit>,
     /// Writers hold it shared, the committer exclusively.
     gate: RwLock<()>,
     /// Wakes the committer.
@@ -46,7 +46,7 @@ pub(crate) struct Transaction {
 }
 
 /// Permit for writing the results of a batch. Dropping it before [`Writing::done`] fails the transaction.
-pub(crate) struct Writing<'a> {
+pub(crate) struct WritePermit<'a> {
     transaction: &'a Transaction,
     is_done: bool,
     _gate: RwLockReadGuard<'a, ()>,
@@ -62,7 +62,7 @@ impl Transaction {
             context,
             producer,
             group,
-            ledger: Mutex::default(),
+            pending_commit: Mutex::default(),
             gate: RwLock::new(()),
             changed: Notify::new(),
             ended,
@@ -77,9 +77,9 @@ impl Transaction {
     }
 
     /// Returns a permit for writing the results of one batch, after waiting for a commit in progress.
-    pub async fn write(&self) -> Writing<'_> {
+    pub async fn write(&self) -> WritePermit<'_> {
         let gate = self.gate.read().await;
-        Writing { transaction: self, is_done: false, _gate: gate }
+        WritePermit { transaction: self, is_done: false, _gate: gate }
     }
 
     /// Appends to one partition. After any error other than `Invalid`, the caller must end its write without
@@ -89,15 +89,15 @@ impl Transaction {
     }
 
     /// Marks all work since the last commit as failed.
-    pub fn break_off(&self, error: Error) {
-        self.ledger.lock().break_off(error);
+    pub fn mark_failed(&self, error: Error) {
+        self.pending_commit.lock().mark_failed(error);
         self.changed.notify_one();
         self.ended.notify_one();
     }
 
     /// Returns the error that prevents further commits.
-    pub fn broken(&self) -> Option<Error> {
-        self.ledger.lock().broken().cloned()
+    pub fn failure_cause(&self) -> Option<Error> {
+        self.pending_commit.lock().failure_cause().cloned()
     }
 
     /// Returns the number of commits.
@@ -107,15 +107,15 @@ impl Transaction {
 
     /// Commits new progress every `interval` until it is stopped or a commit fails. It sleeps while there is no
     /// progress.
-    pub async fn keep(&self, interval: Duration, shutdown: &Shutdown) {
+    pub async fn commit_periodically(&self, interval: Duration, shutdown: &Shutdown) {
         let clock = &self.context.runtime.clock;
         loop {
-            let due = self.ledger.lock().due(interval);
+            let due = self.pending_commit.lock().due(interval);
             let wait = async {
                 match due {
-                    Due::Never => self.changed.notified().await,
-                    Due::At(at) => clock.sleep(at.saturating_sub(clock.elapsed())).await,
-                    Due::Broken => {}
+                    CommitDeadline::Never => self.changed.notified().await,
+                    CommitDeadline::At(at) => clock.sleep(at.saturating_sub(clock.elapsed())).await,
+                    CommitDeadline::Broken => {}
                 }
             };
             tokio::select! {
@@ -124,10 +124,10 @@ impl Transaction {
                 () = wait => {}
             }
             match due {
-                Due::Never => {}
+                CommitDeadline::Never => {}
                 // The commit completes even if the stop is requested in the meantime.
-                Due::At(_) => self.commit().await,
-                Due::Broken => return,
+                CommitDeadline::At(_) => self.commit().await,
+                CommitDeadline::Broken => return,
             }
         }
     }
@@ -135,15 +135,16 @@ impl Transaction {
     /// Commits the progress since the last commit. An error fails the transaction.
     pub async fn commit(&self) {
         let _alone = self.gate.write().await;
-        let taken = self.ledger.lock().take();
-        let Ok(moved) = taken else { return };
-        if moved.is_empty() {
+        let taken = self.pending_commit.lock().take();
+        let Ok(positions) = taken else { return };
+        if positions.is_empty() {
             return;
         }
-        let offsets: Vec<CommittedOffset> = moved.iter().map(|(partition, place)| place.of(*partition)).collect();
+        let offsets: Vec<CommittedOffset> =
+            positions.iter().map(|(partition, input_position)| input_position.of(*partition)).collect();
         match self.commit_offsets(&offsets).await {
-            Ok(()) => self.note(&moved),
-            Err(error) => self.break_off(error),
+            Ok(()) => self.record_commit(&positions),
+            Err(error) => self.mark_failed(error),
         }
     }
 
@@ -156,11 +157,11 @@ impl Transaction {
         Ok(())
     }
 
-    fn note(&self, moved: &[(TopicPartition, InputPosition)]) {
+    fn record_commit(&self, positions: &[(TopicPartition, InputPosition)]) {
         let watched = self.watched.lock();
-        for (partition, place) in moved {
+        for (partition, input_position) in positions {
             if let Some(progress) = watched.get(partition) {
-                progress.note(|task| task.commit(place.offset));
+                progress.update(|task| task.commit(input_position.offset));
             }
         }
     }
@@ -173,12 +174,12 @@ impl Transaction {
             biased;
             () = self.commit() => {}
             () = clock.sleep(FINISH_MAX) => {
-                self.break_off(Error::new(ErrorKind::Timeout, "the last commit did not end in time"));
+                self.mark_failed(Error::new(ErrorKind::Timeout, "the last commit did not end in time"));
             }
         }
         // The producer that fenced this one has already aborted the open transaction. It may have started another one,
         // which must not be aborted here.
-        if self.broken().is_none_or(|error| error.kind == ErrorKind::Fenced) {
+        if self.failure_cause().is_none_or(|error| error.kind == ErrorKind::Fenced) {
             return;
         }
         let aborted = tokio::select! {
@@ -192,25 +193,29 @@ impl Transaction {
     }
 }
 
-impl Writing<'_> {
-    /// Records that all results of the input before `place` are written.
-    pub fn done(mut self, partition: TopicPartition, place: InputPosition) {
+impl WritePermit<'_> {
+    /// Records that all results of the input before `input_position` are written.
+    pub fn done(mut self, partition: TopicPartition, input_position: InputPosition) {
         self.is_done = true;
         let transaction = self.transaction;
-        let is_first = transaction.ledger.lock().settle(partition, place, transaction.context.runtime.clock.elapsed());
+        let is_first = transaction.pending_commit.lock().record_progress(
+            partition,
+            input_position,
+            transaction.context.runtime.clock.elapsed(),
+        );
         if is_first {
             transaction.changed.notify_one();
         }
     }
 }
 
-impl Drop for Writing<'_> {
+impl Drop for WritePermit<'_> {
     fn drop(&mut self) {
         // This happens before the gate is released, so that no commit can run in between.
         if !self.is_done {
             let message =
                 "a task ended while it wrote the output of a batch; it repeats all records since the last commit";
-            self.transaction.break_off(Error::new(ErrorKind::Unavailable, message));
+            self.transaction.mark_failed(Error::new(ErrorKind::Unavailable, message));
         }
     }
 }

@@ -2,8 +2,8 @@
 //! accepts or refuses them.
 
 use crate::context::{Backoff, Context, Halt};
-use crate::ledger::{Ends, ends};
-use crate::partitioner::{self, Piece, Placement};
+use crate::partitioner::{self, Chunk, Placement};
+use crate::pending_commit::{ErrorScope, error_scope};
 use crate::status::Progress;
 use crate::transaction::Transaction;
 use crate::{Error, State, TopicView};
@@ -27,7 +27,7 @@ pub(crate) struct Write<'a> {
     pub topic: &'a str,
     pub records: &'a Columns,
     /// Partition for records without a key.
-    pub keyless: i32,
+    pub keyless_partition: i32,
     /// Returns the default timestamp of a record by its index.
     pub timestamp: &'a (dyn Fn(usize) -> i64 + Sync),
 }
@@ -45,17 +45,17 @@ impl Writer<'_> {
         let topic = self.context.topics.topic(write.topic).ok_or_else(|| deleted(write.topic))?;
         let placement = Placement {
             partitions: topic.partitions,
-            keyless: write.keyless,
+            keyless_partition: write.keyless_partition,
             bytes_max: self.context.config.append_bytes_max,
             timestamp: write.timestamp,
         };
-        let mut by_partition: BTreeMap<i32, Vec<Piece>> = BTreeMap::new();
-        let pieces = partitioner::cut(write.records, &placement);
-        self.warn_of_retention(&topic, &pieces);
-        for piece in pieces {
-            by_partition.entry(piece.partition).or_default().push(piece);
+        let mut by_partition: BTreeMap<i32, Vec<Chunk>> = BTreeMap::new();
+        let chunks = partitioner::split_by_partition(write.records, &placement);
+        self.warn_of_retention(&topic, &chunks);
+        for chunk in chunks {
+            by_partition.entry(chunk.partition).or_default().push(chunk);
         }
-        let partitions = by_partition.into_values().map(|pieces| self.append_all(&topic, pieces));
+        let partitions = by_partition.into_values().map(|chunks| self.append_all(&topic, chunks));
         let mut refused = try_join_all(partitions).await?.concat();
         refused.sort_unstable();
         Ok(refused)
@@ -63,11 +63,11 @@ impl Writer<'_> {
 
     /// Outputs and dead letters have the timestamp of their input. If the input topic keeps its records for longer than
     /// the output topic, they can be due for deletion when they are written.
-    fn warn_of_retention(&self, topic: &TopicView, pieces: &[Piece]) {
+    fn warn_of_retention(&self, topic: &TopicView, chunks: &[Chunk]) {
         let Some(retention_ms) = self.context.topics.retention_ms(topic) else { return };
         let now = self.context.runtime.clock.now();
         let expired = 0..now.0.saturating_sub(retention_ms);
-        if !pieces.iter().flat_map(|piece| &piece.records.timestamps).any(|time| expired.contains(time)) {
+        if !chunks.iter().flat_map(|chunk| &chunk.records.timestamps).any(|time| expired.contains(time)) {
             return;
         }
         let name = &topic.name;
@@ -77,33 +77,33 @@ impl Writer<'_> {
         self.progress.notice_once(message, now);
     }
 
-    async fn append_all(&self, topic: &TopicView, pieces: Vec<Piece>) -> Result<Vec<Refusal>, Halt> {
+    async fn append_all(&self, topic: &TopicView, chunks: Vec<Chunk>) -> Result<Vec<Refusal>, Halt> {
         let mut refused = Vec::new();
         // A stack with the next piece on top. A piece that is too large is replaced by its halves.
-        let mut waiting: Vec<Piece> = pieces.into_iter().rev().collect();
-        while let Some(piece) = waiting.pop() {
+        let mut waiting: Vec<Chunk> = chunks.into_iter().rev().collect();
+        while let Some(chunk) = waiting.pop() {
             let appended = match self.transaction {
-                Some(transaction) => append_in(transaction, topic, &piece).await?,
-                None => self.append(topic, &piece).await?,
+                Some(transaction) => append_in(transaction, topic, &chunk).await?,
+                None => self.append(topic, &chunk).await?,
             };
             let Err(error) = appended else { continue };
-            if let [place] = piece.places[..] {
+            if let [place] = chunk.indexes[..] {
                 refused.push((place, error.message));
                 continue;
             }
-            let middle = piece.records.len() / 2;
-            waiting.push(partitioner::part(&piece, middle..piece.records.len()));
-            waiting.push(partitioner::part(&piece, 0..middle));
+            let middle = chunk.records.len() / 2;
+            waiting.push(partitioner::part(&chunk, middle..chunk.records.len()));
+            waiting.push(partitioner::part(&chunk, 0..middle));
         }
         Ok(refused)
     }
 
     /// Appends one piece, with retries. The inner error means that the log refused these records.
-    async fn append(&self, topic: &TopicView, piece: &Piece) -> Result<Result<(), Error>, Halt> {
-        let partition = partition_of(topic, piece);
+    async fn append(&self, topic: &TopicView, chunk: &Chunk) -> Result<Result<(), Error>, Halt> {
+        let partition = partition_of(topic, chunk);
         let mut backoff = Backoff::default();
         loop {
-            match self.context.topics.append(partition, &piece.records).await {
+            match self.context.topics.append(partition, &chunk.records).await {
                 Ok(_) => {
                     if backoff.has_waited() {
                         self.progress.recovered();
@@ -127,22 +127,22 @@ impl Writer<'_> {
 
 /// Appends one piece to a transaction without retries, because an error aborts the transaction. The inner error means
 /// that the log refused these records.
-async fn append_in(transaction: &Transaction, topic: &TopicView, piece: &Piece) -> Result<Result<(), Error>, Halt> {
-    let Err(error) = transaction.append(partition_of(topic, piece), &piece.records).await else { return Ok(Ok(())) };
-    let ended = ends(error.kind);
-    if ended == Ends::Records {
+async fn append_in(transaction: &Transaction, topic: &TopicView, chunk: &Chunk) -> Result<Result<(), Error>, Halt> {
+    let Err(error) = transaction.append(partition_of(topic, chunk), &chunk.records).await else { return Ok(Ok(())) };
+    let ended = error_scope(error.kind);
+    if ended == ErrorScope::Records {
         return Ok(Err(error));
     }
     let error = match error.kind {
         ErrorKind::NotFound => deleted(&topic.name),
         kind => Error::new(kind, format!("could not write to {}: {error}", topic.name)),
     };
-    transaction.break_off(error.clone());
-    Err(if ended == Ends::Attempt { Halt::Again(error) } else { Halt::Failed(error) })
+    transaction.mark_failed(error.clone());
+    Err(if ended == ErrorScope::Attempt { Halt::Aborted(error) } else { Halt::Failed(error) })
 }
 
-fn partition_of(topic: &TopicView, piece: &Piece) -> TopicPartition {
-    TopicPartition::new(topic.id, PartitionIndex(piece.partition))
+fn partition_of(topic: &TopicView, chunk: &Chunk) -> TopicPartition {
+    TopicPartition::new(topic.id, PartitionIndex(chunk.partition))
 }
 
 fn deleted(topic: &str) -> Error {

@@ -7,8 +7,8 @@
 mod dead_letters;
 #[path = "host/errors.rs"]
 mod errors;
-#[path = "host/exactly.rs"]
-mod exactly;
+#[path = "host/exactly_once.rs"]
+mod exactly_once;
 #[path = "host/failures.rs"]
 mod failures;
 #[path = "host/harness.rs"]

@@ -23,9 +23,9 @@ const CALLS: u64 = 10;
 /// Number of rounds. The best one is reported.
 const ROUNDS: u64 = 7;
 
-struct Lines;
+struct InstanceLog;
 
-impl LogSink for Lines {
+impl LogSink for InstanceLog {
     fn line(&self, level: LogLevel, message: &str) {
         eprintln!("{level:?}: {message}");
     }
@@ -97,7 +97,7 @@ async fn main() {
             settings: "{}".into(),
             outputs: 1,
             limits,
-            log: Arc::new(Lines),
+            log: Arc::new(InstanceLog),
         };
         let mut instance = compiled.instance(config).unwrap();
         let mut best = (f64::MAX, f64::MAX, 0);

@@ -70,7 +70,7 @@ impl Cache {
         let path = self.folder.join(&name);
         let stored = async {
             self.disk.create_dir_all(&self.folder).await?;
-            self.make_room().await?;
+            self.evict_old_files().await?;
             self.disk.write_atomic(&path, content.freeze()).await
         };
         if let Err(error) = stored.await {
@@ -80,7 +80,7 @@ impl Cache {
 
     /// Makes room for a new file. Deletes the code of other engines first, and then code that this process has not
     /// used.
-    async fn make_room(&self) -> std::io::Result<()> {
+    async fn evict_old_files(&self) -> std::io::Result<()> {
         let entries = self.disk.read_dir(&self.folder).await?;
         let mut names: Vec<String> =
             entries.into_iter().filter(|(_, kind)| *kind == EntryKind::File).map(|(name, _)| name).collect();

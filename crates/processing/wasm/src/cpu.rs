@@ -27,7 +27,7 @@ impl Meter {
 
     /// Updates the CPU time on the guest's thread and returns whether the call is still within its limit.
     pub fn tick(&self) -> bool {
-        self.end_stretch();
+        self.end_poll();
         self.used_ns.load(Ordering::Relaxed) <= self.limit_ns.load(Ordering::Relaxed)
     }
 
@@ -37,11 +37,11 @@ impl Meter {
     }
 
     /// The call may have moved to another thread, which has its own clock.
-    fn begin_stretch(&self) {
+    fn begin_poll(&self) {
         self.since_ns.store(thread_ns(), Ordering::Relaxed);
     }
 
-    fn end_stretch(&self) {
+    fn end_poll(&self) {
         let now = thread_ns();
         self.used_ns.fetch_add(now.saturating_sub(self.since_ns.swap(now, Ordering::Relaxed)), Ordering::Relaxed);
     }
@@ -57,9 +57,9 @@ impl<F: Future> Future for Metered<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        self.meter.begin_stretch();
+        self.meter.begin_poll();
         let polled = self.call.as_mut().poll(context);
-        self.meter.end_stretch();
+        self.meter.end_poll();
         polled
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_is_not_counted_and_working_is() {
+    fn only_cpu_time_is_counted() {
         let meter = Meter::default();
         meter.start(Duration::from_millis(60));
         assert!(meter.tick());

@@ -84,7 +84,7 @@ impl Engine {
             compile(shared, hash, &component)
         };
         let thread = self.0.runtime.compute.dedicated("compile", 1, || {});
-        let (compiled, code) = thread.run(job).await.map_err(lost)??;
+        let (compiled, code) = thread.run(job).await.map_err(interrupted)??;
         if let Some(cache) = &self.0.cache {
             cache.store(&hash, &code).await;
         }
@@ -119,13 +119,13 @@ fn first_line(text: &str) -> String {
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-fn lost(error: impl std::fmt::Display) -> Error {
+fn interrupted(error: impl std::fmt::Display) -> Error {
     let reason = error.to_string();
-    Error::Lost { function: "(compiling)".into(), internal: reason.contains("panicked"), reason }
+    Error::Interrupted { function: "(compiling)".into(), internal: reason.contains("panicked"), reason }
 }
 
 /// Maximum number of memories per component.
-const MEMORIES_EACH: u32 = 4;
+const MEMORIES_PER_COMPONENT: u32 = 4;
 
 /// Returns wasmtime's settings, with or without a memory pool.
 fn config(pool: Option<&EngineLimits>) -> Config {
@@ -142,11 +142,11 @@ fn config(pool: Option<&EngineLimits>) -> Config {
         pool.total_component_instances(count)
             // A component can consist of several modules. QuickJS has three memories, and the wasip2 adapter adds one.
             .total_core_instances(count.saturating_mul(8))
-            .total_memories(count.saturating_mul(MEMORIES_EACH))
+            .total_memories(count.saturating_mul(MEMORIES_PER_COMPONENT))
             .total_tables(count.saturating_mul(8))
             .total_stacks(count)
             .max_core_instances_per_component(24)
-            .max_memories_per_component(MEMORIES_EACH)
+            .max_memories_per_component(MEMORIES_PER_COMPONENT)
             .max_tables_per_component(16)
             .max_memory_size(limits.memory_bytes_max)
             .table_elements(TABLE_ELEMENTS)

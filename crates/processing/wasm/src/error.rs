@@ -1,6 +1,6 @@
 //! Errors of guests and of the engine.
 
-use crate::packed::Nonsense;
+use crate::packed::InvalidOutput;
 use millstream_types::ErrorKind;
 use std::time::Duration;
 
@@ -39,12 +39,12 @@ pub enum Error {
         reason: String,
     },
     /// The memory limit of a deployment exceeds the engine's limit.
-    #[error("function {function}: the memory limit of {asked} bytes is too high; the maximum is {max}")]
-    MemoryAsked {
+    #[error("function {function}: the memory limit of {requested} bytes is too high; the maximum is {max}")]
+    MemoryLimitTooHigh {
         /// Name of the function.
         function: String,
         /// Requested memory in bytes.
-        asked: usize,
+        requested: usize,
         max: usize,
     },
     /// `configure` returned an error.
@@ -106,14 +106,14 @@ pub enum Error {
     },
     /// The output of the guest is invalid.
     #[error("function {function} returned an invalid result: {reason}")]
-    Answer {
+    InvalidOutput {
         /// Name of the function.
         function: String,
-        reason: Nonsense,
+        reason: InvalidOutput,
     },
     /// The batch is too large for the packed format.
     #[error("function {function}: a batch of {bytes} bytes does not fit the packed layout")]
-    Batch32 {
+    BatchTooLarge {
         /// Name of the function.
         function: String,
         /// Size of the batch.
@@ -121,7 +121,7 @@ pub enum Error {
     },
     /// The engine has no room for another instance or for more memory.
     #[error("function {function}: the node has no memory for it now: {reason}. Run fewer functions or partitions")]
-    Crowded {
+    PoolExhausted {
         /// Name of the function.
         function: String,
         /// Message of the pool.
@@ -132,7 +132,7 @@ pub enum Error {
     Engine { reason: String },
     /// The node is stopping, or the host's own code panicked.
     #[error("function {function}: {reason}")]
-    Lost {
+    Interrupted {
         /// Name of the function.
         function: String,
         reason: String,
@@ -150,7 +150,7 @@ impl Error {
             | Self::TooLarge { .. }
             | Self::Import { .. }
             | Self::Export { .. }
-            | Self::MemoryAsked { .. }
+            | Self::MemoryLimitTooHigh { .. }
             | Self::Settings { .. } => ErrorKind::Invalid,
             // No record is to blame, so the error policy must not skip any.
             Self::Trap { call, .. } | Self::Cpu { call, .. } | Self::Wall { call, .. } | Self::Memory { call, .. }
@@ -163,10 +163,10 @@ impl Error {
             | Self::Cpu { .. }
             | Self::Wall { .. }
             | Self::Memory { .. }
-            | Self::Answer { .. } => ErrorKind::Guest,
-            Self::Crowded { .. } => ErrorKind::Exhausted,
-            Self::Batch32 { .. } | Self::Engine { .. } => ErrorKind::Internal,
-            Self::Lost { internal, .. } => {
+            | Self::InvalidOutput { .. } => ErrorKind::Guest,
+            Self::PoolExhausted { .. } => ErrorKind::Exhausted,
+            Self::BatchTooLarge { .. } | Self::Engine { .. } => ErrorKind::Internal,
+            Self::Interrupted { internal, .. } => {
                 if *internal {
                     ErrorKind::Internal
                 } else {

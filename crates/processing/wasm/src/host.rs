@@ -4,7 +4,7 @@ use crate::Error;
 use crate::cpu::Meter;
 use crate::imports::{LOGGER, SINK};
 use crate::limits::Limits;
-use crate::lines::{Lines, LogLevel, Standard};
+use crate::lines::{InstanceLog, LogLevel, StdioLog};
 use crate::pool::Lease;
 use std::sync::Arc;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
@@ -21,14 +21,14 @@ pub struct Host {
     pub memory: Memory,
     /// CPU time of this call.
     pub meter: Arc<Meter>,
-    pub lines: Arc<Lines>,
+    pub lines: Arc<InstanceLog>,
     wasi: WasiCtx,
     resources: ResourceTable,
 }
 
 /// Reason why the host ended a call.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum Ended {
+pub enum LimitExceeded {
     /// The call exceeded its CPU limit.
     #[error("out of CPU time")]
     Cpu,
@@ -37,10 +37,10 @@ pub enum Ended {
     Memory(usize),
     /// The guest emitted more than this number of bytes.
     #[error("it emitted more than {0} bytes for one batch")]
-    Emitted(usize),
+    OutputBytes(usize),
     /// The guest called `emit` too often.
     #[error("it called emit more than {EMITS_MAX} times for one batch")]
-    Emits,
+    TooManyEmits,
 }
 
 /// Maximum number of `emit` calls per batch.
@@ -50,8 +50,8 @@ const RESOURCES_MAX: usize = 1024;
 
 impl Host {
     /// Creates the state of a new instance.
-    pub fn new(limits: &Limits, lines: Arc<Lines>, meter: Arc<Meter>, lease: Lease) -> Self {
-        let standard = |level| Standard { lines: lines.clone(), level };
+    pub fn new(limits: &Limits, lines: Arc<InstanceLog>, meter: Arc<Meter>, lease: Lease) -> Self {
+        let standard = |level| StdioLog { lines: lines.clone(), level };
         let wasi = WasiCtx::builder()
             .stdout(standard(LogLevel::Info))
             .stderr(standard(LogLevel::Error))
@@ -73,12 +73,12 @@ impl Host {
         self.lines.take_error();
     }
 
-    fn room(&mut self, bytes: usize) -> Result<(), Ended> {
+    fn reserve_output(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
         self.emitted_bytes = self.emitted_bytes.saturating_add(bytes);
         if self.emitted_bytes > self.output_bytes {
-            return Err(Ended::Emitted(self.output_bytes));
+            return Err(LimitExceeded::OutputBytes(self.output_bytes));
         }
-        if self.emitted.len() >= EMITS_MAX { Err(Ended::Emits) } else { Ok(()) }
+        if self.emitted.len() >= EMITS_MAX { Err(LimitExceeded::TooManyEmits) } else { Ok(()) }
     }
 }
 
@@ -101,7 +101,7 @@ impl ResourceLimiter for Memory {
         // only the size of the batch is to blame.
         let wanted = self.used.saturating_add(desired.saturating_sub(current));
         if wanted > self.limit {
-            return Err(Ended::Memory(wanted).into());
+            return Err(LimitExceeded::Memory(wanted).into());
         }
         self.lease.grow(wanted - self.used)?;
         self.used = wanted;
@@ -147,7 +147,7 @@ pub fn linker(engine: &wasmtime::Engine, wasi: bool) -> Result<Linker<Host>, Err
         linker.instance(SINK)?.func_wrap(
             "emit",
             |mut store: StoreContextMut<'_, Host>, (batch,): (WasmList<u8>,)| {
-                store.data_mut().room(batch.len())?;
+                store.data_mut().reserve_output(batch.len())?;
                 let batch = batch.as_le_slice(&store).to_vec();
                 store.data_mut().emitted.push(batch);
                 Ok(())

@@ -1,12 +1,12 @@
 //! Running instance of a function. It is created on first use and discarded after a failure.
 
 use crate::cpu::{Meter, Metered};
-use crate::host::{Ended, Host};
+use crate::host::{Host, LimitExceeded};
 use crate::imports::TRANSFORM;
 use crate::limits::{HOSTCALL_BYTES, LARGE_OUTPUT_BYTES, LARGE_OUTPUT_RECORDS, Limits};
-use crate::lines::{Lines, LogLevel, LogSink};
+use crate::lines::{InstanceLog, LogLevel, LogSink};
 use crate::packed::{Assembler, OUTPUTS_MAX, pack};
-use crate::pool::Shortage;
+use crate::pool::MemoryShortage;
 use crate::{Compiled, Error};
 use millstream_record::{Columns, Outcome};
 use std::sync::Arc;
@@ -30,13 +30,13 @@ pub struct InstanceConfig {
 }
 
 /// Worker of a function. It instantiates the component on first use, after a trap, and after its memory exceeded
-/// `Limits::memory_mark`.
+/// `Limits::recycle_threshold_bytes`.
 pub struct Instance {
     compiled: Compiled,
     config: Arc<InstanceConfig>,
-    lines: Arc<Lines>,
-    live: Option<Live>,
-    turn: Option<OwnedSemaphorePermit>,
+    lines: Arc<InstanceLog>,
+    live: Option<LiveInstance>,
+    permit: Option<OwnedSemaphorePermit>,
     started: u64,
     cpu: Duration,
 }
@@ -45,7 +45,7 @@ type Configure = TypedFunc<(String,), (Result<(), String>,)>;
 type Process = TypedFunc<(Vec<u8>,), (Result<(), String>,)>;
 
 /// Instantiated and configured component.
-struct Live {
+struct LiveInstance {
     store: Store<Host>,
     process: Process,
 }
@@ -54,20 +54,20 @@ impl Compiled {
     /// Creates a worker for a component without instantiating it.
     ///
     /// # Errors
-    /// [`Error::MemoryAsked`] if the memory limit exceeds the engine's.
+    /// [`Error::MemoryLimitTooHigh`] if the memory limit exceeds the engine's.
     pub fn instance(&self, config: InstanceConfig) -> Result<Instance, Error> {
-        let (asked, max) = (config.limits.memory_bytes, self.engine.limits.memory_bytes_max);
-        if asked > max {
-            return Err(Error::MemoryAsked { function: config.function, asked, max });
+        let (requested, max) = (config.limits.memory_bytes, self.engine.limits.memory_bytes_max);
+        if requested > max {
+            return Err(Error::MemoryLimitTooHigh { function: config.function, requested, max });
         }
         debug_assert!(config.outputs <= OUTPUTS_MAX, "the deployment checks how many outputs there are");
-        let lines = Arc::new(Lines::new(config.log.clone(), self.engine.runtime.clock.clone()));
+        let lines = Arc::new(InstanceLog::new(config.log.clone(), self.engine.runtime.clock.clone()));
         Ok(Instance {
             compiled: self.clone(),
             config: Arc::new(config),
             lines,
             live: None,
-            turn: None,
+            permit: None,
             started: 0,
             cpu: Duration::ZERO,
         })
@@ -92,7 +92,7 @@ impl Instance {
                 .compute
                 .run(start.run())
                 .await
-                .map_err(|error| self.lost(&error.to_string()))??;
+                .map_err(|error| self.interrupted(&error.to_string()))??;
             self.live = Some(live);
         }
         Ok(())
@@ -104,17 +104,17 @@ impl Instance {
     /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the instance was discarded
     /// unless `process` returned the error normally.
     pub async fn process(&mut self, records: &Columns) -> Result<Outcome, Error> {
-        self.release_turn();
+        self.release_permit();
         // The semaphore is never closed.
-        let turn = self.compiled.calls.clone().acquire_owned().await.ok();
+        let permit = self.compiled.calls.clone().acquire_owned().await.ok();
         let function = || self.config.function.clone();
         let mut packed = Vec::new();
         if !pack(records, &mut packed) {
-            return Err(Error::Batch32 { function: function(), bytes: records.payload_bytes() });
+            return Err(Error::BatchTooLarge { function: function(), bytes: records.payload_bytes() });
         }
         self.prepare().await?;
         let Some(live) = self.live.take() else {
-            return Err(self.lost("its instance has stopped"));
+            return Err(self.interrupted("its instance has stopped"));
         };
         let call =
             Call { live, packed, records: records.len(), config: self.config.clone(), compiled: self.compiled.clone() };
@@ -125,7 +125,7 @@ impl Instance {
             .compute
             .run(call.run())
             .await
-            .map_err(|error| self.lost(&error.to_string()))?;
+            .map_err(|error| self.interrupted(&error.to_string()))?;
         self.live = done.live;
         self.cpu += done.cpu;
         let emitted = done.emitted?;
@@ -138,16 +138,16 @@ impl Instance {
         };
         let outcome = assembler.assemble(&emitted).map_err(|reason| {
             self.live = None;
-            Error::Answer { function: self.config.function.clone(), reason }
+            Error::InvalidOutput { function: self.config.function.clone(), reason }
         })?;
-        self.turn = turn.filter(|_| is_large(&outcome));
+        self.permit = permit.filter(|_| is_large(&outcome));
         Ok(outcome)
     }
 
     /// Lets another instance of the function run, after the last output is written. An instance keeps its turn while
     /// it has a large output, so that the outputs in memory do not grow with the number of partitions.
-    pub fn release_turn(&mut self) {
-        self.turn = None;
+    pub fn release_permit(&mut self) {
+        self.permit = None;
     }
 
     /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a new instance.
@@ -175,8 +175,8 @@ impl Instance {
         self.live.as_ref().map_or(0, |live| live.store.data().memory.used)
     }
 
-    fn lost(&self, reason: &str) -> Error {
-        Error::Lost {
+    fn interrupted(&self, reason: &str) -> Error {
+        Error::Interrupted {
             function: self.config.function.clone(),
             reason: reason.to_owned(),
             internal: reason.contains("panicked"),
@@ -188,11 +188,11 @@ impl Instance {
 struct Start {
     compiled: Compiled,
     config: Arc<InstanceConfig>,
-    lines: Arc<Lines>,
+    lines: Arc<InstanceLog>,
 }
 
 impl Start {
-    async fn run(self) -> Result<Live, Error> {
+    async fn run(self) -> Result<LiveInstance, Error> {
         let Self { compiled, config, lines } = self;
         let _running = compiled.engine.ticker.running();
         let meter = Arc::new(Meter::default());
@@ -201,25 +201,26 @@ impl Start {
         store.limiter(|host| &mut host.memory);
         store.set_hostcall_fuel(HOSTCALL_BYTES);
         store.epoch_deadline_callback(|store| {
-            if store.data().meter.tick() { Ok(UpdateDeadline::Yield(1)) } else { Err(Ended::Cpu.into()) }
+            if store.data().meter.tick() { Ok(UpdateDeadline::Yield(1)) } else { Err(LimitExceeded::Cpu.into()) }
         });
         store.set_epoch_deadline(1);
         meter.start(config.limits.cpu);
         let clock = compiled.engine.runtime.clock.clone();
-        let started = bounded(&clock, &compiled, &config, metered(&meter, start(&mut store, &compiled, &config))).await;
+        let started =
+            with_wall_limit(&clock, &compiled, &config, metered(&meter, start(&mut store, &compiled, &config))).await;
         match started {
-            Ok(Ok((Ok(()), process))) => Ok(Live { store, process }),
+            Ok(Ok((Ok(()), process))) => Ok(LiveInstance { store, process }),
             Ok(Ok((Err(message), _))) => Err(Error::Settings { function: config.function.clone(), message }),
-            Ok(Err(Failed::Export(reason))) => Err(Error::Export { expected: TRANSFORM, reason }),
-            Ok(Err(Failed::Guest(error))) => Err(blame(&config, &store, "configure", &error)),
-            Err(Waited) => {
+            Ok(Err(StartError::Export(reason))) => Err(Error::Export { expected: TRANSFORM, reason }),
+            Ok(Err(StartError::Guest(error))) => Err(guest_error(&config, &store, "configure", &error)),
+            Err(WallTimeExceeded) => {
                 Err(Error::Wall { function: config.function.clone(), call: "configure", limit: config.limits.wall })
             }
         }
     }
 }
 
-enum Failed {
+enum StartError {
     Export(String),
     Guest(wasmtime::Error),
 }
@@ -228,9 +229,9 @@ async fn start(
     store: &mut Store<Host>,
     compiled: &Compiled,
     config: &InstanceConfig,
-) -> Result<(Result<(), String>, Process), Failed> {
-    let instance = compiled.pre.instantiate_async(&mut *store).await.map_err(Failed::Guest)?;
-    let export = |reason: String| Failed::Export(reason);
+) -> Result<(Result<(), String>, Process), StartError> {
+    let instance = compiled.pre.instantiate_async(&mut *store).await.map_err(StartError::Guest)?;
+    let export = |reason: String| StartError::Export(reason);
     let interface =
         instance.get_export_index(&mut *store, None, TRANSFORM).ok_or_else(|| export("it is missing".into()))?;
     let mut index = |name: &str| {
@@ -243,13 +244,13 @@ async fn start(
     let configure: Configure =
         instance.get_typed_func(&mut *store, configure).map_err(|error| typed("configure", error))?;
     let process: Process = instance.get_typed_func(&mut *store, process).map_err(|error| typed("process", error))?;
-    let (answer,) = configure.call_async(&mut *store, (config.settings.clone(),)).await.map_err(Failed::Guest)?;
+    let (answer,) = configure.call_async(&mut *store, (config.settings.clone(),)).await.map_err(StartError::Guest)?;
     Ok((answer, process))
 }
 
 /// Call of `process`, which runs on a compute thread.
 struct Call {
-    live: Live,
+    live: LiveInstance,
     packed: Vec<u8>,
     records: usize,
     config: Arc<InstanceConfig>,
@@ -257,14 +258,14 @@ struct Call {
 }
 
 /// Result of a call, with the state that the next call needs.
-struct Done {
-    live: Option<Live>,
+struct CallResult {
+    live: Option<LiveInstance>,
     cpu: Duration,
     emitted: Result<Vec<Vec<u8>>, Error>,
 }
 
 impl Call {
-    async fn run(self) -> Done {
+    async fn run(self) -> CallResult {
         let Self { mut live, packed, records, config, compiled } = self;
         let _running = compiled.engine.ticker.running();
         let meter = live.store.data().meter.clone();
@@ -272,23 +273,24 @@ impl Call {
         live.store.set_epoch_deadline(1);
         meter.start(config.limits.cpu);
         let clock = compiled.engine.runtime.clock.clone();
-        let Live { mut store, process } = live;
+        let LiveInstance { mut store, process } = live;
         let answer =
-            bounded(&clock, &compiled, &config, metered(&meter, process.call_async(&mut store, (packed,)))).await;
+            with_wall_limit(&clock, &compiled, &config, metered(&meter, process.call_async(&mut store, (packed,))))
+                .await;
         let function = || config.function.clone();
         let (keep, emitted) = match answer {
             Ok(Ok((Ok(()),))) => (true, Ok(std::mem::take(&mut store.data_mut().emitted))),
             Ok(Ok((Err(message),))) => (true, Err(Error::Batch { function: function(), records, message })),
-            Ok(Err(error)) => (false, Err(blame(&config, &store, "process", &error))),
-            Err(Waited) => {
+            Ok(Err(error)) => (false, Err(guest_error(&config, &store, "process", &error))),
+            Err(WallTimeExceeded) => {
                 (false, Err(Error::Wall { function: function(), call: "process", limit: config.limits.wall }))
             }
         };
-        let outgrown = store.data().memory.used > config.limits.memory_mark();
+        let outgrown = store.data().memory.used > config.limits.recycle_threshold_bytes();
         if keep && outgrown {
             warn_of_replacement(&store.data().lines, "it uses more than three quarters of its limit memory_bytes");
         }
-        Done { live: (keep && !outgrown).then_some(Live { store, process }), cpu: meter.used(), emitted }
+        CallResult { live: (keep && !outgrown).then_some(LiveInstance { store, process }), cpu: meter.used(), emitted }
     }
 }
 
@@ -299,7 +301,7 @@ fn is_large(outcome: &Outcome) -> bool {
 }
 
 /// Tells the author of a function that counts or removes duplicates in its variables that they are gone.
-fn warn_of_replacement(lines: &Lines, reason: &str) {
+fn warn_of_replacement(lines: &InstanceLog, reason: &str) {
     lines.write(LogLevel::Warn, &format!("the instance is replaced and loses its variables, because {reason}"));
 }
 
@@ -308,43 +310,43 @@ fn metered<F: Future>(meter: &Arc<Meter>, call: F) -> Metered<F> {
 }
 
 /// The call exceeded its wall time limit.
-struct Waited;
+struct WallTimeExceeded;
 
 /// Waits for a call. The wall time limit applies only to guests that can sleep.
-async fn bounded<F: Future>(
+async fn with_wall_limit<F: Future>(
     clock: &Arc<dyn millstream_runtime::Clock>,
     compiled: &Compiled,
     config: &InstanceConfig,
     call: Metered<F>,
-) -> Result<F::Output, Waited> {
+) -> Result<F::Output, WallTimeExceeded> {
     if !compiled.wasi {
         return Ok(call.await);
     }
     tokio::select! {
         biased;
         answer = call => Ok(answer),
-        () = clock.sleep(config.limits.wall) => Err(Waited),
+        () = clock.sleep(config.limits.wall) => Err(WallTimeExceeded),
     }
 }
 
 /// Converts the reason for the end of a call into an error: an exceeded limit, or a trap with the last error that the
 /// guest logged.
-fn blame(config: &InstanceConfig, store: &Store<Host>, call: &'static str, error: &wasmtime::Error) -> Error {
+fn guest_error(config: &InstanceConfig, store: &Store<Host>, call: &'static str, error: &wasmtime::Error) -> Error {
     let function = config.function.clone();
-    if let Some(shortage) = error.downcast_ref::<Shortage>() {
-        return Error::Crowded { function, reason: shortage.to_string() };
+    if let Some(shortage) = error.downcast_ref::<MemoryShortage>() {
+        return Error::PoolExhausted { function, reason: shortage.to_string() };
     }
     if error.is::<PoolConcurrencyLimitError>() {
-        store.data().memory.lease.ask_for_room();
-        return Error::Crowded { function, reason: error.to_string() };
+        store.data().memory.lease.evict_largest();
+        return Error::PoolExhausted { function, reason: error.to_string() };
     }
-    if matches!(error.downcast_ref::<Ended>(), Some(Ended::Cpu)) {
+    if matches!(error.downcast_ref::<LimitExceeded>(), Some(LimitExceeded::Cpu)) {
         return Error::Cpu { function, call, limit: config.limits.cpu };
     }
-    if let Some(&Ended::Memory(wanted)) = error.downcast_ref::<Ended>() {
+    if let Some(&LimitExceeded::Memory(wanted)) = error.downcast_ref::<LimitExceeded>() {
         return Error::Memory { function, call, wanted, limit: config.limits.memory_bytes };
     }
-    let cause = match (error.downcast_ref::<Ended>(), error.downcast_ref::<Trap>()) {
+    let cause = match (error.downcast_ref::<LimitExceeded>(), error.downcast_ref::<Trap>()) {
         (Some(ended), _) => ended.to_string(),
         (None, Some(trap)) => trap.to_string(),
         (None, None) => error.root_cause().to_string(),

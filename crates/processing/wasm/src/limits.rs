@@ -64,7 +64,7 @@ impl Limits {
     /// Returns the memory size above which an instance is discarded after a successful call. Some language runtimes
     /// leak the memory of their results.
     #[must_use]
-    pub const fn memory_mark(&self) -> usize {
+    pub const fn recycle_threshold_bytes(&self) -> usize {
         self.memory_bytes / 4 * 3
     }
 }

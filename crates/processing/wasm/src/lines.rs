@@ -1,7 +1,7 @@
 //! Log lines of guests, with limits for their length and rate.
 
 use crate::limits::{LINE_BYTES, LINES_BURST, LINES_PER_SECOND};
-use crate::packed::cut;
+use crate::packed::truncate;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_runtime::Clock;
@@ -26,7 +26,7 @@ pub trait LogSink: Send + Sync + 'static {
 }
 
 /// Log of an instance.
-pub struct Lines {
+pub struct InstanceLog {
     sink: Arc<dyn LogSink>,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
@@ -34,36 +34,36 @@ pub struct Lines {
 
 struct State {
     /// Number of lines that can be written now.
-    left: u32,
-    /// Time of the last refill of `left`.
-    filled: Duration,
+    tokens: u32,
+    /// Time of the last refill of `tokens`.
+    refilled_at: Duration,
     /// Number of lines dropped since the last written one.
     dropped: u64,
     /// Last line with level error in this call.
     last_error: Option<String>,
 }
 
-impl Lines {
+impl InstanceLog {
     /// Creates a log that writes to `sink`.
     pub fn new(sink: Arc<dyn LogSink>, clock: Arc<dyn Clock>) -> Self {
-        let state = State { left: LINES_BURST, filled: clock.elapsed(), dropped: 0, last_error: None };
+        let state = State { tokens: LINES_BURST, refilled_at: clock.elapsed(), dropped: 0, last_error: None };
         Self { sink, clock, state: Mutex::new(state) }
     }
 
     /// Writes a line, or counts it as dropped.
     pub fn write(&self, level: LogLevel, message: &str) {
-        let message = cut(message, LINE_BYTES);
+        let message = truncate(message, LINE_BYTES);
         let dropped = {
             let mut state = self.state.lock();
             if level == LogLevel::Error {
                 state.last_error = Some(message.clone().into_owned());
             }
-            self.fill(&mut state);
-            if state.left == 0 {
+            self.refill(&mut state);
+            if state.tokens == 0 {
                 state.dropped += 1;
                 return;
             }
-            state.left -= 1;
+            state.tokens -= 1;
             std::mem::take(&mut state.dropped)
         };
         if dropped > 0 {
@@ -75,14 +75,14 @@ impl Lines {
         self.sink.line(level, &message);
     }
 
-    fn fill(&self, state: &mut State) {
+    fn refill(&self, state: &mut State) {
         let now = self.clock.elapsed();
-        let since = now.saturating_sub(state.filled);
+        let since = now.saturating_sub(state.refilled_at);
         let new =
             u64::try_from(since.as_millis()).unwrap_or(u64::MAX).saturating_mul(u64::from(LINES_PER_SECOND)) / 1000;
         if new > 0 {
-            state.left = state.left.saturating_add(u32::try_from(new).unwrap_or(u32::MAX)).min(LINES_BURST);
-            state.filled = now;
+            state.tokens = state.tokens.saturating_add(u32::try_from(new).unwrap_or(u32::MAX)).min(LINES_BURST);
+            state.refilled_at = now;
         }
     }
 
@@ -93,18 +93,18 @@ impl Lines {
 }
 
 /// Standard output or standard error of a guest, written as log lines.
-pub struct Standard {
-    pub lines: Arc<Lines>,
+pub struct StdioLog {
+    pub lines: Arc<InstanceLog>,
     pub level: LogLevel,
 }
 
-impl IsTerminal for Standard {
+impl IsTerminal for StdioLog {
     fn is_terminal(&self) -> bool {
         false
     }
 }
 
-impl StdoutStream for Standard {
+impl StdoutStream for StdioLog {
     fn p2_stream(&self) -> Box<dyn OutputStream> {
         Box::new(Stream { lines: self.lines.clone(), level: self.level, partial: Vec::new() })
     }
@@ -115,7 +115,7 @@ impl StdoutStream for Standard {
 }
 
 struct Stream {
-    lines: Arc<Lines>,
+    lines: Arc<InstanceLog>,
     level: LogLevel,
     partial: Vec<u8>,
 }

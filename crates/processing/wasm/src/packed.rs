@@ -5,7 +5,7 @@ mod assemble;
 mod pack;
 mod unpack;
 
-pub use assemble::{Assembler, Nonsense, OUTPUTS_MAX, cut};
+pub use assemble::{Assembler, InvalidOutput, OUTPUTS_MAX, truncate};
 pub use pack::pack;
 pub use unpack::{Chunk, Malformed};
 

@@ -32,7 +32,7 @@ pub struct Lease {
 #[error(
     "all functions together may use {limit} bytes (function.memory.bytes), of which function {largest} holds {bytes}"
 )]
-pub struct Shortage {
+pub struct MemoryShortage {
     limit: usize,
     largest: String,
     bytes: usize,
@@ -54,14 +54,14 @@ impl Pool {
 
 impl Lease {
     /// Takes more memory from the pool. If none is left, the function with the most memory is evicted.
-    pub fn grow(&mut self, bytes: usize) -> Result<(), Shortage> {
+    pub fn grow(&mut self, bytes: usize) -> Result<(), MemoryShortage> {
         let (mut functions, limit) = (self.pool.functions.lock(), self.pool.bytes_max);
         let used: usize = functions.values().map(|usage| usage.bytes).sum();
         if used.saturating_add(bytes) > limit
             && let Some((largest, usage)) = functions.iter_mut().max_by_key(|(_, usage)| usage.bytes)
         {
             usage.epoch += 1;
-            return Err(Shortage { limit, largest: largest.clone(), bytes: usage.bytes });
+            return Err(MemoryShortage { limit, largest: largest.clone(), bytes: usage.bytes });
         }
         if let Some(usage) = functions.get_mut(&self.function) {
             usage.bytes += bytes;
@@ -71,7 +71,7 @@ impl Lease {
     }
 
     /// Evicts the function with the most instances, because the engine had no room for this instance.
-    pub fn ask_for_room(&self) {
+    pub fn evict_largest(&self) {
         if let Some(usage) = self.pool.functions.lock().values_mut().max_by_key(|usage| (usage.instances, usage.bytes))
         {
             usage.epoch += 1;

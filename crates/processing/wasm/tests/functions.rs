@@ -65,7 +65,7 @@ async fn filter_passes(path: &str, batches: u64) -> (u64, Vec<String>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rust_filter_answers_as_the_baseline_does() {
+async fn the_rust_filter_matches_the_baseline() {
     let (passed, first) = filter_passes("filter/filter.wasm", 20).await;
     let expected = (0..20_000).filter(|i| {
         event(*i).split("\"amount\":").nth(1).and_then(|rest| rest.split(',').next()).unwrap().parse::<f64>().unwrap()
@@ -80,12 +80,12 @@ async fn the_rust_filter_answers_as_the_baseline_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_javascript_filter_answers_as_the_rust_one_does() {
+async fn the_javascript_filter_matches_the_rust_one() {
     assert_eq!(filter_passes("filter-js/filter-js.wasm", 2).await, filter_passes("filter/filter.wasm", 2).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_an_event_fails_alone_and_with_its_reason() {
+async fn an_invalid_event_fails_alone_with_its_reason() {
     let engine = engine();
     for path in ["filter/filter.wasm", "filter-js/filter-js.wasm"] {
         let mut filter = instance(&engine.compile(component(path)).await.unwrap(), "{}");
@@ -135,7 +135,7 @@ async fn flights_are_enriched_routed_and_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compiled_code_is_kept_and_damage_is_compiled_again() {
+async fn compiled_code_is_cached_and_recompiled_if_damaged() {
     let folder = tempfile::tempdir().unwrap();
     let start = || {
         Engine::new(

@@ -13,7 +13,7 @@ async fn hostile(engine: &Engine) -> Compiled {
     engine.compile(component("hostile/hostile.wasm")).await.unwrap()
 }
 
-fn tight() -> Limits {
+fn tight_limits() -> Limits {
     Limits {
         memory_bytes: 16 << 20,
         cpu: Duration::from_millis(200),
@@ -24,10 +24,14 @@ fn tight() -> Limits {
 }
 
 /// Runs one misbehavior and returns the error, which must blame and name the guest.
-async fn deed(word: &str) -> Error {
+async fn misbehavior(word: &str) -> Error {
     let engine = engine();
-    let mut instance =
-        instance_with(&hostile(&engine).await, &format!("\"{word}\""), tight(), Arc::new(RecordedLogs::default()));
+    let mut instance = instance_with(
+        &hostile(&engine).await,
+        &format!("\"{word}\""),
+        tight_limits(),
+        Arc::new(RecordedLogs::default()),
+    );
     let error = instance.process(&records(&["a", "b"])).await.expect_err(word);
     assert_eq!(error.kind(), ErrorKind::Guest, "{word}: {error}");
     assert!(error.to_string().contains("under-test"), "{word}: {error}");
@@ -36,23 +40,23 @@ async fn deed(word: &str) -> Error {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endless_loop_ends_at_its_cpu_limit() {
-    let error = deed("loop").await;
+    let error = misbehavior("loop").await;
     assert!(matches!(&error, Error::Cpu { call: "process", .. }), "{error}");
     assert!(error.to_string().contains("200 ms"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guest_that_eats_memory_is_told_its_limit() {
+async fn exceeding_the_memory_limit_is_reported() {
     // A guest that ignored the failed allocation would drop records that fit into a smaller batch.
     for word in ["eat", "try-eat"] {
-        let error = deed(word).await;
+        let error = misbehavior(word).await;
         assert!(matches!(&error, Error::Memory { limit, .. } if *limit == 16 << 20), "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_for_no_record_is_refused() {
-    let error = deed("no-begin").await;
+    let error = misbehavior("no-begin").await;
     assert!(error.to_string().contains("call out.begin("), "{error}");
 }
 
@@ -78,35 +82,35 @@ async fn a_function_processes_a_limited_number_of_batches_at_a_time() {
     let mut third = instance(&busy, "\"keep\"");
     assert!(std::pin::pin!(third.process(&input)).poll(&mut context).is_pending());
     assert_eq!(third.started(), 0);
-    second.release_turn();
+    second.release_permit();
     third.process(&input).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_is_reported_with_its_message() {
-    let error = deed("trap").await;
+    let error = misbehavior("trap").await;
     assert!(error.to_string().contains("on purpose") && error.to_string().contains("unreachable"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_recursion_is_a_trap_of_the_guest() {
-    let error = deed("recurse").await;
+    let error = misbehavior("recurse").await;
     assert!(matches!(&error, Error::Trap { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_that_are_nonsense_are_refused() {
+async fn invalid_output_is_refused() {
     for word in ["nonsense", "empty", "huge-counts", "topic", "wrong-input", "twice"] {
-        let error = deed(word).await;
-        assert!(matches!(&error, Error::Answer { .. }), "{word}: {error}");
+        let error = misbehavior(word).await;
+        assert!(matches!(&error, Error::InvalidOutput { .. }), "{word}: {error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_is_bounded_where_it_is_emitted_and_where_it_is_put_together() {
-    let emitted = deed("flood-emit").await;
+async fn emitted_and_assembled_output_are_both_bounded() {
+    let emitted = misbehavior("flood-emit").await;
     assert!(emitted.to_string().contains("emitted more than") || emitted.to_string().contains("times"), "{emitted}");
-    let amplified = deed("amplify").await;
+    let amplified = misbehavior("amplify").await;
     assert!(amplified.to_string().contains("100000 records"), "{amplified}");
 }
 
@@ -152,7 +156,7 @@ async fn refused_settings_are_a_caller_error() {
     assert!(refused.to_string().contains("I do not like these settings"), "{refused}");
     let trapped = instance(&compiled, "\"configure-trap\"").prepare().await.unwrap_err();
     assert!(trapped.to_string().contains("no configuration today"), "{trapped}");
-    let looped = instance_with(&compiled, "\"configure-loop\"", tight(), Arc::new(RecordedLogs::default()))
+    let looped = instance_with(&compiled, "\"configure-loop\"", tight_limits(), Arc::new(RecordedLogs::default()))
         .prepare()
         .await
         .unwrap_err();
@@ -184,7 +188,8 @@ async fn a_healthy_guest_beside_hostile_ones_is_unharmed() {
     let engine = engine();
     let compiled = hostile(&engine).await;
     let wrongdoers = ["loop", "eat", "trap", "recurse", "flood-emit", "nonsense"].map(|word| {
-        let mut instance = instance_with(&compiled, &format!("\"{word}\""), tight(), Arc::new(RecordedLogs::default()));
+        let mut instance =
+            instance_with(&compiled, &format!("\"{word}\""), tight_limits(), Arc::new(RecordedLogs::default()));
         async move {
             for _ in 0..3 {
                 assert_eq!(instance.process(&records(&["a"])).await.unwrap_err().kind(), ErrorKind::Guest);
@@ -205,7 +210,7 @@ async fn a_healthy_guest_beside_hostile_ones_is_unharmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_a_function_is_refused_in_words() {
+async fn an_invalid_component_is_refused_with_a_reason() {
     let engine = engine();
     for (bytes, word) in [
         (&b"#!/bin/sh\necho hello"[..], "not a WebAssembly component"),
@@ -270,7 +275,7 @@ async fn a_guest_that_blocks_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_pool_is_a_reason_to_wait_not_to_fail() {
+async fn a_full_pool_is_a_retriable_error() {
     let limits = millstream_wasm::EngineLimits { instances_max: 1, ..Default::default() };
     let engine = Engine::new(&millstream_runtime::Runtime::real(), limits, None).unwrap();
     let compiled = hostile(&engine).await;

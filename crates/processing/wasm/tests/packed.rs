@@ -65,7 +65,7 @@ fn row() -> impl Strategy<Value = Row> {
     })
 }
 
-fn deed() -> impl Strategy<Value = GuestAction> {
+fn action() -> impl Strategy<Value = GuestAction> {
     prop_oneof![
         Just(GuestAction::Drop),
         (0..3u8).prop_map(GuestAction::Keep),
@@ -95,12 +95,12 @@ fn send(out: &mut Guest, row: &Row) {
     sent.send();
 }
 
-fn packed_by_guest(records: usize, deeds: &[GuestAction]) -> Vec<u8> {
+fn packed_by_guest(records: usize, actions: &[GuestAction]) -> Vec<u8> {
     let mut out = Guest::new();
     out.clear(records);
-    for (index, deed) in deeds.iter().enumerate() {
+    for (index, action) in actions.iter().enumerate() {
         out.begin(index);
-        match deed {
+        match action {
             GuestAction::Drop => {}
             GuestAction::Keep(topic) => out.keep_to(*topic),
             GuestAction::Fail(message) => {
@@ -164,7 +164,7 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
 }
 
 /// Computes the expected result without the packed format.
-fn expected(records: &[Plain], deeds: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
+fn expected(records: &[Plain], actions: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
     let mut outputs: Vec<Output> = (0..3).map(|topic| Output { topic, ..Output::default() }).collect();
     let mut failures = Vec::new();
     let mut put = |topic: usize, index: usize, (time, key, value, headers): Plain| {
@@ -177,8 +177,8 @@ fn expected(records: &[Plain], deeds: &[GuestAction]) -> (Vec<Output>, Vec<Failu
         );
         output.inputs.push(index as u32);
     };
-    for (index, (deed, record)) in deeds.iter().zip(records).enumerate() {
-        let (kept, rows) = match deed {
+    for (index, (action, record)) in actions.iter().zip(records).enumerate() {
+        let (kept, rows) = match action {
             GuestAction::Drop => (None, &[][..]),
             GuestAction::Keep(topic) => (Some(usize::from(*topic)), &[][..]),
             GuestAction::Fail(message) => {
@@ -224,24 +224,24 @@ proptest! {
     }
 
     #[test]
-    fn the_host_reads_what_the_sdk_packs(pairs in vec((plain(), deed()), 0..30)) {
-        let (records, deeds): (Vec<Plain>, Vec<GuestAction>) = pairs.into_iter().unzip();
+    fn the_host_reads_what_the_sdk_packs(pairs in vec((plain(), action()), 0..30)) {
+        let (records, actions): (Vec<Plain>, Vec<GuestAction>) = pairs.into_iter().unzip();
         let input = columns(&records);
-        let outcome = assembler(&input).assemble(&[packed_by_guest(records.len(), &deeds)]).unwrap();
-        let (outputs, failures) = expected(&records, &deeds);
+        let outcome = assembler(&input).assemble(&[packed_by_guest(records.len(), &actions)]).unwrap();
+        let (outputs, failures) = expected(&records, &actions);
         prop_assert_eq!(outcome.failures, failures);
         prop_assert_eq!(outcome.outputs, outputs);
     }
 
     #[test]
-    fn a_mutated_answer_is_read_or_refused_but_never_a_panic(
-        pairs in vec((plain(), deed()), 1..12),
+    fn mutated_output_never_panics(
+        pairs in vec((plain(), action()), 1..12),
         mutations in vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in option::of(any::<prop::sample::Index>()),
     ) {
-        let (records, deeds): (Vec<Plain>, Vec<GuestAction>) = pairs.into_iter().unzip();
+        let (records, actions): (Vec<Plain>, Vec<GuestAction>) = pairs.into_iter().unzip();
         let input = columns(&records);
-        let mut packed = packed_by_guest(records.len(), &deeds);
+        let mut packed = packed_by_guest(records.len(), &actions);
         for (at, byte) in mutations {
             let at = at.index(packed.len());
             packed[at] ^= byte;
@@ -261,7 +261,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_after_a_good_header_are_never_a_panic(noise in vec(any::<u8>(), 0..400), records in 0..5u32) {
+    fn random_bytes_after_a_valid_header_never_panic(noise in vec(any::<u8>(), 0..400), records in 0..5u32) {
         let mut packed = b"MSOB\x01\x00\x15\x00".to_vec();
         packed.extend_from_slice(&records.to_le_bytes());
         packed.extend_from_slice(&noise);
@@ -271,17 +271,17 @@ proptest! {
 }
 
 #[test]
-fn a_filter_answers_with_bits() {
+fn a_filter_emits_only_a_bitmap() {
     let records: Vec<Plain> = (0..1000).map(|index| (index, None, Some(vec![b'x'; 100]), Vec::new())).collect();
-    let deeds: Vec<GuestAction> =
+    let actions: Vec<GuestAction> =
         (0..1000).map(|index| if index % 2 == 0 { GuestAction::Keep(0) } else { GuestAction::Drop }).collect();
-    let packed = packed_by_guest(records.len(), &deeds);
+    let packed = packed_by_guest(records.len(), &actions);
     assert!(packed.len() < 32 + 21 * 8 + 1000 / 8 + 8, "{}", packed.len());
     assert_eq!(assembler(&columns(&records)).assemble(&[packed]).unwrap().outputs[0].records.len(), 500);
 }
 
 #[test]
-fn several_answers_are_one_in_order_of_input() {
+fn several_output_batches_are_merged_in_input_order() {
     let records: Vec<Plain> = (0..4).map(|index| (index, None, Some(vec![b'0' + index as u8]), Vec::new())).collect();
     let first = packed_by_guest(
         4,

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_allocator_grows_what_it_gave() {
+    fn the_allocator_grows_its_buffers() {
         // SAFETY: the old lengths are those of the previous allocations.
         unsafe {
             let first = cabi_realloc(ptr::null_mut(), 0, 1, 3);

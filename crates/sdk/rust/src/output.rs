@@ -172,7 +172,7 @@ impl Output {
             return;
         }
         self.keep[self.input / 8] &= !bit;
-        self.take_back_rows();
+        self.discard_rows();
         self.failed[self.input / 8] |= bit;
         self.messages.extend_from_slice(message.as_bytes());
         self.message_ends.push(self.messages.len() as u32);
@@ -186,7 +186,7 @@ impl Output {
         Err("process_batch wrote output for no record: call out.begin(record.index()) before the output of each".into())
     }
 
-    fn take_back_rows(&mut self) {
+    fn discard_rows(&mut self) {
         let rows = self.input_rows;
         self.row_inputs.truncate(rows);
         self.row_topics.truncate(rows);

@@ -1,15 +1,15 @@
 //! Attempts of events that are in the retry topic.
 
-use super::{Shared, over};
+use super::{Shared, exhausted_reason};
 use crate::delivery::Attempt;
-use crate::lanes::{Event, GivenUp};
-use crate::retry_topic::Stored;
+use crate::queue::{AbandonedEvent, Event};
+use crate::retry_topic::StoredEvent;
 use millstream_record::Columns;
 use millstream_task::{Error, OperatorError};
 use std::time::Duration;
 
 /// Delay before another access to the retry topic after an error.
-const TOPIC_WAIT: Duration = Duration::from_secs(1);
+const TOPIC_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Shared {
     /// Reads the events that an earlier run of the rule left in the retry topic. They are due at once.
@@ -30,8 +30,8 @@ impl Shared {
     }
 
     async fn topic_failed(&self, error: &Error) {
-        self.failed(format!("the rule's retries can't be read or stored: {error}"));
-        self.route.delivery.runtime.clock.sleep(TOPIC_WAIT).await;
+        self.report_failure(format!("the rule's retries can't be read or stored: {error}"));
+        self.route.delivery.runtime.clock.sleep(TOPIC_RETRY_DELAY).await;
     }
 
     /// Stores events whose subject has an earlier event in the retry topic.
@@ -46,7 +46,7 @@ impl Shared {
 
     /// Moves an event with the later events of its subject to the retry topic, so that it neither holds up the rule's
     /// progress nor uses memory.
-    pub(super) async fn hand_over(&self, event: Event, attempts: u32, wait: Duration) {
+    pub(super) async fn move_to_retry_topic(&self, event: Event, attempts: u32, wait: Duration) {
         let (offset, mut attempts, mut wait, mut events) = (event.offset, attempts, wait, vec![event]);
         while !events.is_empty() {
             let entries: Vec<(Event, u32)> = events.iter().map(|event| (event.clone(), attempts)).collect();
@@ -67,72 +67,78 @@ impl Shared {
             let due = self.route.delivery.runtime.clock.elapsed() + wait;
             let mut state = self.state.lock();
             stored.into_iter().for_each(|event| state.retries.push(event, due));
-            events = state.lanes.stored(&events);
+            events = state.queue.stored(&events);
             // The later events of the subject were not sent yet.
             (attempts, wait) = (0, Duration::ZERO);
         }
-        self.state.lock().lanes.hand_over(offset);
+        self.state.lock().queue.move_to_retry_topic(offset);
         self.freed.notify_waiters();
     }
 
     /// Makes the next attempt of a stored event.
-    pub(super) async fn redeliver(&self, mut event: Stored) {
+    pub(super) async fn redeliver(&self, mut event: StoredEvent) {
         let clock = &self.route.delivery.runtime.clock;
         let record = match self.route.topic.read(&event).await {
             Ok(Some(record)) => record,
-            Ok(None) => return self.give_up(&event, lost(&event), "its record is missing in the retry topic".into()),
-            Err(error) if error.kind.is_retriable() => {
-                self.failed(format!("the rule's retries can't be read: {error}"));
-                return self.state.lock().retries.retry(&event, clock.elapsed() + TOPIC_WAIT);
+            Ok(None) => {
+                return self.abandon(
+                    &event,
+                    placeholder_record(&event),
+                    "its record is missing in the retry topic".into(),
+                );
             }
-            Err(error) => return self.give_up(&event, lost(&event), error.to_string()),
+            Err(error) if error.kind.is_retriable() => {
+                self.report_failure(format!("the rule's retries can't be read: {error}"));
+                return self.state.lock().retries.retry(&event, clock.elapsed() + TOPIC_RETRY_DELAY);
+            }
+            Err(error) => return self.abandon(&event, placeholder_record(&event), error.to_string()),
         };
         let body = match self.route.rule.body(record.values.get(0).unwrap_or_default()) {
             Ok(body) => body,
-            Err(why) => return self.give_up(&event, record, why),
+            Err(reason) => return self.abandon(&event, record, reason),
         };
         event.attempts += 1;
-        let (why, asked) = match self.attempt(body).await {
+        let (reason, asked) = match self.attempt(body).await {
             Some(Attempt::Delivered) => return self.delivered(&event).await,
-            Some(Attempt::Refused(why)) => return self.give_up(&event, record, why),
-            Some(Attempt::Later(why, asked)) => (why, asked),
+            Some(Attempt::Rejected(reason)) => return self.abandon(&event, record, reason),
+            Some(Attempt::Retriable(reason, asked)) => (reason, asked),
             None => return,
         };
         let Some(wait) = self.route.delivery.retry_in(event.attempts, self.age(event.received), asked) else {
-            return self.give_up(&event, record, over(event.attempts, &why));
+            return self.abandon(&event, record, exhausted_reason(event.attempts, &reason));
         };
-        self.failed(why);
+        self.report_failure(reason);
         if let Err(error) = self.route.topic.count(&self.route.owner, event.offset, event.attempts).await {
             tracing::warn!(%error, "an attempt of a rule could not be counted; a restart forgets it");
         }
         self.state.lock().retries.retry(&event, clock.elapsed() + wait);
     }
 
-    async fn delivered(&self, event: &Stored) {
+    async fn delivered(&self, event: &StoredEvent) {
         if let Err(error) = self.route.topic.remove(&self.route.owner, &[event.offset]).await {
             tracing::warn!(%error, "a delivered event could not be removed from the retries of its rule; it is sent again after a restart");
         }
         {
             let mut state = self.state.lock();
             self.wake(&mut state);
-            state.lanes.recovered();
+            state.queue.recovered();
             state.retries.finish(event, self.route.delivery.runtime.clock.elapsed());
         }
-        self.settled(true);
+        self.on_finished(true);
     }
 
-    fn give_up(&self, event: &Stored, record: Columns, why: String) {
+    fn abandon(&self, event: &StoredEvent, record: Columns, reason: String) {
         {
             let mut state = self.state.lock();
-            state.lanes.give_up(GivenUp { record, why, is_stored: true });
+            state.queue.abandon(AbandonedEvent { record, reason, is_stored: true });
             state.retries.finish(event, self.route.delivery.runtime.clock.elapsed());
         }
-        self.settled(true);
+        self.on_finished(true);
     }
 }
 
 /// Returns a record without content in place of one that can't be read.
-fn lost(event: &Stored) -> Columns {
+fn placeholder_record(event: &StoredEvent) -> Columns {
     let mut record = Columns::default();
     record.push(event.received.0, None, None, []);
     record.offsets = vec![event.offset];

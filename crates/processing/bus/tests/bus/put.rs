@@ -71,7 +71,7 @@ async fn a_failed_write_does_not_count_for_deduplication() {
 }
 
 #[tokio::test]
-async fn nothing_of_a_batch_with_a_wrong_event_is_written() {
+async fn a_batch_with_an_invalid_event_is_not_written() {
     let harness = Harness::new().await;
     let error = put(&harness.buses, &[event("1", json!(1)), json!({"id": "2"})]).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Invalid);
@@ -80,7 +80,7 @@ async fn nothing_of_a_batch_with_a_wrong_event_is_written() {
 }
 
 #[tokio::test]
-async fn a_bus_that_is_not_there_is_named() {
+async fn a_missing_bus_is_reported() {
     let harness = Harness::new().await;
     let headers = [("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-source", "s"), ("ce-type", "t")];
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 #[tokio::test]
-async fn matches_of_a_topic_go_to_a_topic_as_they_are() {
+async fn matching_records_are_forwarded_unchanged() {
     let harness = Harness::new().await;
     harness
         .produce("flights", &[r#"{"dep_delay":  121}"#, r#"{"dep_delay": 120}"#, r#"{"dep_delay": null}"#, "{}"])
@@ -24,7 +24,7 @@ async fn matches_of_a_topic_go_to_a_topic_as_they_are() {
 }
 
 #[tokio::test]
-async fn matches_of_a_bus_are_by_the_envelope_and_may_be_transformed() {
+async fn bus_rules_match_the_envelope_and_can_transform_it() {
     let harness = Harness::new().await;
     harness.rule(json!({
         "input": {"bus": "shop"},
@@ -40,7 +40,7 @@ async fn matches_of_a_bus_are_by_the_envelope_and_may_be_transformed() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_fails_is_tried_again_until_it_takes_the_event() {
+async fn a_failing_endpoint_is_retried_until_it_accepts() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[503, 0, 429]).await;
     let target = json!({"http": {"url": endpoint.url, "headers": {"authorization": "Bearer hush"}}});
@@ -68,7 +68,7 @@ async fn an_endpoint_that_fails_is_tried_again_until_it_takes_the_event() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_delivered_or_read_goes_to_the_dead_letters() {
+async fn undeliverable_and_unreadable_events_become_dead_letters() {
     let harness = Harness::new().await;
     // The first event is rejected permanently, the second one is tried twice.
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[400, 500, 500]).await;
@@ -219,7 +219,7 @@ async fn only_a_reset_makes_a_rule_forget_its_retries() {
 }
 
 #[tokio::test]
-async fn an_event_that_is_given_up_is_in_a_dead_letter_topic_by_default() {
+async fn an_abandoned_event_is_a_dead_letter_by_default() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
@@ -237,7 +237,7 @@ async fn an_event_that_is_given_up_is_in_a_dead_letter_topic_by_default() {
 }
 
 #[tokio::test]
-async fn no_answer_and_no_dead_letter_has_a_secret() {
+async fn messages_and_dead_letters_have_no_secret() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[400, 400]).await;
     let target = |token: &str, word: &str| {
@@ -264,7 +264,7 @@ async fn no_answer_and_no_dead_letter_has_a_secret() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_is_not_there_costs_other_rules_nothing() {
+async fn an_unreachable_endpoint_does_not_delay_other_rules() {
     let harness = Harness::new().await;
     let nowhere = json!({"http": {"url": "http://127.0.0.1:1/"}});
     harness
@@ -285,7 +285,7 @@ async fn an_endpoint_that_is_not_there_costs_other_rules_nothing() {
 }
 
 #[tokio::test]
-async fn a_rule_that_begins_at_the_end_sees_only_what_comes() {
+async fn a_rule_from_latest_sees_only_new_events() {
     let harness = Harness::new().await;
     harness.produce("t", &[r#"{"n": 1}"#]).await;
     let spec = json!({"input": {"topic": "t"}, "pattern": {"n": [{"exists": true}]}, "target": {"topic": "out"}, "from": "latest"});
@@ -303,7 +303,7 @@ async fn a_rule_that_begins_at_the_end_sees_only_what_comes() {
 }
 
 #[tokio::test]
-async fn a_rule_on_a_bus_that_is_not_there_is_refused() {
+async fn a_rule_on_a_missing_bus_is_refused() {
     let harness = Harness::new().await;
     let error: Error = harness
         .rule(json!({"input": {"bus": "none"}, "pattern": {"a": [1]}, "target": {"topic": "x"}}))
@@ -319,7 +319,7 @@ async fn a_rule_on_a_bus_that_is_not_there_is_refused() {
 }
 
 #[test]
-fn a_test_says_which_rules_an_event_would_match() {
+fn a_dry_run_lists_the_matching_rules() {
     let rule = |name: &str, pattern: Value| {
         (name.to_owned(), json!({"input": {"bus": "b"}, "pattern": pattern, "target": {"topic": "t"}}))
     };
@@ -338,7 +338,7 @@ fn a_test_says_which_rules_an_event_would_match() {
 }
 
 #[tokio::test]
-async fn an_event_that_costs_too_much_becomes_a_dead_letter_and_the_rule_goes_on() {
+async fn an_event_over_the_match_budget_becomes_a_dead_letter() {
     let harness = Harness::new().await;
     let large = "a".repeat(200_000);
     let events = [json!({ "a": large }), json!({"a": "a1", "b": large}), json!({"a": "a1", "b": "x"})];

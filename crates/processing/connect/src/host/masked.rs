@@ -7,23 +7,23 @@ use millstream_task::{Failure, Operator, OperatorError, Outcome, Report};
 use millstream_types::Offset;
 
 /// Operator whose errors and failures contain no secrets.
-pub(super) struct Masked {
+pub(super) struct MaskedOperator {
     pub inner: Box<dyn Operator>,
     pub secrets: Secrets,
 }
 
-impl Masked {
+impl MaskedOperator {
     fn error(&self, error: OperatorError) -> OperatorError {
-        OperatorError::new(error.kind, self.secrets.hide_in(&error.message))
+        OperatorError::new(error.kind, self.secrets.mask_in(&error.message))
     }
 
     fn failures(&self, failures: &mut [Failure]) {
-        failures.iter_mut().for_each(|failure| failure.message = self.secrets.hide_in(&failure.message));
+        failures.iter_mut().for_each(|failure| failure.message = self.secrets.mask_in(&failure.message));
     }
 }
 
 #[async_trait]
-impl Operator for Masked {
+impl Operator for MaskedOperator {
     fn report_to(&mut self, report: Report) {
         self.inner.report_to(report);
     }
@@ -38,22 +38,22 @@ impl Operator for Masked {
         self.inner.begin_batch(records)
     }
 
-    fn settled(&self, processed: Offset) -> Offset {
-        self.inner.settled(processed)
+    fn committable_offset(&self, processed: Offset) -> Offset {
+        self.inner.committable_offset(processed)
     }
 
     fn has_advanced(&mut self) -> bool {
         self.inner.has_advanced()
     }
 
-    fn given_up(&self) -> (Columns, Vec<Failure>) {
-        let (records, mut failures) = self.inner.given_up();
+    fn abandoned(&self) -> (Columns, Vec<Failure>) {
+        let (records, mut failures) = self.inner.abandoned();
         self.failures(&mut failures);
         (records, failures)
     }
 
-    fn forget_given_up(&mut self, count: usize) {
-        self.inner.forget_given_up(count);
+    fn clear_abandoned(&mut self, count: usize) {
+        self.inner.clear_abandoned(count);
     }
 
     async fn tick(&mut self) -> Result<(), OperatorError> {

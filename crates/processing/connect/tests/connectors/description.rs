@@ -41,14 +41,14 @@ impl Connector for Vault {
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         match settings.pin.parse::<u32>() {
             Ok(_) => Ok(()),
-            Err(_) => Err(Error::outside(ErrorKind::Invalid, format!("{} is not a number", settings.pin))),
+            Err(_) => Err(Error::external(ErrorKind::Invalid, format!("{} is not a number", settings.pin))),
         }
     }
 }
 
 impl Source for Vault {
     fn worker(&self, _: &Arc<Settings>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
-        Err(Error::outside(ErrorKind::Invalid, "the worker was created"))
+        Err(Error::external(ErrorKind::Invalid, "the worker was created"))
     }
 }
 

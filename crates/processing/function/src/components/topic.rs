@@ -45,7 +45,7 @@ struct Index {
 }
 
 impl Index {
-    fn note(&mut self, hash: ComponentHash, (chunk, chunks): (usize, usize), offset: Offset) {
+    fn insert(&mut self, hash: ComponentHash, (chunk, chunks): (usize, usize), offset: Offset) {
         let places = self.chunks.entry(hash).or_default();
         if places.len() != chunks {
             places.clear();
@@ -82,7 +82,7 @@ impl TopicComponents {
     }
 
     /// Indexes the records that were appended since the last call.
-    async fn follow(&self, partition: TopicPartition, index: &mut Index) -> Result<(), Error> {
+    async fn catch_up(&self, partition: TopicPartition, index: &mut Index) -> Result<(), Error> {
         let bounds = self.topics.bounds(partition).await?;
         if index.partition != Some(partition) || index.next > bounds.high_watermark {
             *index = Index { partition: Some(partition), ..Index::default() };
@@ -100,7 +100,7 @@ impl TopicComponents {
             };
             for at in 0..records.len() {
                 if let Some((hash, place)) = records.keys.get(at).and_then(parse_key) {
-                    index.note(hash, place, Offset(records.offsets[at]));
+                    index.insert(hash, place, Offset(records.offsets[at]));
                 }
             }
             if next <= index.next {
@@ -184,7 +184,7 @@ impl ComponentStore for TopicComponents {
             return Err(Error::NoComponent { hash });
         };
         let mut index = self.index.lock().await;
-        self.follow(partition, &mut index).await?;
+        self.catch_up(partition, &mut index).await?;
         if let Some(places) = index.complete(hash) {
             match self.load(partition, hash, places).await {
                 Ok(_) => return Ok(hash),
@@ -198,7 +198,7 @@ impl ComponentStore for TopicComponents {
             let mut records = Columns::default();
             records.push(0, Some(key(hash, chunk, chunks).as_bytes()), Some(content), []);
             let offset = self.topics.append(partition, &records).await?;
-            index.note(hash, (chunk, chunks), offset);
+            index.insert(hash, (chunk, chunks), offset);
         }
         Ok(hash)
     }
@@ -210,7 +210,7 @@ impl ComponentStore for TopicComponents {
         };
         let places = {
             let mut index = self.index.lock().await;
-            self.follow(partition, &mut index).await?;
+            self.catch_up(partition, &mut index).await?;
             index.complete(hash).ok_or(Error::NoComponent { hash })?
         };
         self.load(partition, hash, places).await

@@ -1,7 +1,7 @@
 //! Builds a function project to a component.
 
 use super::javascript::javascript;
-use super::scaffold::renew_rust_sdk;
+use super::scaffold::update_rust_sdk;
 use super::toolchain::{self, run};
 use crate::Error;
 use millstream_wasm::ComponentHash;
@@ -40,7 +40,7 @@ pub fn build(folder: &Path, cache: &Path) -> Result<Built, Error> {
 fn rust(folder: &Path, cache: &Path) -> Result<Built, Error> {
     let toolchain = toolchain::find(cache)?;
     let name = package_name(folder, "Cargo.toml")?;
-    renew_rust_sdk(folder)?;
+    update_rust_sdk(folder)?;
     let target = folder.join("target/millstream");
     let mut command = Command::new(&toolchain.cargo);
     command.current_dir(folder).args(["build", "--release", "--target", toolchain.target]);

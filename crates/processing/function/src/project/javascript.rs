@@ -2,7 +2,7 @@
 //! componentize-qjs adds the JavaScript engine.
 
 use super::build::{Built, built, package_name};
-use super::scaffold::renew_javascript_sdk;
+use super::scaffold::update_javascript_sdk;
 use super::toolchain::run;
 use crate::Error;
 use std::path::Path;
@@ -50,7 +50,7 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
             reason: "it is missing; expected src/index.js or src/index.ts".into(),
         });
     };
-    renew_javascript_sdk(folder)?;
+    update_javascript_sdk(folder)?;
     if !is_installed(folder) {
         run(Command::new("npm").current_dir(folder).args(["install", "--no-audit", "--no-fund", "--loglevel=error"]))?;
     }
@@ -63,7 +63,7 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
     let placed = std::fs::create_dir_all(&work).and_then(|()| std::fs::write(work.join("entry.js"), entry));
     placed.map_err(|error| Error::File { path: work.clone(), reason: error.to_string() })?;
     let bundle = ["--outfile=node_modules/.millstream/bundle.js"];
-    run(Command::new("npx").current_dir(folder).args(BUNDLE).args(bundle)).map_err(advised)?;
+    run(Command::new("npx").current_dir(folder).args(BUNDLE).args(bundle)).map_err(with_advice)?;
     let path = folder.join(format!("{name}.wasm"));
     run(Command::new("npx").current_dir(folder).args(COMPONENT).arg(format!("{name}.wasm")))?;
     built(path, "componentize-qjs")
@@ -80,7 +80,7 @@ fn is_installed(folder: &Path) -> bool {
 }
 
 /// Adds advice to errors for which the bundler's own advice does not apply to functions.
-fn advised(error: Error) -> Error {
+fn with_advice(error: Error) -> Error {
     let Error::Build { command, mut output } = error else { return error };
     if output.contains("is built into node") {
         output.push_str(

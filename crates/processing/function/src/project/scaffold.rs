@@ -94,7 +94,7 @@ fn write_rust_sdk(folder: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// A file cannot be written.
-pub(super) fn renew_rust_sdk(folder: &Path) -> Result<(), Error> {
+pub(super) fn update_rust_sdk(folder: &Path) -> Result<(), Error> {
     let manifest = std::fs::read_to_string(folder.join("sdk/Cargo.toml")).unwrap_or_default();
     let is_ours = manifest.lines().any(|line| line == "name = \"millstream\"");
     let is_current =
@@ -125,7 +125,7 @@ fn write_javascript_sdk(folder: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// A file cannot be written.
-pub(super) fn renew_javascript_sdk(folder: &Path) -> Result<(), Error> {
+pub(super) fn update_javascript_sdk(folder: &Path) -> Result<(), Error> {
     let manifest = std::fs::read_to_string(folder.join("sdk/package.json")).unwrap_or_default();
     let is_ours = manifest.contains("\"name\": \"millstream\"");
     if !is_ours || JAVASCRIPT_SDK.iter().any(|(path, content)| *path == "js/package.json" && *content == manifest) {

@@ -9,7 +9,7 @@ use std::process::Command;
 const SYSROOT_SCRIPT: &str = include_str!("../../../../../functions/sysroot.sh");
 
 /// Instructions for installing a toolchain.
-const REMEDY: &str = "Run: rustup target add wasm32-unknown-unknown (or wasm32-wasip2). \
+const INSTALL_HINT: &str = "Run: rustup target add wasm32-unknown-unknown (or wasm32-wasip2). \
      On Debian without rustup's targets: apt-get install rustc-web cargo-web rust-web-src, and cargo install wasm-component-ld";
 
 /// A toolchain that builds Rust to Wasm.
@@ -31,7 +31,7 @@ pub struct Toolchain {
 /// [`Error::Tool`] with instructions for installing a toolchain.
 pub fn find(cache: &Path) -> Result<Toolchain, Error> {
     let has = |target: &str| {
-        printed("rustc", &["--print", "target-libdir", "--target", target])
+        command_output("rustc", &["--print", "target-libdir", "--target", target])
             .is_some_and(|folder| Path::new(&folder).is_dir())
     };
     if has("wasm32-unknown-unknown")
@@ -53,8 +53,8 @@ pub fn find(cache: &Path) -> Result<Toolchain, Error> {
 }
 
 fn debian(cache: &Path) -> Result<Toolchain, Error> {
-    let missing = |tool: &str| Error::Tool { tool: tool.to_owned(), remedy: REMEDY };
-    let sources = printed("/usr/bin/dpkg", &["-s", "rust-web-src"]).is_some();
+    let missing = |tool: &str| Error::Tool { tool: tool.to_owned(), install_hint: INSTALL_HINT };
+    let sources = command_output("/usr/bin/dpkg", &["-s", "rust-web-src"]).is_some();
     if !Path::new("/usr/bin/rustc").exists() || !Path::new("/usr/bin/cargo").exists() || !sources {
         return Err(missing("a Rust compiler for WebAssembly"));
     }
@@ -67,7 +67,9 @@ fn debian(cache: &Path) -> Result<Toolchain, Error> {
     let mut flags = format!("--sysroot={}", sysroot.display());
     match beside {
         Some(tool) => flags.push_str(&format!(" -Clink-arg=--wasm-ld-path={}", tool.display())),
-        None if printed("wasm-ld", &["--version"]).is_none() => return Err(missing("wasm-ld (Debian's package lld)")),
+        None if command_output("wasm-ld", &["--version"]).is_none() => {
+            return Err(missing("wasm-ld (Debian's package lld)"));
+        }
         None => {}
     }
     let environment = vec![
@@ -85,7 +87,7 @@ fn debian(cache: &Path) -> Result<Toolchain, Error> {
 
 /// Returns the linker that converts a core module to a component. It is part of rustup's toolchains.
 fn component_linker() -> Option<PathBuf> {
-    let sysroot = printed("rustc", &["--print", "sysroot"]).map(PathBuf::from);
+    let sysroot = command_output("rustc", &["--print", "sysroot"]).map(PathBuf::from);
     let hosts = sysroot.map(|sysroot| sysroot.join("lib/rustlib")).and_then(|folder| std::fs::read_dir(folder).ok());
     let with_rustc = hosts
         .into_iter()
@@ -93,11 +95,11 @@ fn component_linker() -> Option<PathBuf> {
         .flatten()
         .map(|host| host.path().join("bin/wasm-component-ld"))
         .find(|tool| tool.exists());
-    with_rustc.or_else(|| printed("wasm-component-ld", &["--version"]).map(|_| "wasm-component-ld".into()))
+    with_rustc.or_else(|| command_output("wasm-component-ld", &["--version"]).map(|_| "wasm-component-ld".into()))
 }
 
 /// Returns the output of a command, or `None` if it is missing or fails.
-fn printed(command: &str, arguments: &[&str]) -> Option<String> {
+fn command_output(command: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(command).args(arguments).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
@@ -108,12 +110,12 @@ fn printed(command: &str, arguments: &[&str]) -> Option<String> {
 /// [`Error::Tool`] if the command is missing; [`Error::Build`] with its output if it fails.
 pub fn run(command: &mut Command) -> Result<(), Error> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let remedy = match name.as_str() {
+    let install_hint = match name.as_str() {
         "npm" | "npx" => "Install Node.js 18 or later",
         "bash" => "Install bash",
-        _ => REMEDY,
+        _ => INSTALL_HINT,
     };
-    let output = command.output().map_err(|_| Error::Tool { tool: name.clone(), remedy })?;
+    let output = command.output().map_err(|_| Error::Tool { tool: name.clone(), install_hint })?;
     if output.status.success() {
         return Ok(());
     }

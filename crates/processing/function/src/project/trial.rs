@@ -100,10 +100,10 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
             input.push(runtime.clock.now().0, None, Some(value), []);
         }
         match instance.process(&input).await {
-            Ok(outcome) => rows.extend(rows_of(outcome, place(range.start), place(input.len()))),
+            Ok(outcome) => rows.extend(rows_of(outcome, input_index(range.start), input_index(input.len()))),
             Err(error) if error.kind() != ErrorKind::Guest => return Err(error.into()),
             Err(error) if range.len() == 1 => {
-                rows.push(TrialRow::Failed { input: place(range.start), message: error.to_string() });
+                rows.push(TrialRow::Failed { input: input_index(range.start), message: error.to_string() });
             }
             Err(_) => {
                 let middle = range.start + range.len() / 2;
@@ -116,7 +116,7 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
     Ok(TrialReport { rows, log: logs.lines("function") })
 }
 
-fn place(index: usize) -> u32 {
+fn input_index(index: usize) -> u32 {
     u32::try_from(index).unwrap_or(u32::MAX)
 }
 

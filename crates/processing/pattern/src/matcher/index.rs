@@ -102,8 +102,8 @@ impl Index {
             Test::Address(address) => self.addresses.entry(*address).or_default().push(condition),
             Test::InRange(range) => self.add_range(condition, *range),
             Test::Exists => self.any.push(condition),
-            Test::InBlock(_) | Test::NotAny(_) | Test::NotText(_) => self.others.push((test.clone(), condition)),
-            // No value satisfies this test. The way itself contains the field as optional.
+            Test::InCidr(_) | Test::NotAny(_) | Test::NotText(_) => self.others.push((test.clone(), condition)),
+            // No value satisfies this test. The alternative itself contains the field as optional.
             Test::Absent => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use super::DEPTH_MAX;
 use super::nodes::{Node, Nodes};
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 
 /// Maximum number of array and map items with an empty encoding (such as null) per value. Without a limit, a few bytes
 /// could claim any number of them.
@@ -10,7 +10,7 @@ const EMPTY_ITEMS_MAX: usize = 1 << 16;
 
 /// Number of schema nodes that a value can visit in addition to those allowed for its size. The limit is needed because
 /// nested records without any bytes can double with each level.
-const VISITS_FREE: usize = 100_000;
+const VISITS_BASE: usize = 100_000;
 const VISITS_PER_BYTE: usize = 64;
 
 /// Position in a value.
@@ -23,37 +23,37 @@ pub(crate) struct Datum<'a> {
 
 impl<'a> Datum<'a> {
     pub(crate) const fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0, empty_items: 0, visits: VISITS_FREE + bytes.len().saturating_mul(VISITS_PER_BYTE) }
+        Self { bytes, at: 0, empty_items: 0, visits: VISITS_BASE + bytes.len().saturating_mul(VISITS_PER_BYTE) }
     }
 
     /// Counts a visited schema node at nesting level `depth`.
-    pub(crate) fn visit(&mut self, depth: usize) -> Fit {
+    pub(crate) fn visit(&mut self, depth: usize) -> DecodeResult {
         if depth > DEPTH_MAX {
-            return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
         }
         self.visits =
-            self.visits.checked_sub(1).ok_or_else(|| Misfit::new("it has too many empty records".to_owned()))?;
+            self.visits.checked_sub(1).ok_or_else(|| Mismatch::new("it has too many empty records".to_owned()))?;
         Ok(())
     }
 
     /// Checks that the whole value was read.
-    pub(crate) fn end(&self) -> Fit {
+    pub(crate) fn end(&self) -> DecodeResult {
         match self.bytes.len() - self.at {
             0 => Ok(()),
             left => {
-                Err(Misfit::new(format!("{left} extra bytes follow the value; it was written with another schema")))
+                Err(Mismatch::new(format!("{left} extra bytes follow the value; it was written with another schema")))
             }
         }
     }
 
-    pub(crate) fn take(&mut self, count: usize) -> Fit<&'a [u8]> {
+    pub(crate) fn take(&mut self, count: usize) -> DecodeResult<&'a [u8]> {
         let taken = self.at.checked_add(count).and_then(|end| self.bytes.get(self.at..end));
         match taken {
             Some(taken) => {
                 self.at += count;
                 Ok(taken)
             }
-            None => Err(Misfit::new(format!(
+            None => Err(Mismatch::new(format!(
                 "{count} bytes are missing after byte {}; it is cut or was written with another schema",
                 self.at
             ))),
@@ -61,7 +61,7 @@ impl<'a> Datum<'a> {
     }
 
     /// Reads a variable-length zigzag integer.
-    pub(crate) fn long(&mut self) -> Fit<i64> {
+    pub(crate) fn long(&mut self) -> DecodeResult<i64> {
         let mut bits = 0u64;
         for shift in (0..70).step_by(7) {
             let byte = self.take(1)?[0];
@@ -73,51 +73,51 @@ impl<'a> Datum<'a> {
                 return Ok((bits >> 1) as i64 ^ -((bits & 1) as i64));
             }
         }
-        Err(Misfit::new(format!("a number before byte {} is longer than 64 bits", self.at)))
+        Err(Mismatch::new(format!("a number before byte {} is longer than 64 bits", self.at)))
     }
 
-    pub(crate) fn int(&mut self) -> Fit<i32> {
+    pub(crate) fn int(&mut self) -> DecodeResult<i32> {
         let value = self.long()?;
-        i32::try_from(value).map_err(|_| Misfit::new(format!("{value} is no int of 32 bits")))
+        i32::try_from(value).map_err(|_| Mismatch::new(format!("{value} is no int of 32 bits")))
     }
 
-    pub(crate) fn boolean(&mut self) -> Fit<bool> {
+    pub(crate) fn boolean(&mut self) -> DecodeResult<bool> {
         match self.take(1)?[0] {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(Misfit::new(format!("the byte {other} is neither true nor false"))),
+            other => Err(Mismatch::new(format!("the byte {other} is neither true nor false"))),
         }
     }
 
-    pub(crate) fn float(&mut self) -> Fit<f32> {
+    pub(crate) fn float(&mut self) -> DecodeResult<f32> {
         let bytes = self.take(4)?;
         Ok(f32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
     }
 
-    pub(crate) fn double(&mut self) -> Fit<f64> {
+    pub(crate) fn double(&mut self) -> DecodeResult<f64> {
         let bytes = self.take(8)?;
         Ok(f64::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7]]))
     }
 
-    pub(crate) fn bytes(&mut self) -> Fit<&'a [u8]> {
+    pub(crate) fn bytes(&mut self) -> DecodeResult<&'a [u8]> {
         let length = self.long()?;
-        let length = usize::try_from(length).map_err(|_| Misfit::new(format!("a length of {length}")))?;
+        let length = usize::try_from(length).map_err(|_| Mismatch::new(format!("a length of {length}")))?;
         self.take(length)
     }
 
-    pub(crate) fn string(&mut self) -> Fit<&'a str> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| Misfit::new("a string is not UTF-8".to_owned()))
+    pub(crate) fn string(&mut self) -> DecodeResult<&'a str> {
+        std::str::from_utf8(self.bytes()?).map_err(|_| Mismatch::new("a string is not UTF-8".to_owned()))
     }
 
     /// Reads the index of a union's branch or an enum's symbol.
-    pub(crate) fn index(&mut self, count: usize, of: &str) -> Fit<usize> {
+    pub(crate) fn index(&mut self, count: usize, of: &str) -> DecodeResult<usize> {
         let index = self.long()?;
         let valid = usize::try_from(index).ok().filter(|index| *index < count);
-        valid.ok_or_else(|| Misfit::new(format!("the {of} {index} of {count}")))
+        valid.ok_or_else(|| Mismatch::new(format!("the {of} {index} of {count}")))
     }
 
     /// Reads the items of an array or a map, which are stored in blocks.
-    pub(crate) fn blocks(&mut self, mut each: impl FnMut(&mut Self) -> Fit) -> Fit {
+    pub(crate) fn blocks(&mut self, mut each: impl FnMut(&mut Self) -> DecodeResult) -> DecodeResult {
         loop {
             let mut count = self.long()?;
             if count == 0 {
@@ -125,7 +125,7 @@ impl<'a> Datum<'a> {
             }
             if count < 0 {
                 // The size of the block in bytes follows a negative count.
-                count = count.checked_neg().ok_or_else(|| Misfit::new("a block of too many items".to_owned()))?;
+                count = count.checked_neg().ok_or_else(|| Mismatch::new("a block of too many items".to_owned()))?;
                 self.long()?;
             }
             for _ in 0..count {
@@ -134,7 +134,7 @@ impl<'a> Datum<'a> {
                 if self.at == before {
                     self.empty_items += 1;
                     if self.empty_items > EMPTY_ITEMS_MAX {
-                        return Err(Misfit::new(format!("more than {EMPTY_ITEMS_MAX} items without a byte")));
+                        return Err(Mismatch::new(format!("more than {EMPTY_ITEMS_MAX} items without a byte")));
                     }
                 }
             }
@@ -142,7 +142,7 @@ impl<'a> Datum<'a> {
     }
 
     /// Skips and validates a value of the writer's type.
-    pub(crate) fn skip(&mut self, nodes: &Nodes, index: usize, depth: usize) -> Fit {
+    pub(crate) fn skip(&mut self, nodes: &Nodes, index: usize, depth: usize) -> DecodeResult {
         self.visit(depth)?;
         match nodes.get(index) {
             Node::Null => Ok(()),
@@ -165,7 +165,7 @@ impl<'a> Datum<'a> {
                 self.skip(nodes, branches[branch], depth + 1)
             }
             Node::Record(record) => record.fields.iter().try_for_each(|field| {
-                self.skip(nodes, field.node, depth + 1).map_err(|misfit| misfit.within(&field.name))
+                self.skip(nodes, field.node, depth + 1).map_err(|mismatch| mismatch.within(&field.name))
             }),
         }
     }

@@ -121,7 +121,7 @@ pub(crate) enum Logical {
 impl Nodes {
     /// Creates the table for `schema`. Names that it does not define are looked up in `used`.
     pub(crate) fn new(schema: &Schema, used: &[Schema]) -> Result<Self, String> {
-        let mut build = Build { nodes: Self::default(), names: HashMap::new(), waiting: Vec::new() };
+        let mut build = Builder { nodes: Self::default(), names: HashMap::new(), forward_references: Vec::new() };
         for one in used {
             build.add(one)?;
         }
@@ -152,17 +152,17 @@ impl Nodes {
     }
 }
 
-struct Build {
+struct Builder {
     nodes: Nodes,
     names: HashMap<String, usize>,
     /// Names of types that are not defined yet, referred to by placeholder indexes.
-    waiting: Vec<String>,
+    forward_references: Vec<String>,
 }
 
 /// First placeholder index. No schema has so many nodes.
-const WAITING: usize = usize::MAX / 2;
+const FORWARD_REFERENCE_BASE: usize = usize::MAX / 2;
 
-impl Build {
+impl Builder {
     fn push(&mut self, node: Node) -> Result<usize, String> {
         if self.nodes.list.len() >= NODES_MAX {
             return Err(format!("it has more than {NODES_MAX} types"));
@@ -184,8 +184,8 @@ impl Build {
     fn add(&mut self, schema: &Schema) -> Result<usize, String> {
         let node = match schema {
             Schema::Ref { name } => {
-                self.waiting.push(name.fullname(None));
-                return Ok(WAITING + self.waiting.len() - 1);
+                self.forward_references.push(name.fullname(None));
+                return Ok(FORWARD_REFERENCE_BASE + self.forward_references.len() - 1);
             }
             Schema::Null => Node::Null,
             Schema::Boolean => Node::Boolean,
@@ -260,13 +260,13 @@ impl Build {
 
     fn resolve(mut self) -> Result<Nodes, String> {
         let targets = self
-            .waiting
+            .forward_references
             .iter()
             .map(|name| self.names.get(name).copied().ok_or_else(|| format!("the name {name:?} is not defined")))
             .collect::<Result<Vec<_>, _>>()?;
         let resolve = |index: &mut usize| {
-            if *index >= WAITING {
-                *index = targets.get(*index - WAITING).copied().unwrap_or_default();
+            if *index >= FORWARD_REFERENCE_BASE {
+                *index = targets.get(*index - FORWARD_REFERENCE_BASE).copied().unwrap_or_default();
             }
         };
         resolve(&mut self.nodes.root);

@@ -6,7 +6,7 @@ use super::nodes::{Logical, Node, Nodes, Record};
 use super::shapes::nullable_branch;
 use super::{default, text};
 use crate::column::{Column, Store, end};
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ enum Step {
     Map(Box<Step>),
     /// The types do not match. This is an error only if a value reaches this step, because it may be in an unused union
     /// branch.
-    Never(String),
+    Incompatible(String),
 }
 
 /// Steps for reading the fields of a record.
@@ -42,7 +42,7 @@ struct Fields {
 impl Plan {
     /// Creates the plan for reading `writer`'s values into the columns of `reader`, whose shapes are `fields`.
     pub(crate) fn new(writer: Arc<Nodes>, reader: &Nodes, fields: &[FieldShape], is_record: bool) -> Self {
-        let resolve = Resolve { writer: &writer, reader };
+        let resolve = Resolver { writer: &writer, reader };
         let root = if is_record {
             resolve.root(fields)
         } else {
@@ -54,13 +54,13 @@ impl Plan {
     }
 
     /// Reads a value and adds it as a row to `columns`.
-    pub(crate) fn read(&self, payload: &[u8], columns: &mut [Column]) -> Fit {
+    pub(crate) fn read(&self, payload: &[u8], columns: &mut [Column]) -> DecodeResult {
         let mut datum = Datum::new(payload);
         self.top(&self.root, &mut datum, columns)?;
         datum.end()
     }
 
-    fn top(&self, step: &Step, datum: &mut Datum<'_>, columns: &mut [Column]) -> Fit {
+    fn top(&self, step: &Step, datum: &mut Datum<'_>, columns: &mut [Column]) -> DecodeResult {
         match step {
             Step::Struct(record) => self.fields(record, datum, columns, 0),
             Step::Union(branches) => {
@@ -71,19 +71,19 @@ impl Plan {
                 columns.iter_mut().for_each(Column::push_null);
                 Ok(())
             }
-            Step::Never(reason) => Err(Misfit::new(reason.clone())),
-            _ => Err(Misfit::new("the value is not a record".to_owned())),
+            Step::Incompatible(reason) => Err(Mismatch::new(reason.clone())),
+            _ => Err(Mismatch::new("the value is not a record".to_owned())),
         }
     }
 
-    fn step(&self, step: &Step, datum: &mut Datum<'_>, column: &mut Column, depth: usize) -> Fit {
+    fn step(&self, step: &Step, datum: &mut Datum<'_>, column: &mut Column, depth: usize) -> DecodeResult {
         match step {
             Step::Skip(node) => return datum.skip(&self.writer, *node, depth),
             Step::Null => {
                 column.push_null();
                 return Ok(());
             }
-            Step::Never(reason) => return Err(Misfit::new(reason.clone())),
+            Step::Incompatible(reason) => return Err(Mismatch::new(reason.clone())),
             Step::Union(branches) => {
                 let branch = datum.index(branches.len(), "branch")?;
                 return self.step(&branches[branch], datum, column, depth + 1);
@@ -91,16 +91,16 @@ impl Plan {
             Step::Text(node) => return text::push(&self.writer, *node, datum, column, depth),
             Step::Scalar(node) => scalar(self.writer.get(*node), datum, column)?,
             Step::Struct(record) => {
-                let Store::Struct(children) = &mut column.store else { return Err(confused()) };
+                let Store::Struct(children) = &mut column.store else { return Err(unexpected_column()) };
                 self.fields(record, datum, children, depth)?;
             }
             Step::List(item) => {
-                let Store::List { ends, item: items } = &mut column.store else { return Err(confused()) };
+                let Store::List { ends, item: items } = &mut column.store else { return Err(unexpected_column()) };
                 datum.blocks(|datum| self.step(item, datum, items, depth + 1))?;
                 ends.push(end(items.len()));
             }
             Step::Map(value) => {
-                let Store::Map { ends, keys, values } = &mut column.store else { return Err(confused()) };
+                let Store::Map { ends, keys, values } = &mut column.store else { return Err(unexpected_column()) };
                 datum.blocks(|datum| {
                     let key = datum.string()?;
                     push_bytes(key.as_bytes(), keys);
@@ -114,29 +114,29 @@ impl Plan {
         Ok(())
     }
 
-    fn fields(&self, record: &Fields, datum: &mut Datum<'_>, columns: &mut [Column], depth: usize) -> Fit {
+    fn fields(&self, record: &Fields, datum: &mut Datum<'_>, columns: &mut [Column], depth: usize) -> DecodeResult {
         for (step, child, name) in &record.written {
             let done = match (step, child.and_then(|child| columns.get_mut(child))) {
                 (step, Some(column)) => self.step(step, datum, column, depth + 1),
                 (Step::Skip(node), None) => datum.skip(&self.writer, *node, depth + 1),
-                _ => Err(confused()),
+                _ => Err(unexpected_column()),
             };
-            done.map_err(|misfit| misfit.within(name))?;
+            done.map_err(|mismatch| mismatch.within(name))?;
         }
         for (child, value, shape) in &record.absent {
-            let Some(column) = columns.get_mut(*child) else { return Err(confused()) };
+            let Some(column) = columns.get_mut(*child) else { return Err(unexpected_column()) };
             default::push(value.as_ref(), shape, column);
         }
         Ok(())
     }
 }
 
-struct Resolve<'a> {
+struct Resolver<'a> {
     writer: &'a Nodes,
     reader: &'a Nodes,
 }
 
-impl Resolve<'_> {
+impl Resolver<'_> {
     /// Creates the step for a whole value, which is a record or a nullable record.
     fn root(&self, fields: &[FieldShape]) -> Step {
         let reader = match self.reader.get(self.reader.root) {
@@ -173,7 +173,7 @@ impl Resolve<'_> {
             }
             (written, read, _) if promotes(written, read) => Step::Scalar(w),
             (written, read, _) => {
-                Step::Never(format!("it was written as {} and is read as {}", written.word(), read.word()))
+                Step::Incompatible(format!("it was written as {} and is read as {}", written.word(), read.word()))
             }
         }
     }
@@ -214,7 +214,7 @@ fn promotes(written: &Node, read: &Node) -> bool {
     }
 }
 
-fn scalar(node: &Node, datum: &mut Datum<'_>, column: &mut Column) -> Fit {
+fn scalar(node: &Node, datum: &mut Datum<'_>, column: &mut Column) -> DecodeResult {
     match node {
         Node::Boolean => {
             let value = datum.boolean()?;
@@ -236,7 +236,7 @@ fn scalar(node: &Node, datum: &mut Datum<'_>, column: &mut Column) -> Fit {
         Node::Fixed(size, Logical::Uuid) => push_bytes(text::uuid(datum.take(*size)?).as_bytes(), column),
         Node::Bytes(_) => push_bytes(datum.bytes()?, column),
         Node::Fixed(size, _) => push_bytes(datum.take(*size)?, column),
-        _ => return Err(confused()),
+        _ => return Err(unexpected_column()),
     }
     Ok(())
 }
@@ -261,7 +261,7 @@ fn float(value: f64, column: &mut Column) {
     }
 }
 
-fn decimal(bytes: &[u8], column: &mut Column) -> Fit {
+fn decimal(bytes: &[u8], column: &mut Column) -> DecodeResult {
     if let Store::Bytes { .. } = &column.store {
         // A decimal with more digits than a column can hold is stored as bytes.
         push_bytes(bytes, column);
@@ -272,7 +272,7 @@ fn decimal(bytes: &[u8], column: &mut Column) -> Fit {
     let skip = bytes.iter().take_while(|byte| **byte == filler).count().min(bytes.len().saturating_sub(16));
     let digits = &bytes[skip..];
     if digits.len() > 16 {
-        return Err(Misfit::new(format!("a decimal of {} bytes is more than 38 digits", bytes.len())));
+        return Err(Mismatch::new(format!("a decimal of {} bytes is more than 38 digits", bytes.len())));
     }
     let mut wide = [filler; 16];
     wide[16 - digits.len()..].copy_from_slice(digits);
@@ -290,6 +290,6 @@ pub(super) fn push_bytes(bytes: &[u8], column: &mut Column) {
 }
 
 #[cold]
-fn confused() -> Box<Misfit> {
-    Misfit::new("its column has another shape; this is a bug in Millstream".to_owned())
+fn unexpected_column() -> Box<Mismatch> {
+    Mismatch::new("its column has another shape; this is a bug in Millstream".to_owned())
 }

@@ -2,11 +2,11 @@
 
 use super::DEPTH_MAX;
 use super::nodes::{Logical, Node, Nodes, Record};
-use super::spellings::Spellings;
+use super::number_literals::NumberLiterals;
 use crate::avro_encoder::put_long;
 use crate::decimal::{shortest, unscaled};
 use crate::json::date;
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 use serde_json::{Map, Number, Value};
 use std::cell::OnceCell;
 
@@ -16,10 +16,11 @@ const VISITS_MAX: usize = 1 << 20;
 const DEFAULTS_BYTES_MAX: usize = 4 << 20;
 
 /// Encodes JSON text with the schema.
-pub(super) fn encode(nodes: &Nodes, json: &[u8]) -> Fit<Vec<u8>> {
-    let value: Value = serde_json::from_slice(json).map_err(|error| Misfit::new(format!("it is not JSON: {error}")))?;
-    let spellings = OnceCell::new();
-    let mut writer = Writer { nodes, json, spellings, is_default: false, out: Vec::new(), visits: VISITS_MAX };
+pub(super) fn encode(nodes: &Nodes, json: &[u8]) -> DecodeResult<Vec<u8>> {
+    let value: Value =
+        serde_json::from_slice(json).map_err(|error| Mismatch::new(format!("it is not JSON: {error}")))?;
+    let number_literals = OnceCell::new();
+    let mut writer = Writer { nodes, json, number_literals, is_default: false, out: Vec::new(), visits: VISITS_MAX };
     writer.put(nodes.root, &value, 0)?;
     Ok(writer.out)
 }
@@ -27,7 +28,7 @@ pub(super) fn encode(nodes: &Nodes, json: &[u8]) -> Fit<Vec<u8>> {
 struct Writer<'a> {
     nodes: &'a Nodes,
     json: &'a [u8],
-    spellings: OnceCell<Spellings>,
+    number_literals: OnceCell<NumberLiterals>,
     /// Set while the default of a field is encoded.
     is_default: bool,
     out: Vec<u8>,
@@ -35,49 +36,59 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn put(&mut self, index: usize, value: &Value, depth: usize) -> Fit {
+    /// Counts a visited schema node, and checks the limits.
+    fn visit(&mut self, depth: usize) -> DecodeResult {
         self.visits =
-            self.visits.checked_sub(1).ok_or_else(|| Misfit::new("it is too large to be checked".to_owned()))?;
+            self.visits.checked_sub(1).ok_or_else(|| Mismatch::new("it is too large to be checked".to_owned()))?;
         if self.out.len() > self.json.len().saturating_mul(8) + DEFAULTS_BYTES_MAX {
-            return Err(Misfit::new(format!("the defaults of its fields add more than {DEFAULTS_BYTES_MAX} bytes")));
+            return Err(Mismatch::new(format!("the defaults of its fields add more than {DEFAULTS_BYTES_MAX} bytes")));
         }
         if depth > DEPTH_MAX {
-            return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
         }
+        Ok(())
+    }
+
+    fn put(&mut self, index: usize, value: &Value, depth: usize) -> DecodeResult {
+        self.visit(depth)?;
         let nodes = self.nodes;
         let node = nodes.get(index);
-        let unfit = || unfit(node, value);
+        let wrong_type = || type_mismatch(node, value);
         match (node, value) {
             (Node::Null, Value::Null) => {}
             (Node::Boolean, Value::Bool(value)) => self.out.push(u8::from(*value)),
             (Node::Int(logical), _) => {
-                let number = i32::try_from(whole(value, *logical).ok_or_else(unfit)?).map_err(|_| unfit())?;
+                let number =
+                    i32::try_from(as_integer(value, *logical).ok_or_else(wrong_type)?).map_err(|_| wrong_type())?;
                 self.long(i64::from(number));
             }
             (Node::Long(logical), _) => {
-                let number = whole(value, *logical).ok_or_else(unfit)?;
+                let number = as_integer(value, *logical).ok_or_else(wrong_type)?;
                 self.long(number);
             }
             (Node::Float, _) => {
-                let number = real(value).and_then(single).ok_or_else(unfit)?;
+                let number = as_f64(value).and_then(to_f32).ok_or_else(wrong_type)?;
                 self.out.extend_from_slice(&number.to_le_bytes());
             }
             (Node::Double, _) => {
-                let number = real(value).ok_or_else(unfit)?;
+                let number = as_f64(value).ok_or_else(wrong_type)?;
                 self.out.extend_from_slice(&number.to_le_bytes());
             }
             (Node::String, Value::String(text)) => self.bytes(text.as_bytes()),
             (Node::Bytes(logical), _) => {
-                let bytes = self.content(value, *logical).ok_or_else(unfit)?;
+                let bytes = self.content(value, *logical).ok_or_else(wrong_type)?;
                 self.bytes(&bytes);
             }
             (Node::Fixed(size, logical), _) => {
-                let bytes = self.content(value, *logical).and_then(|bytes| widened(bytes, *size, *logical));
-                self.out.extend_from_slice(&bytes.ok_or_else(unfit)?);
+                let bytes = self.content(value, *logical).and_then(|bytes| pad_fixed(bytes, *size, *logical));
+                self.out.extend_from_slice(&bytes.ok_or_else(wrong_type)?);
             }
             (Node::Enum(one), Value::String(symbol)) => {
                 let index = one.symbols.iter().position(|known| known == symbol).ok_or_else(|| {
-                    Misfit::new(format!("{symbol:?} is not a symbol of the enum: expected {}", one.symbols.join(", ")))
+                    Mismatch::new(format!(
+                        "{symbol:?} is not a symbol of the enum: expected {}",
+                        one.symbols.join(", ")
+                    ))
                 })?;
                 self.length(index);
             }
@@ -86,21 +97,21 @@ impl Writer<'_> {
             }
             (Node::Map(inner), Value::Object(members)) => self.block(members.iter(), |writer, (key, one)| {
                 writer.bytes(key.as_bytes());
-                writer.put(*inner, one, depth + 1).map_err(|misfit| misfit.within(key))
+                writer.put(*inner, one, depth + 1).map_err(|mismatch| mismatch.within(key))
             })?,
             (Node::Record(record), Value::Object(members)) => self.record(record, members, depth)?,
             (Node::Union(branches), _) => self.union(branches, value, depth)?,
-            _ => return Err(unfit()),
+            _ => return Err(wrong_type()),
         }
         Ok(())
     }
 
-    fn record(&mut self, record: &Record, members: &Map<String, Value>, depth: usize) -> Fit {
+    fn record(&mut self, record: &Record, members: &Map<String, Value>, depth: usize) -> DecodeResult {
         let known = |name: &String| record.fields.iter().any(|field| field.name == *name);
         if let Some(unknown) = members.keys().find(|name| !known(name)) {
             let names: Vec<&str> = record.fields.iter().map(|field| field.name.as_str()).collect();
             let reason = format!("the schema has no such field: expected {}", names.join(", "));
-            return Err(Misfit::new(reason).within(unknown));
+            return Err(Mismatch::new(reason).within(unknown));
         }
         for field in &record.fields {
             let put = match (members.get(&field.name), &field.default) {
@@ -111,9 +122,9 @@ impl Writer<'_> {
                     self.is_default = outer;
                     put
                 }
-                (None, None) => Err(Misfit::new("it is missing, and the schema has no default for it".to_owned())),
+                (None, None) => Err(Mismatch::new("it is missing, and the schema has no default for it".to_owned())),
             };
-            put.map_err(|misfit| misfit.within(&field.name))?;
+            put.map_err(|mismatch| mismatch.within(&field.name))?;
         }
         Ok(())
     }
@@ -137,42 +148,42 @@ impl Writer<'_> {
         if self.is_default {
             return Some(parsed.to_string());
         }
-        self.spellings.get_or_init(|| Spellings::of(self.json)).get(parsed).map(str::to_owned)
+        self.number_literals.get_or_init(|| NumberLiterals::of(self.json)).get(parsed).map(str::to_owned)
     }
 
     /// Encodes a value of a union with the branch of the value's JSON type, otherwise with the first branch that
     /// accepts it. `{"branch": value}` selects a branch, as in Avro's JSON encoding.
-    fn union(&mut self, branches: &[usize], value: &Value, depth: usize) -> Fit {
+    fn union(&mut self, branches: &[usize], value: &Value, depth: usize) -> DecodeResult {
         let nodes = self.nodes;
         let is_ambiguous = nodes.is_ambiguous(branches);
         if is_ambiguous && let Some(Ok(())) = self.named_branch(branches, value, depth) {
             return Ok(());
         }
-        let own = |branch: &usize| natural(nodes.get(*branch), value);
+        let own = |branch: &usize| has_same_json_type(nodes.get(*branch), value);
         let (first, others): (Vec<_>, Vec<_>) = branches.iter().enumerate().partition(|(_, branch)| own(branch));
-        let mut misfits = Vec::new();
+        let mut mismatches = Vec::new();
         for (index, branch) in first.into_iter().chain(others) {
             match self.branch(index, *branch, value, depth) {
                 Ok(()) => return Ok(()),
-                Err(misfit) if !matches!(nodes.get(*branch), Node::Null) => misfits.push(misfit),
+                Err(mismatch) if !matches!(nodes.get(*branch), Node::Null) => mismatches.push(mismatch),
                 Err(_) => {}
             }
         }
         if let Some(put) = self.named_branch(branches, value, depth) {
             return put;
         }
-        match (misfits.pop(), misfits.is_empty()) {
+        match (mismatches.pop(), mismatches.is_empty()) {
             // If null is the only other branch, the branch's own error is more specific.
             (Some(only), true) => Err(only),
             _ => {
                 let words: Vec<&str> = branches.iter().map(|branch| nodes.get(*branch).word()).collect();
-                Err(Misfit::new(format!("expected one of {}, found {}", words.join(", "), shown(value))))
+                Err(Mismatch::new(format!("expected one of {}, found {}", words.join(", "), shown(value))))
             }
         }
     }
 
     /// Encodes `{"branch": value}`. Returns `None` if the value names no branch.
-    fn named_branch(&mut self, branches: &[usize], value: &Value, depth: usize) -> Option<Fit> {
+    fn named_branch(&mut self, branches: &[usize], value: &Value, depth: usize) -> Option<DecodeResult> {
         let (name, inner) = value.as_object().filter(|one| one.len() == 1)?.iter().next()?;
         let (nodes, last, mut put) = (self.nodes, name.rsplit('.').next().unwrap_or(name), None);
         // Types of different namespaces can have the same name.
@@ -184,7 +195,7 @@ impl Writer<'_> {
         put
     }
 
-    fn branch(&mut self, index: usize, branch: usize, value: &Value, depth: usize) -> Fit {
+    fn branch(&mut self, index: usize, branch: usize, value: &Value, depth: usize) -> DecodeResult {
         let before = self.out.len();
         self.length(index);
         let put = self.put(branch, value, depth + 1);
@@ -194,7 +205,11 @@ impl Writer<'_> {
         put
     }
 
-    fn block<T>(&mut self, items: impl ExactSizeIterator<Item = T>, mut put: impl FnMut(&mut Self, T) -> Fit) -> Fit {
+    fn block<T>(
+        &mut self,
+        items: impl ExactSizeIterator<Item = T>,
+        mut put: impl FnMut(&mut Self, T) -> DecodeResult,
+    ) -> DecodeResult {
         if items.len() > 0 {
             self.length(items.len());
             for one in items {
@@ -220,7 +235,7 @@ impl Writer<'_> {
 }
 
 #[cold]
-fn unfit(node: &Node, value: &Value) -> Box<Misfit> {
+fn type_mismatch(node: &Node, value: &Value) -> Box<Mismatch> {
     let expected = match node {
         Node::Int(Logical::Date) => "a date such as 2026-01-31, or days since 1970".to_owned(),
         Node::Long(Logical::TimestampMillis(_) | Logical::TimestampMicros(_) | Logical::TimestampNanos(_)) => {
@@ -241,7 +256,7 @@ fn unfit(node: &Node, value: &Value) -> Box<Misfit> {
             format!("{} {}", if matches!(other, Node::Array(_) | Node::Enum(_)) { "an" } else { "a" }, other.word())
         }
     };
-    Misfit::new(format!("expected {expected}, found {}", shown(value)))
+    Mismatch::new(format!("expected {expected}, found {}", shown(value)))
 }
 
 /// Formats a value for an error message and truncates long values.
@@ -255,7 +270,7 @@ fn shown(value: &Value) -> String {
 }
 
 /// Returns whether a branch has the JSON type of the value.
-fn natural(node: &Node, value: &Value) -> bool {
+fn has_same_json_type(node: &Node, value: &Value) -> bool {
     match value {
         Value::Null => matches!(node, Node::Null),
         Value::Bool(_) => matches!(node, Node::Boolean),
@@ -269,7 +284,7 @@ fn natural(node: &Node, value: &Value) -> bool {
 }
 
 /// Returns an integer, or the number of a date or time.
-fn whole(value: &Value, logical: Logical) -> Option<i64> {
+fn as_integer(value: &Value, logical: Logical) -> Option<i64> {
     let Value::String(text) = value else { return value.as_i64() };
     let micros = || date::micros(text.as_bytes());
     match logical {
@@ -281,7 +296,7 @@ fn whole(value: &Value, logical: Logical) -> Option<i64> {
     }
 }
 
-fn real(value: &Value) -> Option<f64> {
+fn as_f64(value: &Value) -> Option<f64> {
     match value.as_str() {
         None => value.as_f64(),
         Some("NaN") => Some(f64::NAN),
@@ -292,7 +307,7 @@ fn real(value: &Value) -> Option<f64> {
 }
 
 /// Rounds a number to 32 bits. Returns `None` if it is too large for them.
-fn single(number: f64) -> Option<f32> {
+fn to_f32(number: f64) -> Option<f32> {
     Some(number as f32).filter(|rounded| rounded.is_finite() == number.is_finite())
 }
 
@@ -315,7 +330,7 @@ fn bytes(text: &str, logical: Logical) -> Option<Vec<u8>> {
 }
 
 /// Returns the bytes of a fixed. Decimals are extended with their sign.
-fn widened(bytes: Vec<u8>, size: usize, logical: Logical) -> Option<Vec<u8>> {
+fn pad_fixed(bytes: Vec<u8>, size: usize, logical: Logical) -> Option<Vec<u8>> {
     if matches!(logical, Logical::Decimal(..)) && bytes.len() < size {
         let sign = if bytes.first().is_some_and(|first| first & 0x80 != 0) { 0xff } else { 0 };
         return Some([vec![sign; size - bytes.len()], bytes].concat());

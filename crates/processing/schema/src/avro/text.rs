@@ -5,10 +5,16 @@ use super::nodes::Nodes;
 use super::plan::push_bytes;
 use super::write_json;
 use crate::column::Column;
-use crate::misfit::Fit;
+use crate::mismatch::DecodeResult;
 
 /// Reads a value and adds it as JSON text. Null stays null.
-pub(super) fn push(nodes: &Nodes, node: usize, datum: &mut Datum<'_>, column: &mut Column, depth: usize) -> Fit {
+pub(super) fn push(
+    nodes: &Nodes,
+    node: usize,
+    datum: &mut Datum<'_>,
+    column: &mut Column,
+    depth: usize,
+) -> DecodeResult {
     if !column.keep() {
         datum.skip(nodes, node, depth)?;
         column.pushed();

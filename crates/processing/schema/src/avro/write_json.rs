@@ -6,7 +6,7 @@
 use super::datum::Datum;
 use super::nodes::{Logical, Node, Nodes};
 use super::text::{characters, uuid};
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 use serde_json::Value;
 use std::fmt::Write as _;
 
@@ -14,10 +14,16 @@ use std::fmt::Write as _;
 const TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// Appends the value at `datum` to `out`.
-pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: usize, out: &mut String) -> Fit {
+pub(super) fn write(
+    nodes: &Nodes,
+    index: usize,
+    datum: &mut Datum<'_>,
+    depth: usize,
+    out: &mut String,
+) -> DecodeResult {
     datum.visit(depth)?;
     if out.len() > TEXT_BYTES_MAX {
-        return Err(Misfit::new(format!("it has more than {TEXT_BYTES_MAX} bytes as JSON")));
+        return Err(Mismatch::new(format!("it has more than {TEXT_BYTES_MAX} bytes as JSON")));
     }
     match nodes.get(index) {
         Node::Null => out.push_str("null"),
@@ -67,7 +73,7 @@ pub(super) fn write(nodes: &Nodes, index: usize, datum: &mut Datum<'_>, depth: u
             for field in &record.fields {
                 text(between.next(out), &field.name);
                 out.push(':');
-                write(nodes, field.node, datum, depth + 1, out).map_err(|misfit| misfit.within(&field.name))?;
+                write(nodes, field.node, datum, depth + 1, out).map_err(|mismatch| mismatch.within(&field.name))?;
             }
             out.push('}');
         }
@@ -137,7 +143,7 @@ fn decimal(bytes: &[u8], scale: usize) -> Option<String> {
 }
 
 /// Returns `payload` as text after checking that it is exactly one value.
-pub(super) fn whole(nodes: &Nodes, payload: &[u8]) -> Result<String, Box<Misfit>> {
+pub(super) fn whole(nodes: &Nodes, payload: &[u8]) -> Result<String, Box<Mismatch>> {
     let mut datum = Datum::new(payload);
     let mut out = String::with_capacity(2 * payload.len());
     write(nodes, nodes.root, &mut datum, 0, &mut out)?;

@@ -32,7 +32,7 @@ struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
-    fn say(&mut self, conflict: impl Into<String>) {
+    fn add_conflict(&mut self, conflict: impl Into<String>) {
         if self.conflicts.len() < CONFLICTS_MAX {
             let place =
                 if self.path.is_empty() { "the value".to_owned() } else { format!("{:?}", self.path.join(".")) };
@@ -42,7 +42,7 @@ impl<'a> Check<'a> {
 
     /// Returns whether a pair is compatible, without recording conflicts. The parts of a compatible pair stay in `seen`,
     /// so that a named type is compared once and not once for each path to it.
-    fn agrees(&mut self, w: usize, r: usize) -> bool {
+    fn is_compatible_pair(&mut self, w: usize, r: usize) -> bool {
         let (known, earlier) = (self.order.len(), std::mem::take(&mut self.conflicts));
         self.pair(w, r);
         let agrees = std::mem::replace(&mut self.conflicts, earlier).is_empty();
@@ -61,7 +61,7 @@ impl<'a> Check<'a> {
         }
         self.order.push((w, r));
         if self.depth >= DEPTH_MAX {
-            return self.say(format!("the types nest more than {DEPTH_MAX} deep"));
+            return self.add_conflict(format!("the types nest more than {DEPTH_MAX} deep"));
         }
         self.depth += 1;
         self.shapes(w, r);
@@ -73,28 +73,31 @@ impl<'a> Check<'a> {
         match (writer.get(w), reader.get(r)) {
             (Node::Union(branches), _) => branches.iter().for_each(|branch| self.pair(*branch, r)),
             (written, Node::Union(branches)) => {
-                if !branches.iter().any(|branch| self.agrees(w, *branch)) {
-                    self.say(format!("no type of the reader's union takes {}", written.word()));
+                if !branches.iter().any(|branch| self.is_compatible_pair(w, *branch)) {
+                    self.add_conflict(format!("no type of the reader's union takes {}", written.word()));
                 }
             }
             (Node::Array(w), Node::Array(r)) | (Node::Map(w), Node::Map(r)) => self.pair(*w, *r),
             (Node::Record(written), Node::Record(read)) => self.record(written, read),
             (Node::Enum(written), Node::Enum(read)) => {
                 if !read.names.take(&written.names) {
-                    self.say(format!("an enum {:?} is read as the enum {:?}", written.names.name, read.names.name));
+                    self.add_conflict(format!(
+                        "an enum {:?} is read as the enum {:?}",
+                        written.names.name, read.names.name
+                    ));
                 }
                 let lost: Vec<&String> =
                     written.symbols.iter().filter(|symbol| !read.symbols.contains(symbol)).collect();
                 if !lost.is_empty() && !read.has_default {
-                    self.say(format!("the reader's enum lacks the symbols {lost:?} and has no default"));
+                    self.add_conflict(format!("the reader's enum lacks the symbols {lost:?} and has no default"));
                 }
             }
             (Node::Fixed(a, _), Node::Fixed(b, _)) if a != b => {
-                self.say(format!("a fixed of {a} bytes is read as one of {b}"))
+                self.add_conflict(format!("a fixed of {a} bytes is read as one of {b}"))
             }
             (Node::Fixed(_, a) | Node::Bytes(a), Node::Fixed(_, b) | Node::Bytes(b)) => self.decimals(*a, *b),
-            (written, read) if takes(written, read) => {}
-            (written, read) => self.say(format!("{} is read as {}", written.word(), read.word())),
+            (written, read) if promotes(written, read) => {}
+            (written, read) => self.add_conflict(format!("{} is read as {}", written.word(), read.word())),
         }
     }
 
@@ -102,13 +105,13 @@ impl<'a> Check<'a> {
         if let (Logical::Decimal(..), Logical::Decimal(..)) = (a, b)
             && a != b
         {
-            self.say("the decimals differ in precision or scale");
+            self.add_conflict("the decimals differ in precision or scale");
         }
     }
 
     fn record(&mut self, written: &'a Record, read: &'a Record) {
         if !read.names.take(&written.names) {
-            self.say(format!("a record {:?} is read as the record {:?}", written.names.name, read.names.name));
+            self.add_conflict(format!("a record {:?} is read as the record {:?}", written.names.name, read.names.name));
         }
         for field in &read.fields {
             let found = written.fields.iter().find(|one| one.name == field.name || field.aliases.contains(&one.name));
@@ -116,7 +119,7 @@ impl<'a> Check<'a> {
             match found {
                 Some(one) => self.pair(one.node, field.node),
                 None if field.default.is_none() => {
-                    self.say("the writer has no such field and the reader has no default for it")
+                    self.add_conflict("the writer has no such field and the reader has no default for it")
                 }
                 None => {}
             }
@@ -127,7 +130,7 @@ impl<'a> Check<'a> {
 
 /// Returns whether the promotion rules of Avro's specification allow reading the writer's primitive type as the
 /// reader's. Logical types are ignored.
-const fn takes(written: &Node, read: &Node) -> bool {
+const fn promotes(written: &Node, read: &Node) -> bool {
     matches!(
         (written, read),
         (Node::Null, Node::Null)
@@ -180,18 +183,18 @@ mod tests {
             ),
         ];
         for (before, after, backward, forward) in table {
-            let (old, new) = (record(&before), record(&after));
-            for (level, expected) in
-                [(Level::Backward, backward), (Level::Forward, forward), (Level::Full, backward && forward)]
-            {
-                let outcome = Compatibility::check(level, &new, std::slice::from_ref(&old));
-                assert_eq!(
-                    outcome.is_compatible(),
-                    expected,
-                    "{level} from {before} to {after}: {:?}",
-                    outcome.conflicts
-                );
-            }
+            assert_levels(&before, &after, backward, forward);
+        }
+    }
+
+    fn assert_levels(before: &str, after: &str, backward: bool, forward: bool) {
+        let old = record(before);
+        let new = record(after);
+        for (level, expected) in
+            [(Level::Backward, backward), (Level::Forward, forward), (Level::Full, backward && forward)]
+        {
+            let outcome = Compatibility::check(level, &new, std::slice::from_ref(&old));
+            assert_eq!(outcome.is_compatible(), expected, "{level} from {before} to {after}: {:?}", outcome.conflicts);
         }
     }
 
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_the_registrys_words() {
+    fn levels_have_the_names_of_the_registry_api() {
         for word in
             ["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]
         {

@@ -58,7 +58,7 @@ const EQUAL: [&str; 13] = [
 ];
 
 impl<'a> Check<'a> {
-    fn say(&mut self, conflict: impl Into<String>) {
+    fn add_conflict(&mut self, conflict: impl Into<String>) {
         if self.conflicts.len() < CONFLICTS_MAX {
             let place =
                 if self.path.is_empty() { "the value".to_owned() } else { format!("{:?}", self.path.join(".")) };
@@ -66,7 +66,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn agrees(&mut self, w: Side<'a>, r: Side<'a>) -> bool {
+    fn is_compatible_pair(&mut self, w: Side<'a>, r: Side<'a>) -> bool {
         let mut trial = Check { seen: self.seen.clone(), path: self.path.clone(), conflicts: Vec::new(), ..*self };
         trial.pair(w, r);
         self.steps = trial.steps;
@@ -80,10 +80,10 @@ impl<'a> Check<'a> {
         }
         self.steps += 1;
         if self.path.len() > DEPTH_MAX || self.steps > STEPS_MAX {
-            return self.say("the schemas are too deep or too large to be compared");
+            return self.add_conflict("the schemas are too deep or too large to be compared");
         }
         if *r.tree == Json::Bool(false) {
-            return self.say("the reader allows no value here");
+            return self.add_conflict("the reader allows no value here");
         }
         if self.combined(w, r) {
             return;
@@ -107,8 +107,11 @@ impl<'a> Check<'a> {
         let written = if written.is_empty() { vec![w] } else { written };
         let read = if read.is_empty() { vec![r] } else { read };
         for (index, one) in written.iter().enumerate() {
-            if !read.iter().any(|other| self.agrees(*one, *other)) {
-                self.say(format!("alternative {} of the writer matches no alternative of the reader", index + 1));
+            if !read.iter().any(|other| self.is_compatible_pair(*one, *other)) {
+                self.add_conflict(format!(
+                    "alternative {} of the writer matches no alternative of the reader",
+                    index + 1
+                ));
             }
         }
         true
@@ -122,21 +125,21 @@ impl<'a> Check<'a> {
         let mut written = parts(w);
         written.push(w);
         for (index, part) in parts(r).into_iter().enumerate() {
-            if !written.iter().any(|one| self.agrees(*one, part)) {
-                self.say(format!("part {} of the reader's allOf is not met by the writer", index + 1));
+            if !written.iter().any(|one| self.is_compatible_pair(*one, part)) {
+                self.add_conflict(format!("part {} of the reader's allOf is not met by the writer", index + 1));
             }
         }
     }
 
     fn types(&mut self, w: Side<'a>, r: Side<'a>) {
-        let (written, read) = (type_words(w.tree), type_words(r.tree));
+        let (written, read) = (type_names(w.tree), type_names(r.tree));
         if let Some(read) = &read {
             match &written {
-                None => self.say(format!("any type is read as {}", read.join(" or "))),
+                None => self.add_conflict(format!("any type is read as {}", read.join(" or "))),
                 Some(written) => {
                     for word in written {
                         if !(read.contains(word) || *word == "integer" && read.contains(&"number")) {
-                            self.say(format!("{word} is read as {}", read.join(" or ")));
+                            self.add_conflict(format!("{word} is read as {}", read.join(" or ")));
                         }
                     }
                 }
@@ -145,10 +148,10 @@ impl<'a> Check<'a> {
         if let Some(read) = r.tree.get("enum") {
             let constant = w.tree.get("const").map(std::slice::from_ref);
             let Some(written) = w.tree.get("enum").map(Json::items).or(constant) else {
-                return self.say("the reader allows only some values");
+                return self.add_conflict("the reader allows only some values");
             };
             if let Some(lost) = written.iter().find(|value| !read.items().contains(value)) {
-                self.say(format!("the value {} is not among the reader's", lost.to_value()));
+                self.add_conflict(format!("the value {} is not among the reader's", lost.to_value()));
             }
         }
     }
@@ -168,7 +171,7 @@ impl<'a> Check<'a> {
                     _ => w.tree.get(word) == Some(read),
                 };
                 if !within {
-                    self.say(format!("the reader's {word} is narrower"));
+                    self.add_conflict(format!("the reader's {word} is narrower"));
                 }
             }
         }
@@ -176,23 +179,23 @@ impl<'a> Check<'a> {
             if let Some(read) = r.tree.get(word)
                 && w.tree.get(word) != Some(read)
             {
-                self.say(format!("the reader's {word} is new or different"));
+                self.add_conflict(format!("the reader's {word} is new or different"));
             }
         }
         let unique = |side: Side<'a>| side.tree.get("uniqueItems") == Some(&Json::Bool(true));
         if unique(r) && !unique(w) {
-            self.say("the reader demands uniqueItems");
+            self.add_conflict("the reader demands uniqueItems");
         }
         let format = |side: Side<'a>| side.tree.get("format").and_then(Json::as_str);
         if let Some(read) = format(r)
             && format(w) != Some(read)
         {
-            self.say(format!("the reader demands the format {read:?}"));
+            self.add_conflict(format!("the reader demands the format {read:?}"));
         }
     }
 
     fn object(&mut self, w: Side<'a>, r: Side<'a>) {
-        let may_be_object = |side: Side<'a>| type_words(side.tree).is_none_or(|words| words.contains(&"object"));
+        let may_be_object = |side: Side<'a>| type_names(side.tree).is_none_or(|words| words.contains(&"object"));
         if !may_be_object(w) || !may_be_object(r) {
             return;
         }
@@ -204,7 +207,7 @@ impl<'a> Check<'a> {
             match (read.iter().find(|(other, _)| other == name), additional(r)) {
                 (Some((_, tree)), _) => self.pair(property, Side { tree, ..r }),
                 (None, Additional::Closed) if *tree != Json::Bool(false) && !has_patterns(r) => {
-                    self.say("the property is removed and the reader allows no others");
+                    self.add_conflict("the property is removed and the reader allows no others");
                 }
                 (None, Additional::Of(rest)) => self.pair(property, rest),
                 (None, _) => {}
@@ -216,7 +219,7 @@ impl<'a> Check<'a> {
             let property = Side { tree, ..r };
             match additional(w) {
                 Additional::Open if !accepts_all(tree) => {
-                    self.say("the property is added and the writer allowed any value there")
+                    self.add_conflict("the property is added and the writer allowed any value there")
                 }
                 Additional::Of(rest) => self.pair(rest, property),
                 _ => {}
@@ -233,7 +236,7 @@ impl<'a> Check<'a> {
             let has_default = r.tree.get("properties").and_then(|all| all.get(name)?.get("default")).is_some();
             if !has_default && !demanded(w).iter().any(|other| other.as_str() == Some(name)) {
                 self.path.push(name.to_owned());
-                self.say("the reader requires the property and the writer does not");
+                self.add_conflict("the reader requires the property and the writer does not");
                 self.path.pop();
             }
         }
@@ -244,20 +247,20 @@ impl<'a> Check<'a> {
         if let Some(patterns) = r.tree.get("patternProperties")
             && w.tree.get("patternProperties") != Some(patterns)
         {
-            self.say("the reader's patternProperties are new or different");
+            self.add_conflict("the reader's patternProperties are new or different");
         }
         match (additional(w), additional(r)) {
             (_, Additional::Open) | (Additional::Closed, _) => {}
-            (_, Additional::Closed) => self.say("the reader allows no further properties and the writer does"),
+            (_, Additional::Closed) => self.add_conflict("the reader allows no further properties and the writer does"),
             (Additional::Open, Additional::Of(_)) => {
-                self.say("the reader restricts further properties and the writer does not")
+                self.add_conflict("the reader restricts further properties and the writer does not")
             }
             (Additional::Of(written), Additional::Of(read)) => self.pair(written, read),
         }
     }
 
     fn array(&mut self, w: Side<'a>, r: Side<'a>) {
-        let may_be_array = |side: Side<'a>| type_words(side.tree).is_none_or(|words| words.contains(&"array"));
+        let may_be_array = |side: Side<'a>| type_names(side.tree).is_none_or(|words| words.contains(&"array"));
         let Some(read) = r.tree.get("items").filter(|items| !accepts_all(items)) else { return };
         if !may_be_array(w) {
             return;
@@ -268,7 +271,7 @@ impl<'a> Check<'a> {
                 self.pair(Side { tree: written, ..w }, Side { tree: read, ..r });
             }
             written if written == Some(read) => {}
-            _ => self.say("the reader restricts the items and the writer does not in the same way"),
+            _ => self.add_conflict("the reader restricts the items and the writer does not in the same way"),
         }
         self.path.pop();
     }
@@ -297,7 +300,7 @@ fn has_patterns(side: Side<'_>) -> bool {
 }
 
 /// Keywords that do not restrict values.
-const SILENT: [&str; 12] = [
+const ANNOTATIONS: [&str; 12] = [
     "title",
     "description",
     "$comment",
@@ -315,7 +318,7 @@ const SILENT: [&str; 12] = [
 fn accepts_all(tree: &Json) -> bool {
     match tree {
         Json::Bool(all) => *all,
-        Json::Object(members) => members.iter().all(|(word, _)| SILENT.contains(&word.as_str())),
+        Json::Object(members) => members.iter().all(|(word, _)| ANNOTATIONS.contains(&word.as_str())),
         _ => false,
     }
 }
@@ -326,7 +329,7 @@ fn alternatives(side: Side<'_>) -> Vec<Side<'_>> {
 }
 
 /// Returns the types that a schema allows, from `type`, `const` or `enum`. Returns `None` if all types are allowed.
-fn type_words(tree: &Json) -> Option<Vec<&str>> {
+fn type_names(tree: &Json) -> Option<Vec<&str>> {
     match tree.get("type") {
         Some(Json::String(word)) => Some(vec![word]),
         Some(list) => Some(list.items().iter().filter_map(Json::as_str).collect()),

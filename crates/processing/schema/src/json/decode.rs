@@ -4,7 +4,7 @@
 use super::date;
 use super::scan::{Cursor, DEPTH_MAX, Quoted};
 use crate::column::{Column, Store, end};
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
 use arrow::datatypes::TimeUnit;
 use std::collections::HashMap;
@@ -53,7 +53,7 @@ impl Plan {
 
     /// Returns the index of a field. Producers usually write fields in a fixed order, so the field after the previous
     /// one is tried first.
-    fn find(&self, name: &Quoted<'_>, hint: usize) -> Fit<Option<usize>> {
+    fn find(&self, name: &Quoted<'_>, hint: usize) -> DecodeResult<Option<usize>> {
         if name.escaped {
             let mut text = Vec::new();
             name.unescape(&mut text)?;
@@ -66,12 +66,18 @@ impl Plan {
     }
 
     /// Reads an object and adds it as a row to `columns`.
-    pub(crate) fn read(&self, cursor: &mut Cursor<'_>, columns: &mut [Column], row: usize, depth: usize) -> Fit {
+    pub(crate) fn read(
+        &self,
+        cursor: &mut Cursor<'_>,
+        columns: &mut [Column],
+        row: usize,
+        depth: usize,
+    ) -> DecodeResult {
         if depth >= DEPTH_MAX {
-            return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
         }
         if cursor.peek() != b'{' {
-            return Err(unlike("an object", cursor));
+            return Err(type_mismatch("an object", cursor));
         }
         cursor.at += 1;
         let mut hint = 0;
@@ -98,7 +104,13 @@ impl Plan {
     }
 
     /// Reads the value of a field. Returns false if the object already had a field with this name.
-    fn member(&self, index: usize, cursor: &mut Cursor<'_>, columns: &mut [Column], place: RowPosition) -> Fit<bool> {
+    fn member(
+        &self,
+        index: usize,
+        cursor: &mut Cursor<'_>,
+        columns: &mut [Column],
+        place: RowPosition,
+    ) -> DecodeResult<bool> {
         let RowPosition { row, depth } = place;
         let (entry, column) = (&self.fields[index], &mut columns[index]);
         let first = column.len() == row;
@@ -107,22 +119,22 @@ impl Plan {
             column.truncate(row);
         }
         if cursor.peek() == b'n' {
-            cursor.word(b"null")?;
+            cursor.literal(b"null")?;
             if entry.required && !entry.nullable && !matches!(entry.value, Value::Scalar(Shape::Json)) {
-                return Err(Misfit::new("it is null and must not be".to_owned()).within(&entry.name));
+                return Err(Mismatch::new("it is null and must not be".to_owned()).within(&entry.name));
             }
             column.push_null();
             return Ok(first);
         }
-        entry.value.read(cursor, column, depth + 1).map_err(|misfit| misfit.within(&entry.name))?;
+        entry.value.read(cursor, column, depth + 1).map_err(|mismatch| mismatch.within(&entry.name))?;
         Ok(first)
     }
 
-    fn absent(&self, columns: &mut [Column], row: usize) -> Fit {
+    fn absent(&self, columns: &mut [Column], row: usize) -> DecodeResult {
         for (entry, column) in self.fields.iter().zip(columns) {
             if column.len() == row {
                 if entry.required {
-                    return Err(Misfit::new("it is required and absent".to_owned()).within(&entry.name));
+                    return Err(Mismatch::new("it is required and absent".to_owned()).within(&entry.name));
                 }
                 column.push_null();
             }
@@ -142,21 +154,21 @@ impl Value {
     }
 
     /// Reads a value other than null and adds it as a row to `column`.
-    pub(crate) fn read(&self, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> Fit {
+    pub(crate) fn read(&self, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
         match self {
             Self::Scalar(shape) => return scalar(shape, cursor, column, depth),
             Self::Struct(plan) => {
                 let row = column.len();
-                let Store::Struct(children) = &mut column.store else { return Err(confused()) };
+                let Store::Struct(children) = &mut column.store else { return Err(unexpected_column()) };
                 plan.read(cursor, children, row, depth)?;
             }
             Self::List(item) => {
-                let Store::List { ends, item: items } = &mut column.store else { return Err(confused()) };
+                let Store::List { ends, item: items } = &mut column.store else { return Err(unexpected_column()) };
                 elements(cursor, depth, |cursor| item.read_or_null(cursor, items, depth + 1))?;
                 ends.push(end(items.len()));
             }
             Self::Map(value) => {
-                let Store::Map { ends, keys, values } = &mut column.store else { return Err(confused()) };
+                let Store::Map { ends, keys, values } = &mut column.store else { return Err(unexpected_column()) };
                 entries(cursor, depth, keys, |cursor| value.read_or_null(cursor, values, depth + 1))?;
                 ends.push(end(values.len()));
             }
@@ -165,9 +177,9 @@ impl Value {
         Ok(())
     }
 
-    fn read_or_null(&self, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> Fit {
+    fn read_or_null(&self, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
         if cursor.peek() == b'n' {
-            cursor.word(b"null")?;
+            cursor.literal(b"null")?;
             column.push_null();
             return Ok(());
         }
@@ -175,12 +187,16 @@ impl Value {
     }
 }
 
-fn elements(cursor: &mut Cursor<'_>, depth: usize, mut each: impl FnMut(&mut Cursor<'_>) -> Fit) -> Fit {
+fn elements(
+    cursor: &mut Cursor<'_>,
+    depth: usize,
+    mut each: impl FnMut(&mut Cursor<'_>) -> DecodeResult,
+) -> DecodeResult {
     if cursor.peek() != b'[' {
-        return Err(unlike("an array", cursor));
+        return Err(type_mismatch("an array", cursor));
     }
     if depth >= DEPTH_MAX {
-        return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
+        return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
     }
     cursor.at += 1;
     if cursor.take(b']') {
@@ -198,13 +214,13 @@ fn entries(
     cursor: &mut Cursor<'_>,
     depth: usize,
     keys: &mut Column,
-    mut each: impl FnMut(&mut Cursor<'_>) -> Fit,
-) -> Fit {
+    mut each: impl FnMut(&mut Cursor<'_>) -> DecodeResult,
+) -> DecodeResult {
     if cursor.peek() != b'{' {
-        return Err(unlike("an object", cursor));
+        return Err(type_mismatch("an object", cursor));
     }
     if depth >= DEPTH_MAX {
-        return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
+        return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
     }
     cursor.at += 1;
     if cursor.take(b'}') {
@@ -222,7 +238,7 @@ fn entries(
     }
 }
 
-fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> Fit {
+fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
     let first = cursor.peek();
     match (shape, first) {
         (Shape::Json, _) => {
@@ -236,7 +252,7 @@ fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: us
         }
         (Shape::Boolean, b't' | b'f') => {
             let value = first == b't';
-            cursor.word(if value { b"true" } else { b"false" })?;
+            cursor.literal(if value { b"true" } else { b"false" })?;
             if let Store::Bool(values) = &mut column.store {
                 values.append(value);
             }
@@ -247,7 +263,7 @@ fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: us
             let start = cursor.at;
             let Some(value) = cursor.number()?.integer() else {
                 cursor.at = start;
-                return Err(unlike("an integer of 64 bits", cursor));
+                return Err(type_mismatch("an integer of 64 bits", cursor));
             };
             if let Store::I64(values) = &mut column.store {
                 values.push(value);
@@ -269,11 +285,11 @@ fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: us
             push_text(&text, column)
         }
         (Shape::Date | Shape::Timestamp(..), b'"') => temporal(shape, cursor, column),
-        _ => Err(unlike(shape.word(), cursor)),
+        _ => Err(type_mismatch(shape.word(), cursor)),
     }
 }
 
-fn push_text(text: &Quoted<'_>, column: &mut Column) -> Fit {
+fn push_text(text: &Quoted<'_>, column: &mut Column) -> DecodeResult {
     if text.escaped && !column.keep() {
         text.unescape(&mut Vec::new())?;
     }
@@ -289,12 +305,15 @@ fn push_text(text: &Quoted<'_>, column: &mut Column) -> Fit {
     Ok(())
 }
 
-fn decimal(precision: u8, scale: i8, cursor: &mut Cursor<'_>, column: &mut Column) -> Fit {
+fn decimal(precision: u8, scale: i8, cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
     let start = cursor.at;
     let value = crate::decimal::unscaled(&String::from_utf8_lossy(cursor.number()?.text), scale.unsigned_abs().into());
     let Some(value) = value.filter(|value| value.unsigned_abs() < 10u128.pow(precision.into())) else {
         cursor.at = start;
-        return Err(unlike(&format!("a decimal of at most {precision} digits, {scale} after the point"), cursor));
+        return Err(type_mismatch(
+            &format!("a decimal of at most {precision} digits, {scale} after the point"),
+            cursor,
+        ));
     };
     if let Store::I128(values) = &mut column.store {
         values.push(value);
@@ -303,7 +322,7 @@ fn decimal(precision: u8, scale: i8, cursor: &mut Cursor<'_>, column: &mut Colum
     Ok(())
 }
 
-fn temporal(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column) -> Fit {
+fn temporal(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
     let start = cursor.at;
     let text = cursor.string()?;
     let pushed = match (&mut column.store, shape) {
@@ -316,29 +335,29 @@ fn temporal(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column) -> Fit 
     };
     if pushed.is_none() {
         cursor.at = start;
-        return Err(unlike(shape.word(), cursor));
+        return Err(type_mismatch(shape.word(), cursor));
     }
     column.pushed();
     Ok(())
 }
 
 #[cold]
-fn confused() -> Box<Misfit> {
-    Misfit::new("its column has another shape; this is a bug in Millstream".to_owned())
+fn unexpected_column() -> Box<Mismatch> {
+    Mismatch::new("its column has another shape; this is a bug in Millstream".to_owned())
 }
 
 /// Maximum length of a value in error messages.
 const SHOWN_MAX: usize = 40;
 
 #[cold]
-fn unlike(expected: &str, cursor: &mut Cursor<'_>) -> Box<Misfit> {
+fn type_mismatch(expected: &str, cursor: &mut Cursor<'_>) -> Box<Mismatch> {
     match cursor.skip(0) {
         Err(broken) => broken,
         Ok(text) => {
             let text = String::from_utf8_lossy(text);
             let shown: String = text.chars().take(SHOWN_MAX).collect();
             let more = if shown.len() < text.len() { "…" } else { "" };
-            Misfit::new(format!("expected {expected}, found {shown}{more}"))
+            Mismatch::new(format!("expected {expected}, found {shown}{more}"))
         }
     }
 }

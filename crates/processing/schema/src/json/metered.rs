@@ -16,7 +16,7 @@ thread_local! {
 /// Payload of the unwinding.
 struct Exhausted;
 
-/// Runs `work`. Returns `None` if it accesses [`Counted`] values more than `steps` times.
+/// Runs `work`. Returns `None` if it accesses [`MeteredNode`] values more than `steps` times.
 pub(crate) fn within<T>(steps: usize, work: impl FnOnce() -> T) -> Option<T> {
     STEPS_LEFT.set(steps);
     let outcome = catch_unwind(AssertUnwindSafe(work));
@@ -28,17 +28,17 @@ pub(crate) fn within<T>(steps: usize, work: impl FnOnce() -> T) -> Option<T> {
     }
 }
 
-/// Representation of JSON whose nodes are [`Counted`] values.
+/// Representation of JSON whose nodes are [`MeteredNode`] values.
 pub(crate) struct Metered;
 
 /// A value, an object or an array that counts each access.
 #[derive(Clone, Copy)]
-pub(crate) struct Counted<T>(pub(crate) T);
+pub(crate) struct MeteredNode<T>(pub(crate) T);
 
 type Entry<'a> = (&'a String, &'a Value);
-type Member<'a> = (&'a str, Counted<&'a Value>);
+type Member<'a> = (&'a str, MeteredNode<&'a Value>);
 
-impl<T: Copy> Counted<T> {
+impl<T: Copy> MeteredNode<T> {
     fn step(&self) -> T {
         match STEPS_LEFT.get().checked_sub(1) {
             Some(left) => STEPS_LEFT.set(left),
@@ -49,7 +49,7 @@ impl<T: Copy> Counted<T> {
 }
 
 impl Json for Metered {
-    type Node<'a> = Counted<&'a Value>;
+    type Node<'a> = MeteredNode<&'a Value>;
     type PreparedKey = String;
     type StringBuffer = Value;
 
@@ -59,22 +59,22 @@ impl Json for Metered {
         key.to_owned()
     }
 
-    fn with_string_node<T>(buffer: &mut Value, string: &str, f: impl FnOnce(Counted<&Value>) -> T) -> T {
-        SerdeJson::with_string_node(buffer, string, |value| f(Counted(value)))
+    fn with_string_node<T>(buffer: &mut Value, string: &str, f: impl FnOnce(MeteredNode<&Value>) -> T) -> T {
+        SerdeJson::with_string_node(buffer, string, |value| f(MeteredNode(value)))
     }
 }
 
-impl<'a> Node<'a, Metered> for Counted<&'a Value> {
-    type Object = Counted<&'a Map<String, Value>>;
-    type Array = Counted<&'a [Value]>;
+impl<'a> Node<'a, Metered> for MeteredNode<&'a Value> {
+    type Object = MeteredNode<&'a Map<String, Value>>;
+    type Array = MeteredNode<&'a [Value]>;
     type Number = &'a Number;
 
     fn as_object(&self) -> Option<Self::Object> {
-        Value::as_object(self.step()).map(Counted)
+        Value::as_object(self.step()).map(MeteredNode)
     }
 
     fn as_array(&self) -> Option<Self::Array> {
-        Value::as_array(self.step()).map(|items| Counted(items.as_slice()))
+        Value::as_array(self.step()).map(|items| MeteredNode(items.as_slice()))
     }
 
     fn as_string(&self) -> Option<Cow<'a, str>> {
@@ -106,8 +106,8 @@ impl<'a> Node<'a, Metered> for Counted<&'a Value> {
     }
 }
 
-impl<'a> Object<'a, Metered> for Counted<&'a Map<String, Value>> {
-    type Node = Counted<&'a Value>;
+impl<'a> Object<'a, Metered> for MeteredNode<&'a Map<String, Value>> {
+    type Node = MeteredNode<&'a Value>;
     type MemberName = &'a str;
     type MembersIter = std::iter::Map<serde_json::map::Iter<'a>, fn(Entry<'a>) -> Member<'a>>;
 
@@ -116,23 +116,23 @@ impl<'a> Object<'a, Metered> for Counted<&'a Map<String, Value>> {
     }
 
     fn get(&self, key: &String) -> Option<Self::Node> {
-        Map::get(self.0, key).map(Counted)
+        Map::get(self.0, key).map(MeteredNode)
     }
 
     fn members(&self) -> Self::MembersIter {
-        self.0.iter().map(|(name, value)| (name.as_str(), Counted(value)))
+        self.0.iter().map(|(name, value)| (name.as_str(), MeteredNode(value)))
     }
 }
 
-impl<'a> Array<'a, Metered> for Counted<&'a [Value]> {
-    type Node = Counted<&'a Value>;
-    type ElementsIter = std::iter::Map<std::slice::Iter<'a, Value>, fn(&'a Value) -> Counted<&'a Value>>;
+impl<'a> Array<'a, Metered> for MeteredNode<&'a [Value]> {
+    type Node = MeteredNode<&'a Value>;
+    type ElementsIter = std::iter::Map<std::slice::Iter<'a, Value>, fn(&'a Value) -> MeteredNode<&'a Value>>;
 
     fn len(&self) -> usize {
         <[Value]>::len(self.0)
     }
 
     fn elements(&self) -> Self::ElementsIter {
-        self.0.iter().map(Counted)
+        self.0.iter().map(MeteredNode)
     }
 }

@@ -1,6 +1,6 @@
 //! Cursor over a JSON text. Reads tokens and skips whole values without allocating.
 
-use crate::misfit::{Fit, Misfit};
+use crate::mismatch::{DecodeResult, Mismatch};
 
 /// Maximum nesting depth of a value.
 pub(crate) const DEPTH_MAX: usize = 128;
@@ -53,40 +53,40 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes `byte`, or fails if another byte is next.
-    pub(crate) fn expect(&mut self, byte: u8) -> Fit {
-        if self.take(byte) { Ok(()) } else { Err(self.broken(format!("expected {:?}", char::from(byte)))) }
+    pub(crate) fn expect(&mut self, byte: u8) -> DecodeResult {
+        if self.take(byte) { Ok(()) } else { Err(self.syntax_error(format!("expected {:?}", char::from(byte)))) }
     }
 
     /// Creates an error for invalid JSON at the current position.
     #[cold]
-    pub(crate) fn broken(&self, what: impl Into<String>) -> Box<Misfit> {
+    pub(crate) fn syntax_error(&self, what: impl Into<String>) -> Box<Mismatch> {
         let found = match self.text.get(self.at) {
             None => "the text ends".to_owned(),
             Some(_) => {
                 format!("{:?} stands", String::from_utf8_lossy(&self.text[self.at..self.text.len().min(self.at + 12)]))
             }
         };
-        Misfit::new(format!("not JSON: {} where {found}, at byte {}", what.into(), self.at))
+        Mismatch::new(format!("not JSON: {} where {found}, at byte {}", what.into(), self.at))
     }
 
     /// Checks that only whitespace is left.
-    pub(crate) fn end(&mut self) -> Fit {
+    pub(crate) fn end(&mut self) -> DecodeResult {
         self.peek();
-        if self.at == self.text.len() { Ok(()) } else { Err(self.broken("expected the end")) }
+        if self.at == self.text.len() { Ok(()) } else { Err(self.syntax_error("expected the end")) }
     }
 
     /// Reads a literal such as `null`.
-    pub(crate) fn word(&mut self, word: &'static [u8]) -> Fit {
+    pub(crate) fn literal(&mut self, word: &'static [u8]) -> DecodeResult {
         if self.text[self.at..].starts_with(word) {
             self.at += word.len();
             Ok(())
         } else {
-            Err(self.broken("expected a value"))
+            Err(self.syntax_error("expected a value"))
         }
     }
 
     /// Reads a string, including its opening quote.
-    pub(crate) fn string(&mut self) -> Fit<Quoted<'a>> {
+    pub(crate) fn string(&mut self) -> DecodeResult<Quoted<'a>> {
         self.expect(b'"')?;
         let start = self.at;
         let mut escaped = false;
@@ -94,7 +94,7 @@ impl<'a> Cursor<'a> {
             let rest = &self.text[self.at..];
             let Some(plain) = rest.iter().position(|byte| STOPS[usize::from(*byte)]) else {
                 self.at = self.text.len();
-                return Err(self.broken("expected the closing quote of a string"));
+                return Err(self.syntax_error("expected the closing quote of a string"));
             };
             self.at += plain;
             match self.text[self.at] {
@@ -106,22 +106,22 @@ impl<'a> Cursor<'a> {
                     escaped = true;
                     self.escape()?;
                 }
-                _ => return Err(self.broken("a control character must be escaped")),
+                _ => return Err(self.syntax_error("a control character must be escaped")),
             }
         }
     }
 
-    fn escape(&mut self) -> Fit {
+    fn escape(&mut self) -> DecodeResult {
         match self.text.get(self.at + 1) {
             Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => self.at += 2,
             Some(b'u') if hex(self.text, self.at + 2).is_some() => self.at += 6,
-            _ => return Err(self.broken("expected an escape of a string")),
+            _ => return Err(self.syntax_error("expected an escape of a string")),
         }
         Ok(())
     }
 
     /// Reads a number.
-    pub(crate) fn number(&mut self) -> Fit<Number<'a>> {
+    pub(crate) fn number(&mut self) -> DecodeResult<Number<'a>> {
         let start = self.at;
         let negative = self.text.get(self.at) == Some(&b'-');
         self.at += usize::from(negative);
@@ -129,7 +129,7 @@ impl<'a> Cursor<'a> {
         let first = self.text.get(self.at).copied();
         let whole = self.digits(&mut number.mantissa)?;
         if whole > 1 && first == Some(b'0') {
-            return Err(self.broken("a number has no leading zero"));
+            return Err(self.syntax_error("a number has no leading zero"));
         }
         if self.text.get(self.at) == Some(&b'.') {
             self.at += 1;
@@ -149,35 +149,35 @@ impl<'a> Cursor<'a> {
         Ok(number)
     }
 
-    fn digits(&mut self, value: &mut Option<u64>) -> Fit<usize> {
+    fn digits(&mut self, value: &mut Option<u64>) -> DecodeResult<usize> {
         let start = self.at;
         while let Some(byte @ b'0'..=b'9') = self.text.get(self.at) {
             *value = value.and_then(|value| value.checked_mul(10)?.checked_add(u64::from(byte - b'0')));
             self.at += 1;
         }
-        if self.at == start { Err(self.broken("expected a digit")) } else { Ok(self.at - start) }
+        if self.at == start { Err(self.syntax_error("expected a digit")) } else { Ok(self.at - start) }
     }
 
     /// Skips a value of any type and returns its text.
-    pub(crate) fn skip(&mut self, depth: usize) -> Fit<&'a [u8]> {
+    pub(crate) fn skip(&mut self, depth: usize) -> DecodeResult<&'a [u8]> {
         let first = self.peek();
         let start = self.at;
         match first {
             b'"' => self.string().map(|_| ())?,
             b'{' => self.skip_members(depth, true)?,
             b'[' => self.skip_members(depth, false)?,
-            b't' => self.word(b"true")?,
-            b'f' => self.word(b"false")?,
-            b'n' => self.word(b"null")?,
+            b't' => self.literal(b"true")?,
+            b'f' => self.literal(b"false")?,
+            b'n' => self.literal(b"null")?,
             b'-' | b'0'..=b'9' => self.number().map(|_| ())?,
-            _ => return Err(self.broken("expected a value")),
+            _ => return Err(self.syntax_error("expected a value")),
         }
         Ok(&self.text[start..self.at])
     }
 
-    fn skip_members(&mut self, depth: usize, named: bool) -> Fit {
+    fn skip_members(&mut self, depth: usize, named: bool) -> DecodeResult {
         if depth >= DEPTH_MAX {
-            return Err(Misfit::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
         }
         let close = if named { b'}' } else { b']' };
         self.at += 1;
@@ -260,7 +260,7 @@ impl Number<'_> {
 
 impl Quoted<'_> {
     /// Appends the unescaped string.
-    pub(crate) fn unescape(&self, out: &mut Vec<u8>) -> Fit {
+    pub(crate) fn unescape(&self, out: &mut Vec<u8>) -> DecodeResult {
         let mut at = 0;
         while let Some(plain) = self.raw[at..].iter().position(|byte| *byte == b'\\') {
             out.extend_from_slice(&self.raw[at..at + plain]);
@@ -286,8 +286,8 @@ impl Quoted<'_> {
     }
 
     /// Decodes the character of `\uXXXX`, or of a surrogate pair, and returns the position after it.
-    fn unicode(&self, at: usize, out: &mut Vec<u8>) -> Fit<usize> {
-        let lone = || Misfit::new("a string holds half of a surrogate pair".to_owned());
+    fn unicode(&self, at: usize, out: &mut Vec<u8>) -> DecodeResult<usize> {
+        let lone = || Mismatch::new("a string holds half of a surrogate pair".to_owned());
         let first = hex(self.raw, at).ok_or_else(lone)?;
         let (code, next) = match first {
             0xD800..=0xDBFF if self.raw.get(at + 4..at + 6) == Some(b"\\u") => {

@@ -55,7 +55,7 @@ impl Inner {
     }
 
     /// Starts, stops or restarts a deployment to match the store.
-    pub(super) async fn follow(&self, entry: &Entry) {
+    pub(super) async fn reconcile(&self, entry: &Entry) {
         let mut slot = entry.slot.lock().await;
         // Read after the slot is locked, because the previous owner of the lock may have changed the deployment.
         let Some(deployment) = self.stored(&entry.key) else { return };
@@ -106,18 +106,18 @@ impl Inner {
     }
 
     /// Stops the current run.
-    pub(super) async fn halt(&self, entry: &Entry) {
+    pub(super) async fn stop_deployment(&self, entry: &Entry) {
         let run = entry.slot.lock().await.take();
         self.stop_run(run).await;
     }
 
     /// Stops the current run while the caller holds the lock on the slot.
-    pub(super) async fn halt_held(&self, slot: &mut Option<Run>) {
+    pub(super) async fn stop_locked(&self, slot: &mut Option<Run>) {
         self.stop_run(slot.take()).await;
     }
 
     /// Removes a deployment that is no longer stored.
-    pub(super) async fn bury(&self, entry: &Entry) {
+    pub(super) async fn remove_deleted(&self, entry: &Entry) {
         let mut slot = entry.slot.lock().await;
         if self.stored(&entry.key).is_some() {
             return;

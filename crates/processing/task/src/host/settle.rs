@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Polling interval for a deployment's progress.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Host {
     /// Waits at most `limit` until the running deployments that write to `topic`, directly or through other
@@ -63,7 +63,7 @@ impl Host {
             if ends.iter().all(is_done) {
                 return;
             }
-            self.inner.context.runtime.clock.sleep(LOOK).await;
+            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
         }
     }
 }

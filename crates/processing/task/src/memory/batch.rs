@@ -16,25 +16,25 @@ const PRODUCER: i64 = 7;
 
 /// Encodes a whole batch. Its base offset is the first offset in the columns.
 pub(super) fn encode(columns: &Columns) -> Bytes {
-    whole(columns, 0, columns.len())
+    encode_batch(columns, 0, columns.len())
 }
 
 /// Encodes a transactional batch.
 pub(super) fn transactional(columns: &Columns) -> Bytes {
-    whole(columns, TRANSACTIONAL, columns.len())
+    encode_batch(columns, TRANSACTIONAL, columns.len())
 }
 
 /// Encodes an aborted batch without its records, which preserves its offsets.
-pub(super) fn emptied(columns: &Columns) -> Bytes {
-    whole(columns, TRANSACTIONAL, 0)
+pub(super) fn encode_empty(columns: &Columns) -> Bytes {
+    encode_batch(columns, TRANSACTIONAL, 0)
 }
 
 /// Encodes a transaction marker.
 pub(super) fn marker(columns: &Columns) -> Bytes {
-    whole(columns, TRANSACTIONAL | CONTROL, columns.len())
+    encode_batch(columns, TRANSACTIONAL | CONTROL, columns.len())
 }
 
-fn whole(columns: &Columns, attributes: i16, records: usize) -> Bytes {
+fn encode_batch(columns: &Columns, attributes: i16, records: usize) -> Bytes {
     let base_offset = columns.offsets.first().copied().unwrap_or_default();
     let base_timestamp = columns.timestamps.first().copied().unwrap_or_default();
     let count = i32::try_from(columns.len()).unwrap_or(i32::MAX);

@@ -24,7 +24,7 @@ pub(super) enum TxnState {
 struct Batch {
     /// Records with their offsets. A marker has one record, which readers do not see.
     records: Columns,
-    fate: TxnState,
+    txn_state: TxnState,
 }
 
 impl Batch {
@@ -52,7 +52,7 @@ impl Log {
     }
 
     pub(super) fn stable(&self) -> i64 {
-        let open = self.batches.iter().find(|batch| matches!(batch.fate, TxnState::Open(_)));
+        let open = self.batches.iter().find(|batch| matches!(batch.txn_state, TxnState::Open(_)));
         open.and_then(|batch| batch.records.offsets.first().copied()).unwrap_or(self.end)
     }
 
@@ -61,7 +61,9 @@ impl Log {
         let mut open: Vec<u64> = self
             .batches
             .iter()
-            .filter_map(|batch| if let TxnState::Open(transaction) = batch.fate { Some(transaction) } else { None })
+            .filter_map(
+                |batch| if let TxnState::Open(transaction) = batch.txn_state { Some(transaction) } else { None },
+            )
             .collect();
         open.sort_unstable();
         open.dedup();
@@ -70,7 +72,7 @@ impl Log {
 
     /// Returns the records that are visible to readers of committed records.
     pub(super) fn committed(&self) -> impl Iterator<Item = &Columns> {
-        let seen = self.batches.iter().filter(|batch| matches!(batch.fate, TxnState::Plain | TxnState::Committed));
+        let seen = self.batches.iter().filter(|batch| matches!(batch.txn_state, TxnState::Plain | TxnState::Committed));
         seen.map(|batch| &batch.records)
     }
 
@@ -85,13 +87,13 @@ impl Log {
         self.cleaned_to = Some(offsets.end);
     }
 
-    pub(super) fn append(&mut self, records: &Columns, fate: TxnState) -> Offset {
+    pub(super) fn append(&mut self, records: &Columns, txn_state: TxnState) -> Offset {
         let base = self.end;
         let mut records = records.clone();
         records.offsets = (base..).take(records.len()).collect();
         self.end = base + i64::try_from(records.len()).unwrap_or(i64::MAX);
         if !records.is_empty() {
-            self.batches.push(Batch { records, fate });
+            self.batches.push(Batch { records, txn_state });
         }
         Offset(base)
     }
@@ -99,8 +101,8 @@ impl Log {
     /// Ends a transaction that has records in this partition.
     pub(super) fn end(&mut self, transaction: u64, commits: bool) {
         let mut was_open = false;
-        for batch in self.batches.iter_mut().filter(|batch| batch.fate == TxnState::Open(transaction)) {
-            batch.fate = if commits { TxnState::Committed } else { TxnState::Aborted };
+        for batch in self.batches.iter_mut().filter(|batch| batch.txn_state == TxnState::Open(transaction)) {
+            batch.txn_state = if commits { TxnState::Committed } else { TxnState::Aborted };
             was_open = true;
         }
         if was_open {
@@ -122,10 +124,10 @@ impl Log {
             if batch.last() >= self.damaged.start && from < self.damaged.start {
                 break;
             }
-            let whole = match batch.fate {
+            let whole = match batch.txn_state {
                 TxnState::Plain => encode(&batch.records),
                 TxnState::Committed | TxnState::Open(_) => batch::transactional(&batch.records),
-                TxnState::Aborted => batch::emptied(&batch.records),
+                TxnState::Aborted => batch::encode_empty(&batch.records),
                 TxnState::Marker => batch::marker(&batch.records),
             };
             if !read.is_empty() && bytes + whole.len() > bytes_max {

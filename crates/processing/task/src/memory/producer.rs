@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 /// Current producer of a transactional id.
 #[derive(Default)]
-pub(super) struct Holder {
+pub(super) struct ProducerState {
     epoch: u64,
     /// Partitions in the open transaction.
     partitions: BTreeSet<TopicPartition>,
@@ -30,15 +30,15 @@ pub(super) struct MemoryProducer {
 
 impl State {
     /// Aborts the open transaction of an id and returns a new epoch for it.
-    pub(super) fn take_over(&mut self, id: &str) -> u64 {
-        let next = self.holders.values().map(|holder| holder.epoch).max().unwrap_or(0) + 1;
-        let before = self.holders.insert(id.to_owned(), Holder { epoch: next, partitions: BTreeSet::new() });
+    pub(super) fn fence(&mut self, id: &str) -> u64 {
+        let next = self.producers.values().map(|current_producer| current_producer.epoch).max().unwrap_or(0) + 1;
+        let before = self.producers.insert(id.to_owned(), ProducerState { epoch: next, partitions: BTreeSet::new() });
         self.end(before, false);
         next
     }
 
-    fn end(&mut self, holder: Option<Holder>, commits: bool) {
-        let Some(Holder { epoch, partitions }) = holder else { return };
+    fn end(&mut self, current_producer: Option<ProducerState>, commits: bool) {
+        let Some(ProducerState { epoch, partitions }) = current_producer else { return };
         for partition in partitions {
             if let Some(log) = self.logs.get_mut(&partition) {
                 log.end(epoch, commits);
@@ -48,9 +48,10 @@ impl State {
 }
 
 impl MemoryProducer {
-    fn holder<'a>(&self, state: &'a mut State) -> Result<&'a mut Holder, Error> {
-        let holder = state.holders.get_mut(&self.id).filter(|holder| holder.epoch == self.epoch);
-        holder.ok_or_else(|| {
+    fn current_producer<'a>(&self, state: &'a mut State) -> Result<&'a mut ProducerState, Error> {
+        let current_producer =
+            state.producers.get_mut(&self.id).filter(|current_producer| current_producer.epoch == self.epoch);
+        current_producer.ok_or_else(|| {
             Error::new(ErrorKind::Fenced, format!("another producer has transactional id {:?}", self.id))
         })
     }
@@ -60,18 +61,18 @@ impl MemoryProducer {
 impl Producer for MemoryProducer {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let mut state = self.state.lock();
-        self.holder(&mut state)?;
+        self.current_producer(&mut state)?;
         let base = state.append(partition, records, TxnState::Open(self.epoch))?;
-        self.holder(&mut state)?.partitions.insert(partition);
+        self.current_producer(&mut state)?.partitions.insert(partition);
         Ok(base)
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let mut state = self.state.lock();
-        self.holder(&mut state)?;
+        self.current_producer(&mut state)?;
         state.fault(Operation::End)?;
-        let partitions = std::mem::take(&mut self.holder(&mut state)?.partitions);
-        state.end(Some(Holder { epoch: self.epoch, partitions }), true);
+        let partitions = std::mem::take(&mut self.current_producer(&mut state)?.partitions);
+        state.end(Some(ProducerState { epoch: self.epoch, partitions }), true);
         let kept = state.groups.entry(group.to_owned()).or_default();
         kept.extend(offsets.iter().map(|offset| (offset.partition, offset.clone())));
         let answered = state.fault(Operation::Ended);

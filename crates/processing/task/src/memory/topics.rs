@@ -1,7 +1,7 @@
 //! In-memory topics.
 
 use super::log::{Log, TxnState};
-use super::producer::{Holder, MemoryProducer};
+use super::producer::{MemoryProducer, ProducerState};
 use crate::{Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics};
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -40,14 +40,14 @@ pub struct MemoryTopics {
 #[derive(Default)]
 pub(super) struct State {
     topics: BTreeMap<String, TopicView>,
-    made: u128,
+    created_count: u128,
     pub(super) logs: HashMap<TopicPartition, Log>,
     pub(super) groups: BTreeMap<String, HashMap<TopicPartition, CommittedOffset>>,
     /// Current producer by transactional id.
-    pub(super) holders: BTreeMap<String, Holder>,
+    pub(super) producers: BTreeMap<String, ProducerState>,
     faults: HashMap<Operation, VecDeque<Error>>,
     record_bytes_max: Option<usize>,
-    acknowledges_late: bool,
+    delays_acks: bool,
 }
 
 impl MemoryTopics {
@@ -107,8 +107,8 @@ impl MemoryTopics {
     }
 
     /// Makes each append wait between its write and its result, like a log that waits for its replicas.
-    pub fn acknowledge_late(&self) {
-        self.state.lock().acknowledges_late = true;
+    pub fn delay_acks(&self) {
+        self.state.lock().delays_acks = true;
     }
 
     /// Damages the batches at these offsets.
@@ -186,19 +186,19 @@ impl State {
     }
 
     fn log(&self, partition: TopicPartition) -> Result<&Log, Error> {
-        self.logs.get(&partition).ok_or_else(|| gone(partition))
+        self.logs.get(&partition).ok_or_else(|| not_found(partition))
     }
 
-    /// Appends a batch with this `fate`, unless an error is injected or the records are too large.
+    /// Appends a batch with this `txn_state`, unless an error is injected or the records are too large.
     pub(super) fn append(
         &mut self,
         partition: TopicPartition,
         records: &Columns,
-        fate: TxnState,
+        txn_state: TxnState,
     ) -> Result<Offset, Error> {
         self.fault(Operation::Append)?;
         self.check_size(records)?;
-        Ok(self.logs.get_mut(&partition).ok_or_else(|| gone(partition))?.append(records, fate))
+        Ok(self.logs.get_mut(&partition).ok_or_else(|| not_found(partition))?.append(records, txn_state))
     }
 
     fn check_size(&self, records: &Columns) -> Result<(), Error> {
@@ -215,7 +215,7 @@ impl State {
     }
 }
 
-pub(super) fn gone(partition: TopicPartition) -> Error {
+pub(super) fn not_found(partition: TopicPartition) -> Error {
     Error::new(ErrorKind::NotFound, format!("there is no partition {partition}: its topic was deleted"))
 }
 
@@ -240,8 +240,8 @@ impl Topics for MemoryTopics {
         if state.topics.contains_key(name) {
             return Err(Error::new(ErrorKind::Conflict, format!("there is a topic {name:?} already")));
         }
-        state.made += 1;
-        let id = TopicId(uuid::Uuid::from_u128(state.made));
+        state.created_count += 1;
+        let id = TopicId(uuid::Uuid::from_u128(state.created_count));
         let topic = TopicView { id, name: name.to_owned(), partitions, configs: configs.clone() };
         for partition in topic.topic_partitions() {
             state.logs.insert(partition, Log::default());
@@ -280,12 +280,12 @@ impl Topics for MemoryTopics {
         let mut changed = self.changed.subscribe();
         loop {
             match self.state.lock().logs.get(&partition) {
-                None => return Err(gone(partition)),
+                None => return Err(not_found(partition)),
                 Some(log) if log.stable() > from.0 => return Ok(()),
                 Some(_) => {}
             }
             if changed.changed().await.is_err() {
-                return Err(gone(partition));
+                return Err(not_found(partition));
             }
         }
     }
@@ -293,7 +293,7 @@ impl Topics for MemoryTopics {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let base = self.state.lock().append(partition, records, TxnState::Plain)?;
         self.tick();
-        let is_late = self.state.lock().acknowledges_late;
+        let is_late = self.state.lock().delays_acks;
         if is_late {
             tokio::task::yield_now().await;
         }
@@ -330,7 +330,7 @@ impl Topics for MemoryTopics {
     }
 
     async fn producer(&self, id: &str, _: Duration) -> Result<Arc<dyn Producer>, Error> {
-        let epoch = self.state.lock().take_over(id);
+        let epoch = self.state.lock().fence(id);
         self.tick();
         let (state, changed, id) = (self.state.clone(), self.changed.clone(), id.to_owned());
         Ok(Arc::new(MemoryProducer { state, changed, id, epoch }))
@@ -338,8 +338,8 @@ impl Topics for MemoryTopics {
 
     async fn abort(&self, id: &str) -> Result<(), Error> {
         let mut state = self.state.lock();
-        if state.holders.contains_key(id) {
-            state.take_over(id);
+        if state.producers.contains_key(id) {
+            state.fence(id);
         }
         drop(state);
         self.tick();

@@ -1,14 +1,14 @@
 //! Splits URLs at the parts that may be secret, and masks and restores them: the user info, the query, and the path.
 //! Webhooks have their token in the path.
 
-use super::is_named_in;
+use super::has_reference;
 
 /// Replacement for a secret.
 pub const MASK: &str = "***";
 /// Replacement for the path of an address.
 pub const MASKED_PATH: &str = "/***";
 /// Schemes whose path is shown, because it names a folder or an object.
-const STORES: [&str; 9] = ["file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss"];
+const STORAGE_SCHEMES: [&str; 9] = ["file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss"];
 
 /// Parts of a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Url<'a> {
 
 impl<'a> Url<'a> {
     /// Splits a URL. Returns `None` for a text that is not a URL with a host.
-    pub fn cut(text: &'a str) -> Option<Self> {
+    pub fn parse(text: &'a str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
         let is_scheme =
             !scheme.is_empty() && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
@@ -37,7 +37,7 @@ impl<'a> Url<'a> {
         is_scheme.then_some(Self { scheme, user, host, path, query, fragment })
     }
 
-    /// Returns the text of the URL. After [`Self::cut`], this is the original text.
+    /// Returns the text of the URL. After [`Self::parse`], this is the original text.
     pub fn join(&self) -> String {
         let mut text = format!("{}://", self.scheme);
         if let Some(user) = self.user {
@@ -61,7 +61,7 @@ impl<'a> Url<'a> {
     /// Returns the URL with masks in place of the parts that may be secret.
     #[must_use]
     pub fn masked(&self) -> Self {
-        let is_path_shown = !self.has_secret_path() || is_named_in(self.path);
+        let is_path_shown = !self.has_secret_path() || has_reference(self.path);
         // A parameter without a value may be a token itself.
         let pair = |(name, value): &(&'a str, Option<&'a str>)| match *value {
             None | Some("") => (mask(name), *value),
@@ -121,13 +121,13 @@ impl<'a> Url<'a> {
     }
 
     fn has_secret_path(&self) -> bool {
-        self.path.len() > 1 && !STORES.iter().any(|scheme| scheme.eq_ignore_ascii_case(self.scheme))
+        self.path.len() > 1 && !STORAGE_SCHEMES.iter().any(|scheme| scheme.eq_ignore_ascii_case(self.scheme))
     }
 }
 
 /// Returns the mask for a secret. A text that refers to an environment variable is shown unchanged.
 pub fn mask(text: &str) -> &str {
-    if text.is_empty() || is_named_in(text) { text } else { MASK }
+    if text.is_empty() || has_reference(text) { text } else { MASK }
 }
 
 /// Returns whether a part of a path looks like a token rather than a word, which would occur in any message.
@@ -141,11 +141,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_joined_again_is_the_same() {
+    fn urls_round_trip() {
         for text in ["http://h", "https://u:p@h:1/p/q?a=b=c&d&e=#f?g", "s3+x://h/?", "http://a@b@h/@?@=@"] {
-            assert_eq!(Url::cut(text).unwrap().join(), text);
+            assert_eq!(Url::parse(text).unwrap().join(), text);
         }
-        assert_eq!(["", "a b://c", "://x", "a=b"].map(Url::cut), [None, None, None, None]);
+        assert_eq!(["", "a b://c", "://x", "a=b"].map(Url::parse), [None, None, None, None]);
     }
 
     #[test]
@@ -158,10 +158,10 @@ mod tests {
             ("s3://bucket/folder", "s3://bucket/folder"),
             ("htps://h/typo", "htps://h/***"),
         ] {
-            let url = Url::cut(text).unwrap();
+            let url = Url::parse(text).unwrap();
             assert_eq!(url.masked().join(), shown);
-            assert_eq!(Url::cut(shown).unwrap().restored(Some(&url)).unwrap().join(), text);
-            assert_eq!(Url::cut(shown).unwrap().restored(None).is_none(), shown.contains(MASK), "{shown}");
+            assert_eq!(Url::parse(shown).unwrap().restored(Some(&url)).unwrap().join(), text);
+            assert_eq!(Url::parse(shown).unwrap().restored(None).is_none(), shown.contains(MASK), "{shown}");
         }
     }
 }

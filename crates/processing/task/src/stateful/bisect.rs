@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 /// Result of a batch.
 #[derive(Default)]
-pub(super) struct Applied {
+pub(super) struct BatchResult {
     /// Outputs, and the failures after which the task continues.
     pub outcome: Outcome,
     /// Index of the record at which the task stops, with an error of kind `Guest` if that record is the cause. The
@@ -21,8 +21,8 @@ pub(super) fn apply(
     records: &Columns,
     policy: ErrorPolicy,
     mut process: impl FnMut(&Columns) -> Result<Vec<Output>, Rejection>,
-) -> Applied {
-    let mut applied = Applied::default();
+) -> BatchResult {
+    let mut applied = BatchResult::default();
     // A stack with the next part on top.
     let mut parts: Vec<Vec<u32>> = vec![(0..).take(records.len()).collect()];
     while let Some(mut part) = parts.pop() {
@@ -42,7 +42,7 @@ pub(super) fn apply(
             Err(Rejection::Records(failures)) => failures,
             Err(Rejection::Fatal(error)) => {
                 applied.outcome.failures.retain(|failure| failure.input < first);
-                return Applied { stop: Some((first, error)), ..applied };
+                return BatchResult { stop: Some((first, error)), ..applied };
             }
         };
         failures.iter_mut().for_each(|failure| failure.input = part[failure.input as usize]);

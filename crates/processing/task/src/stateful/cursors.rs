@@ -3,9 +3,9 @@
 use super::InputPartition;
 use super::tombstones::TombstoneWatch;
 use crate::Error;
+use crate::handle::TaskHandle;
 use crate::input::Batch;
-use crate::ledger::InputPosition;
-use crate::outlet::Outlet;
+use crate::pending_commit::InputPosition;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(super) struct Cursor {
     pub id: InputPartition,
     pub is_table: bool,
-    pub outlet: Outlet,
+    pub handle: TaskHandle,
     /// The state contains all records before this position.
     pub position: InputPosition,
     /// Idle flag that was last passed to the operator; `None` until the partition is declared.
@@ -37,13 +37,13 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub fn new(id: InputPartition, is_table: bool, outlet: Outlet, offset: Offset) -> Self {
+    pub fn new(id: InputPartition, is_table: bool, handle: TaskHandle, offset: Offset) -> Self {
         let position = InputPosition { offset, epoch: LeaderEpoch::NONE };
-        let active_at = outlet.job.context.runtime.clock.elapsed();
+        let active_at = handle.job.context.runtime.clock.elapsed();
         Self {
             id,
             is_table,
-            outlet,
+            handle,
             position,
             is_idle: None,
             event_time: None,
@@ -64,11 +64,11 @@ impl Cursor {
         }
         let batch = match self.is_table {
             true => self.read_table().await?,
-            false => self.outlet.input.read(&self.outlet.job.context, self.position.offset).await?,
+            false => self.handle.input.read(&self.handle.job.context, self.position.offset).await?,
         };
-        let context = &self.outlet.job.context;
+        let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
-        self.outlet.progress.note(|task| task.see_end(self.end));
+        self.handle.progress.update(|task| task.observe_end(self.end));
         self.read_at = context.runtime.clock.elapsed();
         if !batch.records.is_empty() {
             self.active_at = self.read_at;
@@ -79,7 +79,7 @@ impl Cursor {
 
     /// Reads changes of a table. Fails if compaction can have removed a tombstone among them.
     async fn read_table(&mut self) -> Result<Batch, Error> {
-        let (context, input, from) = (&self.outlet.job.context, &self.outlet.input, self.position.offset);
+        let (context, input, from) = (&self.handle.job.context, &self.handle.input, self.position.offset);
         let compaction = context.topics.compaction(input.partition).await.map_err(|error| input.explain(error))?;
         let started = context.runtime.clock.now();
         let batch = input.read(context, from).await?;
@@ -88,7 +88,7 @@ impl Cursor {
         watch.observe(started, from, batch.bounds.high_watermark);
         self.tombstone_retention = compaction.map(|compaction| compaction.tombstone_retention);
         if let Some((gaps_end, retention)) = batch.gaps_end.zip(self.tombstone_retention)
-            && watch.can_have_missed(context.runtime.clock.now(), gaps_end, retention)
+            && watch.may_have_missed(context.runtime.clock.now(), gaps_end, retention)
         {
             let message = format!(
                 "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed: reset it to read the table again",
@@ -105,7 +105,7 @@ impl Cursor {
     }
 
     /// Returns whether the partition is read to its end and has had no records for `timeout`.
-    pub fn is_quiet(&self, timeout: Duration) -> bool {
+    pub fn is_idle_for(&self, timeout: Duration) -> bool {
         !self.is_behind() && self.read_at.saturating_sub(self.active_at) >= timeout
     }
 
@@ -136,9 +136,9 @@ impl Cursor {
 
 /// Restarts the idle timeout of all partitions when the first record arrives after an idle period. Records that are written together
 /// become readable one partition after another, and the first partition alone would advance the watermark and make the other records late.
-pub(super) fn wake_together(cursors: &mut [Cursor], timeout: Duration) {
+pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
     let streams = || cursors.iter().filter(|cursor| !cursor.is_table);
-    if streams().all(|cursor| cursor.is_idle == Some(true)) && streams().any(|cursor| !cursor.is_quiet(timeout)) {
+    if streams().all(|cursor| cursor.is_idle == Some(true)) && streams().any(|cursor| !cursor.is_idle_for(timeout)) {
         cursors.iter_mut().for_each(|cursor| cursor.active_at = cursor.read_at);
     }
 }

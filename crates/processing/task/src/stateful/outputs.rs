@@ -3,7 +3,7 @@
 use super::changelog::{Checkpoint, RangeReader};
 use super::{StatefulMode, StatefulOutput, StatefulPlan};
 use crate::context::Context;
-use crate::partitioner::{Placement, cut};
+use crate::partitioner::{Placement, split_by_partition};
 use crate::{Error, TopicView, check_not_internal};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
@@ -90,9 +90,12 @@ async fn delete_keys(context: &Context, partition: TopicPartition, mut reader: R
     keys.into_iter().for_each(|key| tombstones.push(now, Some(&key), None, []));
     // The overhead of a record can be several times the size of a short key.
     let bytes_max = context.config.append_bytes_max / 8;
-    let pieces = cut(&tombstones, &Placement { partitions: 1, keyless: 0, bytes_max, timestamp: &|_| now });
-    for piece in pieces {
-        context.topics.append(partition, &piece.records).await?;
+    let chunks = split_by_partition(
+        &tombstones,
+        &Placement { partitions: 1, keyless_partition: 0, bytes_max, timestamp: &|_| now },
+    );
+    for chunk in chunks {
+        context.topics.append(partition, &chunk.records).await?;
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use super::store::Store;
 use super::task::StatefulTask;
 use super::{StatefulPlan, halt, outputs};
 use crate::context::{Backoff, Halt};
-use crate::instruments::Instruments;
-use crate::outlet::Job;
+use crate::handle::Job;
+use crate::instruments::TaskMetrics;
 use crate::runner::Runner;
 use crate::transaction::Transaction;
 use crate::{Error, State, TopicView, start};
@@ -28,24 +28,24 @@ impl Runner {
             policy: plan.policy,
             dead_letter_topic: plan.dead_letter_topic.clone(),
             partitions: 1,
-            instruments: Instruments::new(&self.context.metrics, &self.deployment.key, plan.policy),
+            instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
             commit_interval: plan.commit_interval.unwrap_or(self.context.config.commit_interval),
         });
         start::check_topics(&plan.input_topics(), job.outputs.iter().chain(&job.dead_letter_topic))?;
-        self.board.note(|head| {
+        self.board.update(|head| {
             head.inputs = plan.input_topics();
             head.outputs.clone_from(&job.outputs);
             head.dead_letter_topic.clone_from(&job.dead_letter_topic);
         });
         let mut store = None;
-        let Err(ended) = self.repeat_attempts(&plan, &job, &mut store).await;
+        let Err(ended) = self.run_attempts(&plan, &job, &mut store).await;
         if let Some(store) = store {
             store.close().await;
         }
         Err(ended)
     }
 
-    async fn repeat_attempts(
+    async fn run_attempts(
         &self,
         plan: &StatefulPlan,
         job: &Arc<Job>,
@@ -61,13 +61,13 @@ impl Runner {
             };
             let Err(ended) = tokio::select! {
                 biased;
-                ended = self.attempt_stateful(plan, job, store, transaction.clone()) => ended,
-                () = overdue => Err(Halt::Again(Error::new(ErrorKind::Timeout, "the task did not stop in time"))),
+                ended = self.run_stateful_attempt(plan, job, store, transaction.clone()) => ended,
+                () = overdue => Err(Halt::Aborted(Error::new(ErrorKind::Timeout, "the task did not stop in time"))),
             };
-            let (Halt::Again(error) | Halt::Failed(error)) = &ended else { return Err(ended) };
-            transaction.break_off(error.clone());
+            let (Halt::Aborted(error) | Halt::Failed(error)) = &ended else { return Err(ended) };
+            transaction.mark_failed(error.clone());
             transaction.finish().await;
-            let Halt::Again(error) = ended else { return Err(ended) };
+            let Halt::Aborted(error) = ended else { return Err(ended) };
             if transaction.commits() > 0 {
                 backoff.reset();
             }
@@ -77,7 +77,7 @@ impl Runner {
         }
     }
 
-    async fn attempt_stateful(
+    async fn run_stateful_attempt(
         &self,
         plan: &StatefulPlan,
         job: &Arc<Job>,
@@ -100,7 +100,7 @@ impl Runner {
             check_inputs(checkpoint, &inputs)?;
         }
         let output = outputs::prepare(&self.context, plan, store.committed.as_ref()).await.map_err(halt)?;
-        start::make_topics(topics, job.dead_letter_topic.as_slice(), job.partitions).await.map_err(halt)?;
+        start::create_topics(topics, job.dead_letter_topic.as_slice(), job.partitions).await.map_err(halt)?;
         StatefulTask { runner: self, plan, job, transaction, store, inputs, output, cursors: Vec::new() }.run().await
     }
 }

@@ -3,7 +3,7 @@
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
 use super::{InputPartition, StatefulOperator, StatefulPlan, halt};
 use crate::context::{Context, Halt};
-use crate::outlet::Job;
+use crate::handle::Job;
 use crate::transaction::Transaction;
 use crate::{CommittedOffset, Error};
 use millstream_record::Columns;
@@ -23,7 +23,7 @@ pub(super) struct Store {
     /// Checkpoint of a commit with an unknown result.
     in_doubt: Option<Checkpoint>,
     /// Checkpoints that are newer than `committed` have at least this offset.
-    known_to: Offset,
+    checkpoint_search_from: Offset,
 }
 
 impl Store {
@@ -82,14 +82,14 @@ impl Store {
         offsets: &[CommittedOffset],
     ) -> Result<usize, Halt> {
         changes.push_json(CHECKPOINT, &checkpoint)?;
-        let mut last = self.known_to;
+        let mut last = self.checkpoint_search_from;
         for batch in changes.batches {
             let appended = transaction.append(self.changelog, &batch).await;
             last = appended.map_err(|error| halt(Error::new(error.kind, format!("could not store state: {error}"))))?;
         }
         self.in_doubt = Some(checkpoint);
         transaction.commit_offsets(offsets).await.map_err(halt)?;
-        (self.committed, self.known_to) = (self.in_doubt.take(), last);
+        (self.committed, self.checkpoint_search_from) = (self.in_doubt.take(), last);
         let committed = self.call(|operator| {
             operator.commit();
             operator.state_bytes()
@@ -110,7 +110,7 @@ impl Store {
         if reader.input.partition != self.changelog {
             return Ok(false);
         }
-        reader.range.start = self.known_to;
+        reader.range.start = self.checkpoint_search_from;
         let mut last = self.committed.clone();
         while let Some(records) = reader.read(&job.context).await.map_err(halt)? {
             last = changelog::find(&records, CHECKPOINT)?.or(last);
@@ -122,7 +122,7 @@ impl Store {
         } else {
             return Ok(false);
         }
-        (self.committed, self.in_doubt, self.known_to) = (last, None, reader.range.end);
+        (self.committed, self.in_doubt, self.checkpoint_search_from) = (last, None, reader.range.end);
         Ok(true)
     }
 
@@ -136,7 +136,7 @@ impl Store {
             changelog: reader.input.partition,
             committed: None,
             in_doubt: None,
-            known_to: reader.range.end,
+            checkpoint_search_from: reader.range.end,
         };
         match store.replay(&job.context, reader).await? {
             None => Ok(Some(store)),

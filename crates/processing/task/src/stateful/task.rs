@@ -1,16 +1,16 @@
 //! One attempt of a stateful task: processes the inputs from the last checkpoint, and commits at intervals.
 
-use super::bisect::{Applied, apply};
+use super::bisect::{BatchResult, apply};
 use super::changelog::Checkpoint;
-use super::cursors::{Cursor, take_oldest, wake_together};
+use super::cursors::{Cursor, reset_idle_timers, take_oldest};
 use super::outputs::check_results;
 use super::store::Store;
 use super::tombstones::TombstoneWatch;
 use super::{InputPartition, StatefulMode, StatefulPlan, halt};
 use crate::context::Halt;
+use crate::handle::{Job, TaskHandle};
 use crate::input::{Batch, Input};
-use crate::ledger::InputPosition;
-use crate::outlet::{Job, Outlet};
+use crate::pending_commit::InputPosition;
 use crate::runner::Runner;
 use crate::transaction::Transaction;
 use crate::writer::Write;
@@ -76,7 +76,7 @@ impl StatefulTask<'_> {
     /// Adds a cursor for each partition without one.
     async fn add_partitions(&mut self) -> Result<(), Error> {
         let topics = self.job.context.topics.as_ref();
-        for (input, topic) in start::known(topics, &self.inputs).iter().enumerate() {
+        for (input, topic) in start::refresh_topics(topics, &self.inputs).iter().enumerate() {
             let known = self.cursors.iter().filter(|cursor| cursor.id.input == input).count();
             let partitions: Vec<_> = topic.topic_partitions().collect();
             if known == partitions.len() {
@@ -96,9 +96,9 @@ impl StatefulTask<'_> {
                     Some(offset) => *offset,
                     None => topics.bounds(partition).await?.log_start,
                 };
-                let outlet = self.outlet(Input { topic: topic.name.clone(), partition, bytes_max }, offset);
+                let handle = self.handle(Input { topic: topic.name.clone(), partition, bytes_max }, offset);
                 let id = InputPartition { input, partition: partition.partition.0 };
-                let mut cursor = Cursor::new(id, is_table, outlet, offset);
+                let mut cursor = Cursor::new(id, is_table, handle, offset);
                 cursor.tombstones = self.stored_watch(id);
                 self.cursors.push(cursor);
             }
@@ -117,12 +117,12 @@ impl StatefulTask<'_> {
         self.stored_watch(cursor.id).is_none_or(|stored| watch.has_outdated(&stored, retention))
     }
 
-    fn outlet(&self, input: Input, committed: Offset) -> Outlet {
+    fn handle(&self, input: Input, committed: Offset) -> TaskHandle {
         let progress = self.runner.board.task(&input.name());
         progress.state(State::Running);
-        progress.note(|task| task.commit(committed));
+        progress.update(|task| task.commit(committed));
         let (shutdown, transaction) = (self.runner.shutdown.clone(), Some(self.transaction.clone()));
-        Outlet { job: self.job.clone(), input: Arc::new(input), progress, shutdown, transaction }
+        TaskHandle { job: self.job.clone(), input: Arc::new(input), progress, shutdown, transaction }
     }
 
     /// Fills the empty buffers. Tables are read last, so that a record finds every change that was written before it.
@@ -136,10 +136,10 @@ impl StatefulTask<'_> {
     }
 
     async fn report_idleness(&mut self) -> Result<(), Error> {
-        wake_together(&mut self.cursors, self.plan.idle_timeout);
+        reset_idle_timers(&mut self.cursors, self.plan.idle_timeout);
         let mut changed = Vec::new();
         for cursor in &mut self.cursors {
-            let is_idle = cursor.is_quiet(self.plan.idle_timeout);
+            let is_idle = cursor.is_idle_for(self.plan.idle_timeout);
             if cursor.is_idle.replace(is_idle) != Some(is_idle) {
                 changed.push((cursor.id, is_idle));
             }
@@ -174,7 +174,7 @@ impl StatefulTask<'_> {
     async fn process(&mut self, at: usize, batch: Batch) -> Result<Option<Error>, Halt> {
         let cursor = &self.cursors[at];
         let stop = match &batch.damage {
-            Some(damage) => cursor.outlet.settle_damage(damage).await?,
+            Some(damage) => cursor.handle.handle_damage(damage).await?,
             None if batch.records.is_empty() => None,
             None => self.process_records(cursor, batch.records).await?,
         };
@@ -190,23 +190,23 @@ impl StatefulTask<'_> {
         let (id, policy, now, started) = (cursor.id, self.job.policy, clock.now(), clock.elapsed());
         let applying =
             self.store.call(move |operator| (apply(&records, policy, |part| operator.process(id, part, now)), records));
-        let (Applied { outcome, stop }, records) = applying.await?;
+        let (BatchResult { outcome, stop }, records) = applying.await?;
         self.job.instruments.batch_time.observe(clock.elapsed().saturating_sub(started));
-        if let Some((_, error)) = cursor.outlet.settle(&records, outcome).await? {
+        if let Some((_, error)) = cursor.handle.write_results(&records, outcome).await? {
             // The state already contains the record whose output was refused, so it must not be committed.
             return Err(Halt::Failed(error));
         }
         let count = stop.as_ref().map_or(records.len() as u64, |(at, _)| u64::from(*at));
         self.job.instruments.records_in.add(count);
-        cursor.outlet.progress.note(|task| task.counts.records_in += count);
+        cursor.handle.progress.update(|task| task.counts.records_in += count);
         let Some((at, mut error)) = stop else { return Ok(None) };
         let offset = Offset(records.offsets[at as usize]);
         if error.kind == ErrorKind::Guest {
             self.job.instruments.records_failed.inc();
-            cursor.outlet.progress.note(|task| task.counts.records_failed += 1);
+            cursor.handle.progress.update(|task| task.counts.records_failed += 1);
             error.message = format!(
                 "the record at offset {offset} of {} can't be processed: {error}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter",
-                cursor.outlet.input.name(),
+                cursor.handle.input.name(),
                 self.job.key.name
             );
         }
@@ -230,31 +230,32 @@ impl StatefulTask<'_> {
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream, and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
         let mut shown: Vec<&Cursor> = self.cursors.iter().collect();
-        shown.sort_by_key(|one| (one.outlet.input.partition, is_stream && one.is_table, one.position.offset));
-        shown.dedup_by_key(|one| one.outlet.input.partition);
+        shown.sort_by_key(|one| (one.handle.input.partition, is_stream && one.is_table, one.position.offset));
+        shown.dedup_by_key(|one| one.handle.input.partition);
         let offsets: Vec<CommittedOffset> =
-            shown.iter().map(|one| one.position.of(one.outlet.input.partition)).collect();
+            shown.iter().map(|one| one.position.of(one.handle.input.partition)).collect();
         let state_bytes = self.store.commit(&self.transaction, changes, checkpoint, &offsets).await?;
-        shown.iter().for_each(|one| one.outlet.progress.note(|task| task.commit(one.position.offset)));
-        self.runner.board.note(|head| head.state_bytes = Some(state_bytes as u64));
+        shown.iter().for_each(|one| one.handle.progress.update(|task| task.commit(one.position.offset)));
+        self.runner.board.update(|head| head.state_bytes = Some(state_bytes as u64));
         self.runner.board.state(State::Running);
         Ok(())
     }
 
     /// Writes flushed records. The error policy does not apply to them, because no single input record causes them.
     async fn write(&self, records: &Columns) -> Result<(), Halt> {
-        let (topic, context, outlet) = (&self.job.outputs[0], &self.job.context, &self.cursors[0].outlet);
+        let (topic, context, handle) = (&self.job.outputs[0], &self.job.context, &self.cursors[0].handle);
         if self.plan.mode == StatefulMode::View {
             check_results(context, &self.plan.outputs[0], self.output).await.map_err(halt)?;
         }
         let now = context.runtime.clock.now().0;
-        let refused = outlet.writer().write(&Write { topic, records, keyless: 0, timestamp: &|_| now }).await?;
+        let refused =
+            handle.writer().write(&Write { topic, records, keyless_partition: 0, timestamp: &|_| now }).await?;
         if let Some((_, reason)) = refused.first() {
             let message = format!("topic {topic:?} rejected a result: {reason}; change the topic's options and resume");
             return Err(Error::new(ErrorKind::Invalid, message).into());
         }
         self.job.instruments.records_out.add(records.len() as u64);
-        self.runner.board.note(|head| head.counts.records_out += records.len() as u64);
+        self.runner.board.update(|head| head.counts.records_out += records.len() as u64);
         Ok(())
     }
 
@@ -268,8 +269,8 @@ impl StatefulTask<'_> {
                     // The last read returned nothing below the end of the partition, so this avoids a busy loop.
                     context.runtime.clock.sleep(self.job.commit_interval).await;
                 }
-                let readable = context.topics.readable(cursor.outlet.input.partition, cursor.position.offset).await;
-                readable.map_err(|error| halt(cursor.outlet.input.explain(error)))
+                let readable = context.topics.readable(cursor.handle.input.partition, cursor.position.offset).await;
+                readable.map_err(|error| halt(cursor.handle.input.explain(error)))
             }));
         }
         tokio::select! {

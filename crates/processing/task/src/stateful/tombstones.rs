@@ -38,7 +38,7 @@ impl TombstoneWatch {
     }
 
     /// Returns whether the records that are missing before `gaps_end` can include a needed tombstone.
-    pub fn can_have_missed(&self, now: TimestampMs, gaps_end: Offset, retention: Duration) -> bool {
+    pub fn may_have_missed(&self, now: TimestampMs, gaps_end: Offset, retention: Duration) -> bool {
         gaps_end > self.compacted_at_start && between(self.since_ms, now.0) >= retention
     }
 
@@ -61,9 +61,9 @@ mod tests {
     #[test]
     fn gaps_from_before_the_first_read_are_harmless() {
         let watch = TombstoneWatch::new(TimestampMs(0), Offset(50));
-        assert!(!watch.can_have_missed(TimestampMs(500), Offset(50), RETENTION));
-        assert!(!watch.can_have_missed(TimestampMs(99), Offset(51), RETENTION));
-        assert!(watch.can_have_missed(TimestampMs(100), Offset(51), RETENTION));
+        assert!(!watch.may_have_missed(TimestampMs(500), Offset(50), RETENTION));
+        assert!(!watch.may_have_missed(TimestampMs(99), Offset(51), RETENTION));
+        assert!(watch.may_have_missed(TimestampMs(100), Offset(51), RETENTION));
     }
 
     #[test]
@@ -71,9 +71,9 @@ mod tests {
         let mut watch = TombstoneWatch::new(TimestampMs(0), Offset::ZERO);
         for now in 1..1000 {
             watch.observe(TimestampMs(now), Offset(now), Offset(now + 20));
-            assert!(!watch.can_have_missed(TimestampMs(now), Offset(now + 1), RETENTION), "{now}");
+            assert!(!watch.may_have_missed(TimestampMs(now), Offset(now + 1), RETENTION), "{now}");
         }
         watch.observe(TimestampMs(1100), Offset(1000), Offset(1120));
-        assert!(watch.can_have_missed(TimestampMs(1100), Offset(1001), RETENTION));
+        assert!(watch.may_have_missed(TimestampMs(1100), Offset(1001), RETENTION));
     }
 }

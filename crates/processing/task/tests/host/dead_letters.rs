@@ -27,19 +27,19 @@ async fn an_oversized_dead_letter_is_written_without_its_value() {
         host.deploy(key(), spec).await.unwrap();
         all_done(&node, 3).await;
         assert_eq!((node.values("out", 0), node.values("dead", 0)), (vec!["a".into()], vec!["bad".into(), "".into()]));
-        let letters = node.topics.records("dead", 0);
-        let note = |name: &str| header(&letters, 1, name);
+        let dead_letters = node.topics.records("dead", 0);
+        let note = |name: &str| header(&dead_letters, 1, name);
         assert_eq!(note("millstream.omitted").as_deref(), Some("value"));
         assert_eq!(note("millstream.value.bytes").as_deref(), Some("3000"));
         assert_eq!(note("millstream.source.offset").as_deref(), Some("1"));
         assert!(note("millstream.error").unwrap().starts_with("badxx"), "the cause stays");
-        assert_eq!(header(&letters, 0, "millstream.omitted"), None, "the other letter is whole");
+        assert_eq!(header(&dead_letters, 0, "millstream.omitted"), None, "the other letter is whole");
         state(&host, &key(), State::Running).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_letter_whose_key_and_headers_are_too_large_keeps_its_causes() {
+async fn a_dead_letter_with_oversized_headers_keeps_its_cause() {
     let node = Node::new();
     node.topic("in", 1).await;
     let partition = TopicPartition::new(node.topics.topic("in").unwrap().id, PartitionIndex(0));
@@ -50,10 +50,10 @@ async fn a_letter_whose_key_and_headers_are_too_large_keeps_its_causes() {
     let host = node.start();
     host.deploy(key(), spec(json!({"policy": "dead-letter"}))).await.unwrap();
     all_done(&node, 1).await;
-    let letters = node.topics.records("dead", 0);
-    assert_eq!((letters.keys.get(0), header(&letters, 0, "trace")), (Some(&b"in-0@0"[..]), None));
-    assert_eq!(header(&letters, 0, "millstream.error").as_deref(), Some("bad is bad"));
-    assert_eq!(header(&letters, 0, "millstream.omitted").as_deref(), Some("key, value, headers"));
+    let dead_letters = node.topics.records("dead", 0);
+    assert_eq!((dead_letters.keys.get(0), header(&dead_letters, 0, "trace")), (Some(&b"in-0@0"[..]), None));
+    assert_eq!(header(&dead_letters, 0, "millstream.error").as_deref(), Some("bad is bad"));
+    assert_eq!(header(&dead_letters, 0, "millstream.omitted").as_deref(), Some("key, value, headers"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,7 +73,7 @@ async fn a_dead_letter_topic_that_was_deleted_is_created_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_topic_that_takes_nothing_holds_the_task_up_until_it_does() {
+async fn an_unwritable_dead_letter_topic_blocks_the_task() {
     for spec in specs() {
         let node = Node::new();
         node.topic("in", 1).await;

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn an_error_that_is_over_is_not_shown_beside_running() {
+async fn a_running_task_shows_no_resolved_error() {
     for exactly in [None, Some(100)] {
         let node = Node::new();
         node.topic("in", 1).await;
@@ -28,7 +28,7 @@ async fn an_error_that_is_over_is_not_shown_beside_running() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_error_of_an_attempt_is_shown_while_the_next_one_is_under_way() {
+async fn an_error_is_shown_during_the_retry() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["slow"]).await;
@@ -43,7 +43,7 @@ async fn the_error_of_an_attempt_is_shown_while_the_next_one_is_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_is_skipped_leaves_its_error() {
+async fn a_skipped_record_sets_the_last_error() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["a", "bad1", "bad2"]).await;

@@ -8,7 +8,7 @@ use serde_json::json;
 use std::sync::atomic::Ordering;
 
 #[tokio::test(start_paused = true)]
-async fn fail_stops_before_the_record_and_a_better_generation_goes_on_there() {
+async fn fail_stops_before_the_record_and_the_next_generation_resumes_there() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["a", "bad", "b"]).await;
@@ -42,7 +42,7 @@ async fn a_new_deployment_inherits_no_errors_of_a_deleted_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_deployment_stays_so_over_a_restart_of_its_node_and_resume_tries_again() {
+async fn a_deployment_stays_failed_after_a_node_restart_until_resumed() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["bad"]).await;
@@ -71,16 +71,16 @@ async fn dead_letters_carry_their_cause() {
         (node.values("out", 0), node.values("dead", 0)),
         (vec!["a".into(), "b".into()], vec!["bad1".into(), "bad2".into()])
     );
-    let letters = node.topics.records("dead", 0);
-    assert_eq!(header(&letters, 1, "millstream.error").unwrap(), "bad2 is bad");
-    assert_eq!(header(&letters, 1, "millstream.source.offset").unwrap(), "3");
-    assert_eq!(header(&letters, 1, "millstream.deployment").unwrap(), "function/f");
+    let dead_letters = node.topics.records("dead", 0);
+    assert_eq!(header(&dead_letters, 1, "millstream.error").unwrap(), "bad2 is bad");
+    assert_eq!(header(&dead_letters, 1, "millstream.source.offset").unwrap(), "3");
+    assert_eq!(header(&dead_letters, 1, "millstream.deployment").unwrap(), "function/f");
     let counts = host.status_one(&key()).unwrap().counts;
     assert_eq!((counts.records_failed, counts.dead_letters, counts.records_out), (2, 2, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_input_follows_the_error_policy_and_is_never_written_on() {
+async fn damaged_input_follows_the_error_policy_and_is_never_forwarded() {
     for exactly in [json!({}), json!({"exactly": 100})] {
         let node = Node::new();
         node.topic("in", 1).await;
@@ -103,15 +103,15 @@ async fn damaged_input_follows_the_error_policy_and_is_never_written_on() {
         host.deploy(key(), with("dead-letter")).await.unwrap();
         until("the rest is committed", || node.committed(0) == Some(Offset(3))).await;
         assert_eq!(node.values("out", 0), ["a", "b"]);
-        let letters = node.topics.records("dead", 0);
-        assert_eq!((letters.len(), letters.values.get(0)), (1, None));
-        assert_eq!(header(&letters, 0, "millstream.source.offset").as_deref(), Some("1"));
+        let dead_letters = node.topics.records("dead", 0);
+        assert_eq!((dead_letters.len(), dead_letters.values.get(0)), (1, None));
+        assert_eq!(header(&dead_letters, 0, "millstream.source.offset").as_deref(), Some("1"));
         assert_eq!(host.status_one(&key()).unwrap().counts.records_failed, 1);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_one_record_that_a_batch_choked_on_is_found_and_the_others_go_through() {
+async fn bisection_isolates_the_poison_record() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["a", "b", "poison1", "c", "d", "poison2", "e"]).await;
@@ -124,7 +124,7 @@ async fn the_one_record_that_a_batch_choked_on_is_found_and_the_others_go_throug
 }
 
 #[tokio::test(start_paused = true)]
-async fn under_fail_the_search_ends_at_the_first_record_to_blame() {
+async fn under_fail_bisection_ends_at_the_first_poison_record() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["a", "poison1", "b", "poison2"]).await;
@@ -157,7 +157,7 @@ async fn transient_errors_are_retried_until_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_input_that_is_not_there_yet_is_waited_for() {
+async fn a_missing_input_is_awaited() {
     let node = Node::new();
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
@@ -234,7 +234,7 @@ async fn an_output_that_holds_the_nodes_own_state_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_its_output_does_not_take_goes_by_the_policy() {
+async fn a_rejected_output_follows_the_error_policy() {
     let node = Node::new();
     node.topic("in", 1).await;
     let long = "x".repeat(60);
@@ -277,7 +277,7 @@ async fn a_concurrent_deploy_is_a_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_output_doubles_no_other_output() {
+async fn a_rejected_output_duplicates_no_other_output() {
     for guarantee in [json!({}), json!({"exactly": 100})] {
         let node = Node::new();
         node.topic("in", 1).await;
@@ -352,7 +352,7 @@ async fn the_restart_of_the_only_task_restarts_the_deployment() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_bisection_commits_its_results_as_it_goes() {
+async fn a_long_bisection_commits_partial_results() {
     for guarantee in [json!({"policy": "skip"}), json!({"policy": "skip", "exactly": 100})] {
         let node = Node::new();
         node.topic("in", 1).await;

@@ -20,7 +20,7 @@ use std::time::Duration;
 pub struct Node {
     pub topics: Arc<MemoryTopics>,
     pub store: Arc<MemoryDeployments>,
-    pub kind: Arc<Letters>,
+    pub kind: Arc<TestKind>,
     pub runtime: Runtime,
 }
 
@@ -83,10 +83,10 @@ pub fn key() -> DeploymentKey {
     DeploymentKey { kind: DeploymentKind::Function, name: "f".into() }
 }
 
-/// Waits in virtual time until `so` returns true.
-pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
+/// Waits in virtual time until `condition` returns true.
+pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..200_000 {
-        if so() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -111,7 +111,7 @@ pub async fn state(host: &Host, key: &DeploymentKey, state: State) -> Deployment
 /// determine the outcome: "bad.." fails, "poison.." fails the whole batch, "drop.." is dropped, "panic" panics, and
 /// "slow" reports a failed attempt and succeeds after ten seconds.
 #[derive(Default)]
-pub struct Letters {
+pub struct TestKind {
     /// Number of plans that fail with a retriable error.
     pub plans_to_fail: AtomicU32,
     /// Number of batches that fail with a retriable error.
@@ -125,7 +125,7 @@ fn take_one(count: &AtomicU32) -> bool {
 }
 
 #[async_trait]
-impl Kind for Letters {
+impl Kind for TestKind {
     fn kind(&self) -> DeploymentKind {
         DeploymentKind::Function
     }
@@ -160,14 +160,14 @@ impl Kind for Letters {
                 Ok(if gather {
                     Box::new(BufferingSink::default())
                 } else {
-                    Box::new(Letter { suffix, failing, calls, report: None })
+                    Box::new(TestOperator { suffix, failing, calls, report: None })
                 })
             }),
         })
     }
 }
 
-struct Letter {
+struct TestOperator {
     suffix: String,
     failing: Arc<AtomicU32>,
     calls: Arc<AtomicU32>,
@@ -175,7 +175,7 @@ struct Letter {
 }
 
 #[async_trait]
-impl Operator for Letter {
+impl Operator for TestOperator {
     fn report_to(&mut self, report: Report) {
         self.report = Some(report);
     }
@@ -235,7 +235,7 @@ impl Operator for BufferingSink {
         Ok(Outcome::default())
     }
 
-    fn settled(&self, processed: Offset) -> Offset {
+    fn committable_offset(&self, processed: Offset) -> Offset {
         self.held.first().map_or(processed, |first| Offset(*first))
     }
 }

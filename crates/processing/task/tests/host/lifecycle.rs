@@ -8,7 +8,7 @@ use serde_json::json;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn records_go_through_and_progress_is_committed() {
+async fn records_are_processed_and_progress_is_committed() {
     let node = Node::new();
     node.topic("in", 2).await;
     node.produce("in", 0, &["a", "drop", "b"]).await;
@@ -52,7 +52,7 @@ async fn a_node_that_crashed_before_its_commit_repeats_and_skips_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_orderly_stop_commits_and_nothing_is_repeated() {
+async fn a_graceful_stop_commits_and_repeats_nothing() {
     let node = Node::new();
     node.topic("in", 1).await;
     let mut host = node.start();
@@ -69,7 +69,7 @@ async fn an_orderly_stop_commits_and_nothing_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deployment_from_the_end_misses_nothing_that_comes_after_its_deploy() {
+async fn from_latest_misses_no_record_after_the_deploy() {
     let node = Node::new();
     node.topic("in", 1).await;
     node.produce("in", 0, &["old"]).await;
@@ -84,7 +84,7 @@ async fn a_deployment_from_the_end_misses_nothing_that_comes_after_its_deploy() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_deployment_does_nothing_and_goes_on_where_it_was() {
+async fn a_paused_deployment_resumes_at_its_offset() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
@@ -104,7 +104,7 @@ async fn a_paused_deployment_does_nothing_and_goes_on_where_it_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_generation_goes_on_from_the_last_committed_offset_and_can_be_rolled_back() {
+async fn a_new_generation_resumes_at_the_committed_offset_and_can_be_rolled_back() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
@@ -129,7 +129,7 @@ async fn a_new_generation_goes_on_from_the_last_committed_offset_and_can_be_roll
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reset_reads_again_from_where_it_says() {
+async fn a_reset_rereads_from_its_position() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
@@ -179,7 +179,7 @@ async fn new_partitions_of_the_input_are_read_from_their_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_does_not_pass_validation_is_not_stored() {
+async fn an_invalid_spec_is_not_stored() {
     let node = Node::new();
     let host = node.start();
     assert_eq!(host.deploy(key(), json!(1)).await, Err(Error::new(ErrorKind::Invalid, "expected an object")));
@@ -205,7 +205,7 @@ async fn a_buffering_sink_gets_its_uncommitted_records_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deployment_has_caught_up_when_what_it_found_can_be_read_at_its_output() {
+async fn a_deployment_has_caught_up_when_its_backlog_is_in_the_output() {
     let node = Node::new();
     node.topic("in", 2).await;
     node.produce("in", 0, &["a", "b"]).await;
@@ -216,7 +216,7 @@ async fn a_deployment_has_caught_up_when_what_it_found_can_be_read_at_its_output
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_can_wait_for_what_comes_of_a_record() {
+async fn a_reader_can_wait_for_the_outputs_of_a_record() {
     let node = Node::new();
     node.topic("in", 2).await;
     let host = node.start();

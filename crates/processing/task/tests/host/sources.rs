@@ -173,7 +173,7 @@ async fn a_transient_error_restarts_the_worker_at_the_written_position() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn under_fail_a_broken_piece_stops_the_source_before_it() {
+async fn under_fail_a_source_stops_before_invalid_input() {
     let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 4, "broken": 1})).await.unwrap();
@@ -186,7 +186,7 @@ async fn under_fail_a_broken_piece_stops_the_source_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_piece_becomes_a_dead_letter_that_names_its_place() {
+async fn invalid_input_becomes_a_dead_letter_with_its_location() {
     let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 4, "broken": 1, "policy": "dead-letter"})).await.unwrap();
@@ -195,8 +195,8 @@ async fn a_broken_piece_becomes_a_dead_letter_that_names_its_place() {
         (node.values("numbers", 0), node.values("dead", 0)),
         (vec!["0".into(), "2".into(), "3".into()], vec!["1".into()])
     );
-    let letters = node.topics.records("dead", 0);
-    let place = letters.headers.get(0).find(|(name, _)| *name == "millstream.source.place").unwrap();
+    let dead_letters = node.topics.records("dead", 0);
+    let place = dead_letters.headers.get(0).find(|(name, _)| *name == "millstream.source.place").unwrap();
     assert_eq!(place.1, Some(&b"number 1"[..]));
 }
 

@@ -192,7 +192,7 @@ async fn state_survives_a_restart_without_its_input_and_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_record_after_a_silence_wakes_all_partitions() {
+async fn the_first_record_after_an_idle_period_wakes_all_partitions() {
     let (node, _host, kind) = start().await;
     let idle = || kind.idle.load(Ordering::SeqCst);
     until("all partitions are idle", || idle() == 0b111).await;

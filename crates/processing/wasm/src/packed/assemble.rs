@@ -7,13 +7,13 @@ use std::borrow::Cow;
 
 /// Reason why the output of a guest is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Nonsense {
+pub enum InvalidOutput {
     /// The bytes are not an output batch.
     #[error("it emitted a malformed output batch: {0}")]
     Malformed(#[from] Malformed),
     /// The guest returned two results for one input record.
     #[error("it returned two results for record {input}: a record is kept once, or fails without rows")]
-    Twice {
+    DuplicateResult {
         /// Index of the input record.
         input: usize,
     },
@@ -39,7 +39,7 @@ pub enum Nonsense {
     },
     /// The output exceeds a limit.
     #[error("it wrote more than {limit} {unit} for one batch")]
-    TooMuch {
+    LimitExceeded {
         limit: usize,
         /// Unit of the limit.
         unit: &'static str,
@@ -72,7 +72,7 @@ impl Assembler<'_> {
     ///
     /// # Errors
     /// Returns the first problem. The whole output is then discarded.
-    pub fn assemble(&self, emitted: &[Vec<u8>]) -> Result<Outcome, Nonsense> {
+    pub fn assemble(&self, emitted: &[Vec<u8>]) -> Result<Outcome, InvalidOutput> {
         let chunks = emitted.iter().map(|bytes| Chunk::read(bytes, self.input.len())).collect::<Result<Vec<_>, _>>()?;
         let mut failures = Vec::new();
         let mut verdicts = vec![NONE; self.input.len()];
@@ -85,26 +85,26 @@ impl Assembler<'_> {
         Ok(Outcome { outputs, failures })
     }
 
-    fn keep(&self, chunk: &Chunk<'_>, verdicts: &mut [u8]) -> Result<(), Nonsense> {
+    fn keep(&self, chunk: &Chunk<'_>, verdicts: &mut [u8]) -> Result<(), InvalidOutput> {
         for input in set_bits(chunk.keep) {
             let topic = chunk.keep_topic(input);
             if usize::from(topic) >= self.outputs {
-                return Err(Nonsense::Topic { found: u16::from(topic), outputs: self.outputs });
+                return Err(InvalidOutput::Topic { found: u16::from(topic), outputs: self.outputs });
             }
             if std::mem::replace(&mut verdicts[input], topic) != NONE {
-                return Err(Nonsense::Twice { input });
+                return Err(InvalidOutput::DuplicateResult { input });
             }
         }
         Ok(())
     }
 }
 
-fn fail(chunk: &Chunk<'_>, verdicts: &mut [u8], failures: &mut Vec<Failure>) -> Result<(), Nonsense> {
+fn fail(chunk: &Chunk<'_>, verdicts: &mut [u8], failures: &mut Vec<Failure>) -> Result<(), InvalidOutput> {
     for (rank, input) in set_bits(chunk.failed).enumerate() {
         if std::mem::replace(&mut verdicts[input], FAILED) != NONE {
-            return Err(Nonsense::Twice { input });
+            return Err(InvalidOutput::DuplicateResult { input });
         }
-        let message = cut(&chunk.message(rank), MESSAGE_BYTES_MAX).into_owned();
+        let message = truncate(&chunk.message(rank), MESSAGE_BYTES_MAX).into_owned();
         failures.push(Failure { input: u32::try_from(input).unwrap_or(u32::MAX), message });
     }
     Ok(())
@@ -112,7 +112,7 @@ fn fail(chunk: &Chunk<'_>, verdicts: &mut [u8], failures: &mut Vec<Failure>) -> 
 
 /// Shortens the text to `max` bytes and marks the cut.
 #[must_use]
-pub fn cut(text: &str, max: usize) -> Cow<'_, str> {
+pub fn truncate(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return Cow::Borrowed(text);
     }
@@ -148,7 +148,7 @@ impl<'a> Writer<'a> {
         Self { limits, outputs, records: 0, bytes: 0, headers: limits.input.headers.header_count() > 0 }
     }
 
-    fn write(mut self, chunks: &[Chunk<'_>], verdicts: &[u8]) -> Result<Vec<Output>, Nonsense> {
+    fn write(mut self, chunks: &[Chunk<'_>], verdicts: &[u8]) -> Result<Vec<Output>, InvalidOutput> {
         let mut next = 0;
         for chunk in chunks {
             let mut least = 0;
@@ -156,10 +156,10 @@ impl<'a> Writer<'a> {
                 let found = chunk.row_input(row);
                 let input = found as usize;
                 if input >= verdicts.len() || found < least || (input + 1) < next {
-                    return Err(Nonsense::RowInput { row, found, least, most: verdicts.len().saturating_sub(1) });
+                    return Err(InvalidOutput::RowInput { row, found, least, most: verdicts.len().saturating_sub(1) });
                 }
                 if verdicts[input] == FAILED {
-                    return Err(Nonsense::Twice { input });
+                    return Err(InvalidOutput::DuplicateResult { input });
                 }
                 // A kept input record comes before its own rows.
                 self.kept(verdicts, next..input + 1)?;
@@ -173,12 +173,12 @@ impl<'a> Writer<'a> {
         Ok(self.outputs)
     }
 
-    fn kept(&mut self, verdicts: &[u8], inputs: std::ops::Range<usize>) -> Result<(), Nonsense> {
+    fn kept(&mut self, verdicts: &[u8], inputs: std::ops::Range<usize>) -> Result<(), InvalidOutput> {
         for input in inputs {
             if usize::from(verdicts[input]) < self.limits.outputs {
                 let from = self.limits.input;
                 let bytes = self.payload_of(input);
-                let output = self.place(u16::from(verdicts[input]), input, bytes)?;
+                let output = self.reserve_record(u16::from(verdicts[input]), input, bytes)?;
                 output.timestamps.push(from.timestamps[input]);
                 output.keys.push(from.keys.get(input));
                 output.values.push(from.values.get(input));
@@ -188,7 +188,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn row(&mut self, chunk: &Chunk<'_>, row: usize, input: usize) -> Result<(), Nonsense> {
+    fn row(&mut self, chunk: &Chunk<'_>, row: usize, input: usize) -> Result<(), InvalidOutput> {
         let bits = chunk.row_inherits(row);
         let (from, headers) = (self.limits.input, self.headers);
         let key =
@@ -205,7 +205,7 @@ impl<'a> Writer<'a> {
         } else if headers {
             bytes += header_bytes(from.headers.get(input));
         }
-        let output = self.place(chunk.row_topic(row), input, bytes)?;
+        let output = self.reserve_record(chunk.row_topic(row), input, bytes)?;
         output.timestamps.push(if bits & inherits::TIMESTAMP == 0 {
             chunk.row_timestamp(row)
         } else {
@@ -223,17 +223,17 @@ impl<'a> Writer<'a> {
 
     /// Counts one record, or returns an error if a limit is exceeded.
     #[inline]
-    fn place(&mut self, topic: u16, input: usize, bytes: usize) -> Result<&mut Columns, Nonsense> {
+    fn reserve_record(&mut self, topic: u16, input: usize, bytes: usize) -> Result<&mut Columns, InvalidOutput> {
         self.records += 1;
         self.bytes = self.bytes.saturating_add(bytes);
         let Assembler { outputs, bytes_max, records_max, .. } = *self.limits;
         if self.records > records_max {
-            return Err(Nonsense::TooMuch { limit: records_max, unit: "records" });
+            return Err(InvalidOutput::LimitExceeded { limit: records_max, unit: "records" });
         }
         if self.bytes > bytes_max {
-            return Err(Nonsense::TooMuch { limit: bytes_max, unit: "bytes" });
+            return Err(InvalidOutput::LimitExceeded { limit: bytes_max, unit: "bytes" });
         }
-        let output = self.outputs.get_mut(usize::from(topic)).ok_or(Nonsense::Topic { found: topic, outputs })?;
+        let output = self.outputs.get_mut(usize::from(topic)).ok_or(InvalidOutput::Topic { found: topic, outputs })?;
         output.inputs.push(u32::try_from(input).unwrap_or(u32::MAX));
         output.records.offsets.push(i64::try_from(output.records.offsets.len()).unwrap_or(i64::MAX));
         Ok(&mut output.records)

@@ -26,12 +26,12 @@ pub fn pack(records: &Columns, to: &mut Vec<u8>) -> bool {
     to.extend_from_slice(&(keys | values | digits).to_le_bytes());
     to.resize(INPUT_HEADER + INPUT_SECTIONS * 8, 0);
     let mut packer = Packer { to, section: 0 };
-    packer.longs(&records.offsets);
-    packer.longs(&records.timestamps);
+    packer.i64s(&records.offsets);
+    packer.i64s(&records.timestamps);
     packer.column(&records.keys);
     packer.column(&records.values);
-    packer.words(if headers == 0 { &[] } else { records.headers.ends() });
-    packer.words(records.headers.names().ends());
+    packer.u32s(if headers == 0 { &[] } else { records.headers.ends() });
+    packer.u32s(records.headers.names().ends());
     packer.bytes(records.headers.names().data());
     packer.column(records.headers.values());
     packer.bytes(&[]);
@@ -72,20 +72,20 @@ impl Packer<'_> {
         self.section(content.len(), |to| to.copy_from_slice(content));
     }
 
-    fn words(&mut self, content: &[u32]) {
+    fn u32s(&mut self, content: &[u32]) {
         self.section(content.len() * 4, |to| {
             to.chunks_exact_mut(4).zip(content).for_each(|(to, word)| to.copy_from_slice(&word.to_le_bytes()));
         });
     }
 
-    fn longs(&mut self, content: &[i64]) {
+    fn i64s(&mut self, content: &[i64]) {
         self.section(content.len() * 8, |to| {
             to.chunks_exact_mut(8).zip(content).for_each(|(to, long)| to.copy_from_slice(&long.to_le_bytes()));
         });
     }
 
     fn column(&mut self, column: &BinaryColumn) {
-        self.words(column.ends());
+        self.u32s(column.ends());
         let nulls = column.nulls().filter(|nulls| nulls.contains(&true)).unwrap_or_default();
         self.section(nulls.len().div_ceil(8), |to| {
             for (index, null) in nulls.iter().enumerate() {

@@ -77,7 +77,7 @@ pub enum Malformed {
 
 /// Validated column of a batch.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
+pub struct ColumnView<'a> {
     ends: &'a [u8],
     nulls: &'a [u8],
     data: &'a [u8],
@@ -85,7 +85,7 @@ pub struct View<'a> {
     latin1: bool,
 }
 
-impl<'a> View<'a> {
+impl<'a> ColumnView<'a> {
     /// Returns the value at `index` as it is written to the output record.
     #[inline]
     pub fn written(&self, index: usize) -> Option<Cow<'a, [u8]>> {
@@ -106,8 +106,8 @@ impl<'a> View<'a> {
         if bit(self.nulls, index) {
             return None;
         }
-        let start = if index == 0 { 0 } else { word(self.ends, index - 1) as usize };
-        self.data.get(start..word(self.ends, index) as usize)
+        let start = if index == 0 { 0 } else { u32_at(self.ends, index - 1) as usize };
+        self.data.get(start..u32_at(self.ends, index) as usize)
     }
 }
 
@@ -117,17 +117,17 @@ pub struct Chunk<'a> {
     pub(super) keep: &'a [u8],
     keep_topics: &'a [u8],
     pub(super) failed: &'a [u8],
-    messages: View<'a>,
+    messages: ColumnView<'a>,
     pub(super) rows: usize,
     row_inputs: &'a [u8],
     row_topics: &'a [u8],
     row_inherits: &'a [u8],
     row_timestamps: &'a [u8],
-    pub(super) keys: View<'a>,
-    pub(super) values: View<'a>,
+    pub(super) keys: ColumnView<'a>,
+    pub(super) values: ColumnView<'a>,
     header_ends: &'a [u8],
-    header_names: View<'a>,
-    header_values: View<'a>,
+    header_names: ColumnView<'a>,
+    header_values: ColumnView<'a>,
 }
 
 struct Counts {
@@ -154,7 +154,7 @@ impl<'a> Chunk<'a> {
         if bytes.len() < table {
             return Err(Malformed::Header);
         }
-        let count = |at: usize| word(bytes, at / 4);
+        let count = |at: usize| u32_at(bytes, at / 4);
         if count(8) as usize != inputs {
             return Err(Malformed::Inputs { found: count(8), expected: inputs });
         }
@@ -177,7 +177,7 @@ impl<'a> Chunk<'a> {
     /// Returns the index of the input record of a row.
     #[inline]
     pub fn row_input(&self, row: usize) -> u32 {
-        word(self.row_inputs, row)
+        u32_at(self.row_inputs, row)
     }
 
     /// Returns the output topic of a row.
@@ -207,7 +207,10 @@ impl<'a> Chunk<'a> {
         let (start, end) = if self.header_ends.is_empty() {
             (0, 0)
         } else {
-            (if row == 0 { 0 } else { word(self.header_ends, row - 1) as usize }, word(self.header_ends, row) as usize)
+            (
+                if row == 0 { 0 } else { u32_at(self.header_ends, row - 1) as usize },
+                u32_at(self.header_ends, row) as usize,
+            )
         };
         let (names, values) = (self.header_names, self.header_values);
         (start..end)
@@ -226,7 +229,7 @@ impl<'a> Sections<'a> {
         let keep = self.bitmap(counts.inputs)?;
         let keep_topics = self.exact(counts.inputs, true)?;
         let failed = self.bitmap(counts.inputs)?;
-        if ones(failed) != counts.failed {
+        if count_ones(failed) != counts.failed {
             return Err(Malformed::Bitmap { section: self.at - 1 });
         }
         let messages = self.messages(counts.failed)?;
@@ -237,7 +240,7 @@ impl<'a> Sections<'a> {
             return Err(Malformed::Inherits { row, bits: row_inherits[row] });
         }
         let row_timestamps = self.exact(counts.rows.saturating_mul(8), true)?;
-        let flags = word(self.bytes, 24 / 4);
+        let flags = u32_at(self.bytes, 24 / 4);
         let keys = self.text(counts.rows, flags & KEYS_LATIN1 != 0)?;
         let values = self.text(counts.rows, flags & VALUES_LATIN1 != 0)?;
         let header_ends = self.header_ends(counts)?;
@@ -264,7 +267,7 @@ impl<'a> Sections<'a> {
     fn next(&mut self) -> Result<&'a [u8], Malformed> {
         let (bytes, section) = (self.bytes, self.at);
         let at = OUTPUT_HEADER / 4 + section * 2;
-        let (position, len) = (word(bytes, at), word(bytes, at + 1));
+        let (position, len) = (u32_at(bytes, at), u32_at(bytes, at + 1));
         self.at += 1;
         let start = position as usize;
         let end = start.saturating_add(len as usize);
@@ -291,26 +294,26 @@ impl<'a> Sections<'a> {
         Ok(bitmap)
     }
 
-    fn column(&mut self, elements: usize, may_be_absent: bool) -> Result<View<'a>, Malformed> {
+    fn column(&mut self, elements: usize, may_be_absent: bool) -> Result<ColumnView<'a>, Malformed> {
         let section = self.at;
         let ends = self.exact(elements.saturating_mul(4), may_be_absent)?;
         let nulls = self.bitmap(elements)?;
         let data = self.next()?;
         check_ends(ends, data.len(), section)?;
-        Ok(View { ends, nulls, data, latin1: false })
+        Ok(ColumnView { ends, nulls, data, latin1: false })
     }
 
-    fn text(&mut self, rows: usize, latin1: bool) -> Result<View<'a>, Malformed> {
+    fn text(&mut self, rows: usize, latin1: bool) -> Result<ColumnView<'a>, Malformed> {
         let column = self.column(rows, true)?;
-        Ok(View { latin1: latin1 && !column.data.is_ascii(), ..column })
+        Ok(ColumnView { latin1: latin1 && !column.data.is_ascii(), ..column })
     }
 
-    fn messages(&mut self, failed: usize) -> Result<View<'a>, Malformed> {
+    fn messages(&mut self, failed: usize) -> Result<ColumnView<'a>, Malformed> {
         let section = self.at;
         let ends = self.exact(failed.saturating_mul(4), false)?;
         let data = self.next()?;
         check_ends(ends, data.len(), section)?;
-        Ok(View { ends, nulls: &[], data, latin1: false })
+        Ok(ColumnView { ends, nulls: &[], data, latin1: false })
     }
 
     fn header_ends(&mut self, counts: &Counts) -> Result<&'a [u8], Malformed> {
@@ -320,12 +323,12 @@ impl<'a> Sections<'a> {
         Ok(ends)
     }
 
-    fn header_names(&mut self, headers: usize) -> Result<View<'a>, Malformed> {
+    fn header_names(&mut self, headers: usize) -> Result<ColumnView<'a>, Malformed> {
         let section = self.at;
         let ends = self.exact(headers.saturating_mul(4), false)?;
         let data = self.next()?;
         check_ends(ends, data.len(), section)?;
-        let names = View { ends, nulls: &[], data, latin1: false };
+        let names = ColumnView { ends, nulls: &[], data, latin1: false };
         let all_text = (0..headers).all(|at| names.get(at).is_some_and(|name| std::str::from_utf8(name).is_ok()));
         if all_text { Ok(names) } else { Err(Malformed::HeaderName) }
     }
@@ -345,7 +348,7 @@ fn check_ends(ends: &[u8], data: usize, section: usize) -> Result<(), Malformed>
 }
 
 #[inline]
-fn word(bytes: &[u8], index: usize) -> u32 {
+fn u32_at(bytes: &[u8], index: usize) -> u32 {
     bytes.get(index * 4..index * 4 + 4).map_or(0, |four| u32::from_le_bytes([four[0], four[1], four[2], four[3]]))
 }
 
@@ -354,6 +357,6 @@ fn bit(bitmap: &[u8], index: usize) -> bool {
     bitmap.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
 }
 
-fn ones(bitmap: &[u8]) -> usize {
+fn count_ones(bitmap: &[u8]) -> usize {
     bitmap.iter().map(|byte| byte.count_ones() as usize).sum()
 }

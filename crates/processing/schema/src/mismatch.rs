@@ -1,16 +1,16 @@
 //! Error for a value that does not match its schema. The path to the field is built only when an error occurs.
 
 /// Result of a decoding step.
-pub(crate) type Fit<T = ()> = Result<T, Box<Misfit>>;
+pub(crate) type DecodeResult<T = ()> = Result<T, Box<Mismatch>>;
 
 /// Value that does not match its schema.
 #[derive(Debug)]
-pub(crate) struct Misfit {
+pub(crate) struct Mismatch {
     path: Vec<String>,
     reason: String,
 }
 
-impl Misfit {
+impl Mismatch {
     #[cold]
     pub(crate) fn new(reason: String) -> Box<Self> {
         Box::new(Self { path: Vec::new(), reason })
@@ -24,7 +24,7 @@ impl Misfit {
     }
 
     /// Formats the error message.
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         if self.path.is_empty() {
             return self.reason.clone();
         }

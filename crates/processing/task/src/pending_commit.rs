@@ -24,7 +24,7 @@ pub(crate) struct InputPosition {
 
 /// Time of the next commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum CommitDeadline {
     /// No commit is due, because there is no uncommitted progress.
     Never,
     /// The commit is due at this time on the process clock.
@@ -35,7 +35,7 @@ pub(crate) enum Due {
 
 /// Scope of an append error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ends {
+pub(crate) enum ErrorScope {
     /// Only these records fail, and the error policy applies to them.
     Records,
     /// The transaction fails and is aborted. Its work is repeated from the last commit.
@@ -46,70 +46,70 @@ pub(crate) enum Ends {
 
 /// Returns the scope of an append error by its kind. A fenced producer also retries: its coordinator may have aborted a
 /// transaction that exceeded its timeout. If instead another node has taken over, the deployment is stopped anyway.
-pub(crate) const fn ends(kind: ErrorKind) -> Ends {
+pub(crate) const fn error_scope(kind: ErrorKind) -> ErrorScope {
     match kind {
-        ErrorKind::Invalid => Ends::Records,
+        ErrorKind::Invalid => ErrorScope::Records,
         ErrorKind::NotLeader
         | ErrorKind::Fenced
         | ErrorKind::Conflict
         | ErrorKind::Throttled
         | ErrorKind::Exhausted
         | ErrorKind::Unavailable
-        | ErrorKind::Timeout => Ends::Attempt,
+        | ErrorKind::Timeout => ErrorScope::Attempt,
         ErrorKind::Unauthorized | ErrorKind::NotFound | ErrorKind::Corrupt | ErrorKind::Guest | ErrorKind::Internal => {
-            Ends::Deployment
+            ErrorScope::Deployment
         }
     }
 }
 
 /// Uncommitted progress and the reason for a failed transaction, if any.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
-    moved: BTreeMap<TopicPartition, InputPosition>,
+pub(crate) struct PendingCommit {
+    positions: BTreeMap<TopicPartition, InputPosition>,
     /// Time of the first uncommitted progress.
-    opened: Option<Duration>,
-    broken: Option<Error>,
+    opened_at: Option<Duration>,
+    failure_cause: Option<Error>,
 }
 
-impl Ledger {
-    /// Records that a task has written all results of its input before `place`. Returns whether this is the first
+impl PendingCommit {
+    /// Records that a task has written all results of its input before `input_position`. Returns whether this is the first
     /// progress since the last commit.
-    pub fn settle(&mut self, partition: TopicPartition, place: InputPosition, now: Duration) -> bool {
-        self.moved.insert(partition, place);
-        let is_first = self.opened.is_none();
-        self.opened.get_or_insert(now);
+    pub fn record_progress(&mut self, partition: TopicPartition, input_position: InputPosition, now: Duration) -> bool {
+        self.positions.insert(partition, input_position);
+        let is_first = self.opened_at.is_none();
+        self.opened_at.get_or_insert(now);
         is_first
     }
 
     /// Marks the work since the last commit as failed. The first error wins.
-    pub fn break_off(&mut self, error: Error) {
-        self.broken.get_or_insert(error);
+    pub fn mark_failed(&mut self, error: Error) {
+        self.failure_cause.get_or_insert(error);
     }
 
     /// Returns the error that prevents further commits.
-    pub const fn broken(&self) -> Option<&Error> {
-        self.broken.as_ref()
+    pub const fn failure_cause(&self) -> Option<&Error> {
+        self.failure_cause.as_ref()
     }
 
     /// Returns the time of the next commit for this commit interval.
-    pub fn due(&self, interval: Duration) -> Due {
-        match (&self.broken, self.opened) {
-            (Some(_), _) => Due::Broken,
-            (None, Some(opened)) => Due::At(opened.saturating_add(interval)),
-            (None, None) => Due::Never,
+    pub fn due(&self, interval: Duration) -> CommitDeadline {
+        match (&self.failure_cause, self.opened_at) {
+            (Some(_), _) => CommitDeadline::Broken,
+            (None, Some(opened_at)) => CommitDeadline::At(opened_at.saturating_add(interval)),
+            (None, None) => CommitDeadline::Never,
         }
     }
 
-    /// Takes the offsets to commit, which may be none. The caller must commit them or call [`Self::break_off`].
+    /// Takes the offsets to commit, which may be none. The caller must commit them or call [`Self::mark_failed`].
     ///
     /// # Errors
     /// The error that prevents further commits.
     pub fn take(&mut self) -> Result<Vec<(TopicPartition, InputPosition)>, Error> {
-        if let Some(error) = &self.broken {
+        if let Some(error) = &self.failure_cause {
             return Err(error.clone());
         }
-        self.opened = None;
-        Ok(std::mem::take(&mut self.moved).into_iter().collect())
+        self.opened_at = None;
+        Ok(std::mem::take(&mut self.positions).into_iter().collect())
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
         TopicPartition::new(TopicId::ZERO, PartitionIndex(index))
     }
 
-    const fn place(offset: i64) -> InputPosition {
+    const fn input_position(offset: i64) -> InputPosition {
         InputPosition { offset: Offset(offset), epoch: LeaderEpoch::FIRST }
     }
 
@@ -133,36 +133,39 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_due_until_something_was_done() {
-        let mut ledger = Ledger::default();
-        assert_eq!((ledger.due(MS), ledger.take()), (Due::Never, Ok(vec![])));
+    fn no_commit_is_due_without_progress() {
+        let mut pending_commit = PendingCommit::default();
+        assert_eq!((pending_commit.due(MS), pending_commit.take()), (CommitDeadline::Never, Ok(vec![])));
     }
 
     #[test]
     fn the_first_progress_sets_the_deadline_and_the_last_the_position() {
-        let mut ledger = Ledger::default();
-        assert!(ledger.settle(partition(1), place(5), MS * 10));
-        assert!(!ledger.settle(partition(0), place(3), MS * 50));
-        assert!(!ledger.settle(partition(1), place(9), MS * 90));
-        assert_eq!(ledger.due(MS * 100), Due::At(MS * 110));
-        assert_eq!(ledger.take(), Ok(vec![(partition(0), place(3)), (partition(1), place(9))]));
-        assert_eq!((ledger.due(MS), ledger.take()), (Due::Never, Ok(vec![])));
+        let mut pending_commit = PendingCommit::default();
+        assert!(pending_commit.record_progress(partition(1), input_position(5), MS * 10));
+        assert!(!pending_commit.record_progress(partition(0), input_position(3), MS * 50));
+        assert!(!pending_commit.record_progress(partition(1), input_position(9), MS * 90));
+        assert_eq!(pending_commit.due(MS * 100), CommitDeadline::At(MS * 110));
+        assert_eq!(
+            pending_commit.take(),
+            Ok(vec![(partition(0), input_position(3)), (partition(1), input_position(9))])
+        );
+        assert_eq!((pending_commit.due(MS), pending_commit.take()), (CommitDeadline::Never, Ok(vec![])));
     }
 
     #[test]
     fn a_broken_transaction_keeps_its_first_error() {
-        let mut ledger = Ledger::default();
-        ledger.settle(partition(0), place(1), MS);
-        ledger.break_off(failure("first"));
-        ledger.break_off(failure("second"));
-        ledger.settle(partition(0), place(2), MS);
-        assert_eq!((ledger.due(MS), ledger.take()), (Due::Broken, Err(failure("first"))));
-        assert_eq!(ledger.broken(), Some(&failure("first")));
+        let mut pending_commit = PendingCommit::default();
+        pending_commit.record_progress(partition(0), input_position(1), MS);
+        pending_commit.mark_failed(failure("first"));
+        pending_commit.mark_failed(failure("second"));
+        pending_commit.record_progress(partition(0), input_position(2), MS);
+        assert_eq!((pending_commit.due(MS), pending_commit.take()), (CommitDeadline::Broken, Err(failure("first"))));
+        assert_eq!(pending_commit.failure_cause(), Some(&failure("first")));
     }
 
     #[test]
     fn only_record_rejections_leave_the_transaction_usable() {
-        assert_eq!(ends(ErrorKind::Invalid), Ends::Records);
+        assert_eq!(error_scope(ErrorKind::Invalid), ErrorScope::Records);
         for kind in [
             ErrorKind::Fenced,
             ErrorKind::Conflict,
@@ -172,12 +175,12 @@ mod tests {
             ErrorKind::Unavailable,
             ErrorKind::Timeout,
         ] {
-            assert_eq!(ends(kind), Ends::Attempt, "{kind:?}");
+            assert_eq!(error_scope(kind), ErrorScope::Attempt, "{kind:?}");
         }
         for kind in
             [ErrorKind::NotFound, ErrorKind::Unauthorized, ErrorKind::Corrupt, ErrorKind::Internal, ErrorKind::Guest]
         {
-            assert_eq!(ends(kind), Ends::Deployment, "{kind:?}");
+            assert_eq!(error_scope(kind), ErrorScope::Deployment, "{kind:?}");
         }
     }
 }

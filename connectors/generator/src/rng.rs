@@ -3,9 +3,9 @@
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Random number generator for one event.
-pub(crate) struct Draw(u64);
+pub(crate) struct EventRng(u64);
 
-impl Draw {
+impl EventRng {
     pub fn new(seed: u64, event: u64) -> Self {
         Self(mix(seed ^ STEP) ^ mix(event.wrapping_mul(STEP).wrapping_add(STEP)))
     }
@@ -42,22 +42,22 @@ mod tests {
     proptest! {
         #[test]
         fn draws_stay_in_their_range(seed: u64, event: u64, bound in 1u64..) {
-            let mut draw = Draw::new(seed, event);
-            prop_assert!(draw.below(bound) < bound);
-            prop_assert!((0.0..1.0).contains(&draw.unit()));
-            prop_assert_eq!(draw.below(0), 0);
+            let mut rng = EventRng::new(seed, event);
+            prop_assert!(rng.below(bound) < bound);
+            prop_assert!((0.0..1.0).contains(&rng.unit()));
+            prop_assert_eq!(rng.below(0), 0);
         }
     }
 
     #[test]
     fn draws_spread_evenly_over_events() {
         let mut counts = [0u32; 10];
-        (0..10_000).for_each(|event| counts[Draw::new(1, event).below(10) as usize] += 1);
+        (0..10_000).for_each(|event| counts[EventRng::new(1, event).below(10) as usize] += 1);
         assert!(counts.iter().all(|count| (850..1150).contains(count)), "{counts:?}");
     }
 
     #[test]
-    fn mixing_is_as_published() {
+    fn mixing_matches_splitmix64() {
         // First output of SplitMix64 with seed 0.
         assert_eq!(mix(STEP), 0xe220_a839_7b1d_cdaf);
     }

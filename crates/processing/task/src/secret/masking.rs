@@ -1,7 +1,7 @@
 //! Masks secrets in specs with `***`, and restores them when a masked spec is deployed again.
 
 use super::url::{MASK, MASKED_PATH, Url, mask};
-use super::{Secrets, is_named_in};
+use super::{Secrets, has_reference};
 use crate::Error;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 /// Characters that the HTTP client encodes in both a path and a query.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 /// Fields of a spec that may contain secrets. Patterns, queries and topic names are never masked.
-const PLACES: [&str; 2] = ["settings", "target"];
+const SECRET_SECTIONS: [&str; 2] = ["settings", "target"];
 /// Field with HTTP request headers. Any header may be a secret.
 const HEADERS: &str = "headers";
 /// Headers that are never secret.
@@ -21,7 +21,7 @@ const PUBLIC_HEADERS: [&str; 4] = ["accept", "content-type", "content-encoding",
 const SECRET_NAMES: [&str; 9] =
     ["password", "passwd", "passphrase", "secret", "token", "credential", "authorization", "apikey", "privatekey"];
 /// Fields with the address that receives the secrets.
-const ADDRESSES: [&str; 2] = ["url", "endpoint"];
+const ADDRESS_FIELDS: [&str; 2] = ["url", "endpoint"];
 /// Field with the code of a function.
 const COMPONENT: &str = "component";
 
@@ -30,8 +30,8 @@ const COMPONENT: &str = "component";
 pub fn hide(spec: &Value, declared: &[&str]) -> Value {
     let Value::Object(fields) = spec else { return spec.clone() };
     let field = |(name, value): (&String, &Value)| {
-        let shown = if PLACES.contains(&name.as_str()) {
-            hide_value(name, value, Within::Spec(declared))
+        let shown = if SECRET_SECTIONS.contains(&name.as_str()) {
+            mask_value(name, value, Parent::Spec(declared))
         } else {
             value.clone()
         };
@@ -42,17 +42,17 @@ pub fn hide(spec: &Value, declared: &[&str]) -> Value {
 
 /// Returns a field's value with `***` in place of each secret.
 #[must_use]
-pub fn hide_field(name: &str, value: &Value) -> Value {
-    hide_value(name, value, Within::Other(&[]))
+pub fn mask_field(name: &str, value: &Value) -> Value {
+    mask_value(name, value, Parent::Other(&[]))
 }
 
-fn hide_value(name: &str, value: &Value, within: Within) -> Value {
+fn mask_value(name: &str, value: &Value, parent: Parent) -> Value {
     match value {
-        Value::String(text) => Value::String(hide_text(name, text, within)),
-        Value::Array(values) => values.iter().map(|value| hide_value(name, value, within)).collect(),
+        Value::String(text) => Value::String(mask_text(name, text, parent)),
+        Value::Array(values) => values.iter().map(|value| mask_value(name, value, parent)).collect(),
         Value::Object(fields) => {
             let field =
-                |(inner, value): (&String, &Value)| (inner.clone(), hide_value(inner, value, within.inside(name)));
+                |(inner, value): (&String, &Value)| (inner.clone(), mask_value(inner, value, parent.inside(name)));
             Value::Object(fields.iter().map(field).collect())
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
@@ -61,7 +61,7 @@ fn hide_value(name: &str, value: &Value, within: Within) -> Value {
 
 /// The object that a field belongs to.
 #[derive(Clone, Copy)]
-enum Within<'a> {
+enum Parent<'a> {
     /// The spec itself, with the names of the settings that are declared as secret.
     Spec(&'a [&'a str]),
     Headers,
@@ -71,7 +71,7 @@ enum Within<'a> {
     Other(&'a [&'a str]),
 }
 
-impl Within<'_> {
+impl Parent<'_> {
     /// Returns the place of the fields of the object `name`.
     fn inside(self, name: &str) -> Self {
         if let Self::Spec(declared) = self {
@@ -86,27 +86,27 @@ impl Within<'_> {
     }
 }
 
-fn is_secret(name: &str, within: Within) -> bool {
-    match within {
-        Within::Spec(_) => false,
-        Within::Headers => !PUBLIC_HEADERS.contains(&name.to_ascii_lowercase().as_str()),
-        Within::Secret => true,
-        Within::Other(declared) => declared.contains(&name) || has_secret_name(name),
+fn is_secret(name: &str, parent: Parent) -> bool {
+    match parent {
+        Parent::Spec(_) => false,
+        Parent::Headers => !PUBLIC_HEADERS.contains(&name.to_ascii_lowercase().as_str()),
+        Parent::Secret => true,
+        Parent::Other(declared) => declared.contains(&name) || has_secret_name(name),
     }
 }
 
 fn has_secret_name(name: &str) -> bool {
-    let letters: String = name.to_ascii_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    SECRET_NAMES.iter().any(|secret| letters.contains(secret))
+    let dead_letters: String = name.to_ascii_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
+    SECRET_NAMES.iter().any(|secret| dead_letters.contains(secret))
 }
 
-fn hide_text(name: &str, text: &str, within: Within) -> String {
-    if is_secret(name, within) {
+fn mask_text(name: &str, text: &str, parent: Parent) -> String {
+    if is_secret(name, parent) {
         return mask(text).to_owned();
     }
-    match Url::cut(text) {
+    match Url::parse(text) {
         Some(url) => url.masked().join(),
-        None if ADDRESSES.contains(&name) => without_scheme(text),
+        None if ADDRESS_FIELDS.contains(&name) => without_scheme(text),
         None => text.to_owned(),
     }
 }
@@ -114,26 +114,26 @@ fn hide_text(name: &str, text: &str, within: Within) -> String {
 /// Masks the path of an address without a scheme, which is often a mistake that an error shows.
 fn without_scheme(text: &str) -> String {
     match text.find(['/', '?']) {
-        Some(at) if at + 1 < text.len() && !is_named_in(text) => format!("{}{MASKED_PATH}", &text[..at]),
+        Some(at) if at + 1 < text.len() && !has_reference(text) => format!("{}{MASKED_PATH}", &text[..at]),
         _ => text.to_owned(),
     }
 }
 
 /// Collects the secrets of settings after their variables were replaced.
 pub(super) fn collect(settings: &Value, declared: &[&str], secrets: &mut Secrets) {
-    collect_value("", settings, Within::Spec(declared), secrets);
+    collect_value("", settings, Parent::Spec(declared), secrets);
 }
 
-fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secrets) {
+fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secrets) {
     match value {
-        Value::String(text) if is_secret(name, within) => {
+        Value::String(text) if is_secret(name, parent) => {
             secrets.add(text, MASK);
             // The scheme, such as "Bearer" or "Basic", is not secret, only the credentials after it.
             secrets.add(text.split_whitespace().next_back().unwrap_or_default(), MASK);
         }
         Value::String(text) => {
-            secrets.add(text, &hide_text(name, text, within));
-            if let Some(url) = Url::cut(text) {
+            secrets.add(text, &mask_text(name, text, parent));
+            if let Some(url) = Url::parse(text) {
                 // The `Authorization` header contains the user info in this form.
                 if let Some(user) = url.user {
                     let colon = if user.contains(':') { "" } else { ":" };
@@ -147,9 +147,9 @@ fn collect_value(name: &str, value: &Value, within: Within, secrets: &mut Secret
                 }
             }
         }
-        Value::Array(values) => values.iter().for_each(|value| collect_value(name, value, within, secrets)),
+        Value::Array(values) => values.iter().for_each(|value| collect_value(name, value, parent, secrets)),
         Value::Object(fields) => {
-            fields.iter().for_each(|(inner, value)| collect_value(inner, value, within.inside(name), secrets));
+            fields.iter().for_each(|(inner, value)| collect_value(inner, value, parent.inside(name), secrets));
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
@@ -166,8 +166,8 @@ pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result
     let stored = stored.filter(|stored| stored.get(COMPONENT) == fields.get(COMPONENT));
     let field = |(name, value): (String, Value)| {
         let stored = stored.and_then(|stored| stored.get(&name));
-        let value = if PLACES.contains(&name.as_str()) {
-            restore_value(&name, value, stored, Within::Spec(declared))?
+        let value = if SECRET_SECTIONS.contains(&name.as_str()) {
+            restore_value(&name, value, stored, Parent::Spec(declared))?
         } else {
             value
         };
@@ -176,12 +176,12 @@ pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result
     fields.into_iter().map(field).collect::<Result<Map<_, _>, _>>().map(Value::Object)
 }
 
-fn restore_value(path: &str, value: Value, stored: Option<&Value>, within: Within) -> Result<Value, Error> {
+fn restore_value(path: &str, value: Value, stored: Option<&Value>, parent: Parent) -> Result<Value, Error> {
     let name = path.rsplit('.').next().unwrap_or(path);
     match value {
         Value::String(text) if text.contains(MASK) => {
             let known = stored.and_then(Value::as_str);
-            restore_text(name, &text, known, within).map(Value::String).ok_or_else(|| {
+            restore_text(name, &text, known, parent).map(Value::String).ok_or_else(|| {
                 let message = format!(
                     "{path} is {MASK}, the mask of a stored secret, but no secret is stored for this address or component: write the secret itself or, except in a function, ${{env:{}...}}",
                     super::SECRET_PREFIX
@@ -190,14 +190,14 @@ fn restore_value(path: &str, value: Value, stored: Option<&Value>, within: Withi
             })
         }
         Value::Array(values) => {
-            let restore = |(at, value)| restore_value(path, value, stored.and_then(|stored| stored.get(at)), within);
+            let restore = |(at, value)| restore_value(path, value, stored.and_then(|stored| stored.get(at)), parent);
             values.into_iter().enumerate().map(restore).collect()
         }
         Value::Object(fields) => {
             let stored = stored.filter(|stored| has_same_address(&fields, stored));
             let restore = |(inner, value): (String, Value)| {
                 let known = stored.and_then(|stored| stored.get(&inner));
-                let value = restore_value(&format!("{path}.{inner}"), value, known, within.inside(name))?;
+                let value = restore_value(&format!("{path}.{inner}"), value, known, parent.inside(name))?;
                 Ok((inner, value))
             };
             fields.into_iter().map(restore).collect::<Result<Map<_, _>, _>>().map(Value::Object)
@@ -208,23 +208,23 @@ fn restore_value(path: &str, value: Value, stored: Option<&Value>, within: Withi
 
 /// Returns the text with its secrets restored. A field that cannot be secret is returned unchanged. Returns `None` if a
 /// secret is missing.
-fn restore_text(name: &str, text: &str, stored: Option<&str>, within: Within) -> Option<String> {
-    if is_secret(name, within) {
+fn restore_text(name: &str, text: &str, stored: Option<&str>, parent: Parent) -> Option<String> {
+    if is_secret(name, parent) {
         return if text == MASK { stored.map(str::to_owned) } else { Some(text.to_owned()) };
     }
-    let Some(url) = Url::cut(text) else {
-        let is_masked = ADDRESSES.contains(&name) && text.ends_with(MASKED_PATH);
+    let Some(url) = Url::parse(text) else {
+        let is_masked = ADDRESS_FIELDS.contains(&name) && text.ends_with(MASKED_PATH);
         let stored = stored.filter(|stored| !is_masked || without_scheme(stored) == text);
         return if is_masked { stored.map(str::to_owned) } else { Some(text.to_owned()) };
     };
-    let known = stored.and_then(Url::cut).filter(|known| known.has_origin_of(&url));
+    let known = stored.and_then(Url::parse).filter(|known| known.has_origin_of(&url));
     url.restored(known.as_ref()).map(|url| url.join())
 }
 
 fn has_same_address(fields: &Map<String, Value>, stored: &Value) -> bool {
-    ADDRESSES.iter().all(|name| {
+    ADDRESS_FIELDS.iter().all(|name| {
         match (fields.get(*name).and_then(Value::as_str), stored.get(name).and_then(Value::as_str)) {
-            (Some(one), Some(other)) => match (Url::cut(one), Url::cut(other)) {
+            (Some(one), Some(other)) => match (Url::parse(one), Url::parse(other)) {
                 (Some(one), Some(other)) => one.has_origin_of(&other),
                 (one, other) => one == other,
             },
@@ -249,7 +249,7 @@ mod tests {
     const URL: &str = "https://me:word@example.com/in?token=abc&v=1";
 
     #[test]
-    fn secrets_are_hidden_and_all_else_is_shown() {
+    fn only_secrets_are_masked() {
         assert_eq!(hide(&rule(URL, "Bearer hush"), &[]), rule("https://***@example.com/***?token=***&v=***", "***"));
         let named = rule("https://example.com/${env:MILLSTREAM_SECRET_A}", "Bearer ${env:MILLSTREAM_SECRET_B}");
         assert_eq!(hide(&named, &[]), named);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spec_that_comes_back_as_it_was_shown_keeps_its_secrets() {
+    fn a_redeployed_masked_spec_keeps_its_secrets() {
         let stored = rule(URL, "Bearer hush");
         assert_eq!(restore(hide(&stored, &[]), Some(&stored), &[]), Ok(stored.clone()));
         // Other changes are allowed: the path, a header and a secret.
@@ -272,11 +272,11 @@ mod tests {
     }
 
     #[test]
-    fn everything_below_a_secret_name_is_hidden_and_restored_only_for_the_same_component() {
+    fn nested_secrets_are_restored_only_for_the_same_component() {
         let spec = |component: &str, eu: &str| json!({"component": component, "settings": {"tokens": {"by_region": {"eu": eu}}, "region": "eu"}});
         let stored = spec("a1", "hush");
         assert_eq!(hide(&stored, &[]), spec("a1", "***"));
-        assert_eq!(super::super::written_in(&stored["settings"], &[]).hide_in("eu: hush"), "eu: ***");
+        assert_eq!(super::super::inline_secrets(&stored["settings"], &[]).mask_in("eu: hush"), "eu: ***");
         assert_eq!(restore(spec("a1", "***"), Some(&stored), &[]), Ok(stored.clone()));
         assert!(restore(spec("b2", "***"), Some(&stored), &[]).is_err());
     }
@@ -287,7 +287,7 @@ mod tests {
         let stored = spec("hush");
         assert_eq!(hide(&stored, &[]), stored);
         assert_eq!(hide(&stored, &["pin"]), spec("***"));
-        assert_eq!(super::super::written_in(&stored["settings"], &["pin"]).hide_in("hush, shown"), "***, shown");
+        assert_eq!(super::super::inline_secrets(&stored["settings"], &["pin"]).mask_in("hush, shown"), "***, shown");
         assert_eq!(restore(spec("***"), Some(&stored), &["pin"]), Ok(stored.clone()));
     }
 

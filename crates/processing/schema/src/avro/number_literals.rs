@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 
 /// Digits by the bits of the parsed number. `None` if different numbers of the text round to the same bits.
-pub(super) struct Spellings(HashMap<u64, Option<String>>);
+pub(super) struct NumberLiterals(HashMap<u64, Option<String>>);
 
-impl Spellings {
+impl NumberLiterals {
     /// Collects the numbers of a valid JSON text.
     pub(super) fn of(json: &[u8]) -> Self {
         let (mut in_string, mut escaped) = (false, false);

@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 
 /// Tree of numbered field paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Steps {
-    root: Step,
+pub struct PathTree {
+    root: PathNode,
     paths: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Step {
+struct PathNode {
     /// Number of the field whose path ends here.
     field: Option<usize>,
-    next: BTreeMap<String, Step>,
+    next: BTreeMap<String, PathNode>,
 }
 
-impl Steps {
+impl PathTree {
     /// Returns the number of a path, and adds the path if it is new.
     pub fn field(&mut self, path: &str) -> usize {
         let mut step = &mut self.root;
@@ -59,7 +59,7 @@ struct Walk<'f, F> {
 }
 
 impl<'a, F: FnMut(usize, Leaf<'a>)> Walk<'_, F> {
-    fn visit(&mut self, step: &Step, node: &'a Node) {
+    fn visit(&mut self, step: &PathNode, node: &'a Node) {
         match node {
             Node::Scalar(value) => {
                 if let Some(field) = step.field {
@@ -79,7 +79,7 @@ impl<'a, F: FnMut(usize, Leaf<'a>)> Walk<'_, F> {
     }
 
     /// A scalar element belongs to its array but not to an index in it, so it is compatible with all other elements.
-    fn visit_array(&mut self, step: &Step, elements: &'a [Node]) {
+    fn visit_array(&mut self, step: &PathNode, elements: &'a [Node]) {
         let array = self.arrays;
         self.arrays += 1;
         for (element, at) in elements.iter().zip(0..) {

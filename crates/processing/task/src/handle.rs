@@ -3,8 +3,8 @@
 use crate::context::{Backoff, Context, Halt};
 use crate::dead_letters::DeadLetterTopic;
 use crate::input::{Damage, Input};
-use crate::instruments::Instruments;
-use crate::policy::{self, Origin, Verdict};
+use crate::instruments::TaskMetrics;
+use crate::policy::{self, Decision, Origin};
 use crate::status::Progress;
 use crate::transaction::Transaction;
 use crate::writer::{Write, Writer};
@@ -26,12 +26,12 @@ pub(crate) struct Job {
     pub dead_letter_topic: Option<String>,
     /// Partition count of output topics that must be created.
     pub partitions: i32,
-    pub instruments: Instruments,
+    pub instruments: TaskMetrics,
     pub commit_interval: Duration,
 }
 
 /// State of one task, except for its operator and its position.
-pub(crate) struct Outlet {
+pub(crate) struct TaskHandle {
     pub job: Arc<Job>,
     pub input: Arc<Input>,
     pub progress: Arc<Progress>,
@@ -40,7 +40,7 @@ pub(crate) struct Outlet {
     pub transaction: Option<Arc<Transaction>>,
 }
 
-impl Outlet {
+impl TaskHandle {
     /// Returns a handle with which an operator reports its own retries.
     pub fn report(&self) -> Report {
         let (progress, retries) = (self.progress.clone(), self.job.instruments.restarts.clone());
@@ -60,12 +60,12 @@ impl Outlet {
 
     /// Writes the results of a batch. If the task must stop, returns the offset and the error; all results before that
     /// offset are written.
-    pub async fn settle(&self, input: &Columns, outcome: Outcome) -> Result<Option<(Offset, Error)>, Halt> {
+    pub async fn write_results(&self, input: &Columns, outcome: Outcome) -> Result<Option<(Offset, Error)>, Halt> {
         let origin = self.origin();
-        let outcome = self.fail_refused(input, outcome).await;
-        let verdict = policy::decide(input, outcome, self.job.policy, &origin);
+        let outcome = self.fail_rejected_outputs(input, outcome).await;
+        let decision = policy::decide(input, outcome, self.job.policy, &origin);
         let mut refused = Vec::new();
-        for output in &verdict.writes {
+        for output in &decision.writes {
             refused.extend(self.write(input, output).await?);
         }
         if let (Some(first), Some(transaction), ErrorPolicy::Fail) =
@@ -73,20 +73,20 @@ impl Outlet {
         {
             // The topic's options changed after the check. Outputs of later records must not be committed.
             let error = Error::new(ErrorKind::Unavailable, first.message.clone());
-            transaction.break_off(error.clone());
-            return Err(Halt::Again(error));
+            transaction.mark_failed(error.clone());
+            return Err(Halt::Aborted(error));
         }
-        self.pass_over(input, &verdict).await?;
+        self.skip_failures(input, &decision).await?;
         refused.sort_by_key(|failure| failure.input);
         refused.dedup_by_key(|failure| failure.input);
         let late = policy::decide(input, Outcome { outputs: Vec::new(), failures: refused }, self.job.policy, &origin);
-        self.pass_over(input, &late).await?;
-        let stop = [verdict.stop, late.stop].into_iter().flatten().min_by_key(|stop| stop.input);
+        self.skip_failures(input, &late).await?;
+        let stop = [decision.stop, late.stop].into_iter().flatten().min_by_key(|stop| stop.input);
         Ok(stop.map(|stop| self.stop_at(input, &stop)))
     }
 
     /// Applies the error policy to damaged records. If the task must stop, returns the offset and the error.
-    pub async fn settle_damage(&self, damage: &Damage) -> Result<Option<(Offset, Error)>, Halt> {
+    pub async fn handle_damage(&self, damage: &Damage) -> Result<Option<(Offset, Error)>, Halt> {
         let Damage { offsets, message } = damage;
         let (name, deployment) = (self.input.name(), &self.job.key.name);
         let (last, end) = (offsets.end + -1, offsets.end);
@@ -99,21 +99,21 @@ impl Outlet {
             return Ok(Some((offsets.start, Error::new(ErrorKind::Corrupt, message))));
         }
         tracing::warn!(task = name, deployment, first = offsets.start.0, last = last.0, "damaged records are skipped");
-        let mut verdict =
-            Verdict { failed: u64::try_from(end - offsets.start).unwrap_or_default(), ..Verdict::default() };
+        let mut decision =
+            Decision { failed: u64::try_from(end - offsets.start).unwrap_or_default(), ..Decision::default() };
         if self.job.policy == ErrorPolicy::DeadLetter {
             let now = self.job.context.runtime.clock.now();
-            verdict.dead_letters = policy::unreadable((offsets.start, now), message, &self.origin());
+            decision.dead_letters = policy::unreadable((offsets.start, now), message, &self.origin());
         }
         let left_out = format!("offsets {} to {last} of {name} are damaged and were skipped: {message}", offsets.start);
         self.progress.log(&Error::new(ErrorKind::Corrupt, left_out), self.job.context.runtime.clock.now());
-        self.pass_over(&Columns::default(), &verdict).await?;
+        self.skip_failures(&Columns::default(), &decision).await?;
         Ok(None)
     }
 
     /// Fails each input with an output that its topic would refuse. This happens before any write: otherwise the other
     /// outputs would be written again when the task resumes, or when a dead letter is sent back.
-    async fn fail_refused(&self, input: &Columns, mut outcome: Outcome) -> Outcome {
+    async fn fail_rejected_outputs(&self, input: &Columns, mut outcome: Outcome) -> Outcome {
         let mut failed = BTreeMap::new();
         for output in &mut outcome.outputs {
             let times = output.records.timestamps.iter_mut().zip(&output.inputs);
@@ -164,12 +164,12 @@ impl Outlet {
     async fn write(&self, input: &Columns, output: &Output) -> Result<Vec<Failure>, Halt> {
         let topic = &self.job.outputs[output.topic];
         let timestamp = |at: usize| input.timestamps[output.inputs[at] as usize];
-        let keyless = self.input.partition.partition.0;
-        let write = Write { topic, records: &output.records, keyless, timestamp: &timestamp };
+        let keyless_partition = self.input.partition.partition.0;
+        let write = Write { topic, records: &output.records, keyless_partition, timestamp: &timestamp };
         let refused = self.writer().write(&write).await?;
         let written = (output.records.len() - refused.len()) as u64;
         self.job.instruments.records_out.add(written);
-        self.progress.note(|task| task.counts.records_out += written);
+        self.progress.update(|task| task.counts.records_out += written);
         let failure = |(at, message): (u32, String)| Failure {
             input: output.inputs[at as usize],
             message: rejected(topic, &message),
@@ -178,22 +178,22 @@ impl Outlet {
     }
 
     /// Counts and logs failed records after which the task continues, and writes their dead letters.
-    async fn pass_over(&self, input: &Columns, verdict: &Verdict) -> Result<(), Halt> {
-        if verdict.failed > 0 {
-            self.job.instruments.records_failed.add(verdict.failed);
-            self.progress.note(|task| task.counts.records_failed += verdict.failed);
+    async fn skip_failures(&self, input: &Columns, decision: &Decision) -> Result<(), Halt> {
+        if decision.failed > 0 {
+            self.job.instruments.records_failed.add(decision.failed);
+            self.progress.update(|task| task.counts.records_failed += decision.failed);
         }
-        if let Some(first) = &verdict.passed_over {
-            let message = self.explain(input, first, verdict.failed - 1);
+        if let Some(first) = &decision.first_skipped {
+            let message = self.explain(input, first, decision.failed - 1);
             self.progress.log(&Error::new(ErrorKind::Invalid, message), self.job.context.runtime.clock.now());
         }
-        if verdict.dead_letters.is_empty() {
+        if decision.dead_letters.is_empty() {
             return Ok(());
         }
-        let keyless = self.input.partition.partition.0;
+        let keyless_partition = self.input.partition.partition.0;
         let name = self.job.dead_letter_topic.as_deref();
-        let topic = DeadLetterTopic { name, partitions: self.job.partitions, keyless };
-        self.writer().write_dead_letters(topic, &verdict.dead_letters).await
+        let topic = DeadLetterTopic { name, partitions: self.job.partitions, keyless_partition };
+        self.writer().write_dead_letters(topic, &decision.dead_letters).await
     }
 
     fn explain(&self, input: &Columns, failure: &Failure, others: u64) -> String {

@@ -17,7 +17,7 @@ const EVENTS_MAX: usize = 10_000;
 /// Size of the queued events at which the partition is not read further.
 const BYTES_MAX: usize = 16 << 20;
 /// Maximum number of finished events after the oldest unfinished event. A restart sends them again.
-const AHEAD_MAX: usize = 10_000;
+const OUT_OF_ORDER_MAX: usize = 10_000;
 /// Maximum number of concurrently retried events while others are delivered.
 const RETRYING_MAX: usize = 64;
 /// Minimum number of successive events whose first attempt fails before the endpoint counts as unavailable.
@@ -40,10 +40,10 @@ pub struct Event {
 
 /// An undeliverable event.
 #[derive(Debug, Clone)]
-pub struct GivenUp {
+pub struct AbandonedEvent {
     /// Record with the event, with its offset in the input partition.
     pub record: Columns,
-    pub why: String,
+    pub reason: String,
     /// Set if the event is in the retry topic, so that a restart need not read it from the input again.
     pub is_stored: bool,
 }
@@ -56,29 +56,29 @@ impl Event {
 
 /// Undelivered events of one partition.
 #[derive(Default)]
-pub struct Lanes {
+pub struct DeliveryQueue {
     /// Offsets of events that are neither delivered nor given up.
     open: BTreeSet<i64>,
     /// Size of the queued events.
     bytes: usize,
     /// Events that wait for an earlier event of the same subject.
-    behind: HashMap<Bytes, VecDeque<Event>>,
+    blocked: HashMap<Bytes, VecDeque<Event>>,
     ready: BTreeMap<i64, Event>,
-    under_way: usize,
+    in_flight: usize,
     retrying: BTreeSet<i64>,
     /// Number of events whose first attempt failed since the last delivery.
     failures: usize,
     /// Time of the last start on the monotonic clock.
     last_start: Duration,
     /// Offsets of finished events after the first unfinished event.
-    ahead: BTreeSet<i64>,
-    given_up: Vec<GivenUp>,
+    finished_out_of_order: BTreeSet<i64>,
+    abandoned: Vec<AbandonedEvent>,
 }
 
-impl Lanes {
+impl DeliveryQueue {
     /// Returns whether the queue has room for another event.
-    pub fn has_room(&self) -> bool {
-        self.open.len() < EVENTS_MAX && self.bytes < BYTES_MAX && self.ahead.len() < AHEAD_MAX
+    pub fn has_capacity(&self) -> bool {
+        self.open.len() < EVENTS_MAX && self.bytes < BYTES_MAX && self.finished_out_of_order.len() < OUT_OF_ORDER_MAX
     }
 
     /// Queues an event behind those of its subject.
@@ -89,10 +89,10 @@ impl Lanes {
             self.ready.insert(event.offset, event);
             return;
         };
-        match self.behind.get_mut(&subject) {
-            Some(behind) => behind.push_back(event),
+        match self.blocked.get_mut(&subject) {
+            Some(blocked) => blocked.push_back(event),
             None => {
-                self.behind.insert(subject, VecDeque::new());
+                self.blocked.insert(subject, VecDeque::new());
                 self.ready.insert(event.offset, event);
             }
         }
@@ -100,20 +100,20 @@ impl Lanes {
 
     /// Returns whether events of this subject are queued or being sent.
     pub fn has_subject(&self, subject: Option<&Bytes>) -> bool {
-        subject.is_some_and(|subject| self.behind.contains_key(subject))
+        subject.is_some_and(|subject| self.blocked.contains_key(subject))
     }
 
     /// Removes and returns the next event to send, if `parallel` concurrent requests allow another one.
     pub fn start(&mut self, parallel: usize, now: Duration) -> Option<Event> {
         let is_late = self.next_start(parallel).is_some_and(|at| at <= now);
-        if self.under_way - self.retrying.len() >= parallel
+        if self.in_flight - self.retrying.len() >= parallel
             || self.retrying.len() >= RETRYING_MAX.max(parallel)
             || (self.is_down(parallel) && !is_late)
         {
             return None;
         }
         let (_, event) = self.ready.pop_first()?;
-        self.under_way += 1;
+        self.in_flight += 1;
         self.last_start = now;
         Some(event)
     }
@@ -155,32 +155,33 @@ impl Lanes {
     pub fn stored(&mut self, events: &[Event]) -> Vec<Event> {
         events.iter().for_each(|event| self.close(event));
         let Some(subject) = events.first().and_then(|event| event.subject.as_ref()) else { return Vec::new() };
-        let later: Vec<Event> = self.behind.get_mut(subject).into_iter().flat_map(|behind| behind.drain(..)).collect();
+        let later: Vec<Event> =
+            self.blocked.get_mut(subject).into_iter().flat_map(|blocked| blocked.drain(..)).collect();
         if later.is_empty() {
-            self.behind.remove(subject);
+            self.blocked.remove(subject);
         }
         later
     }
 
     /// Frees the request slot of a started event that has moved to the retry topic.
-    pub fn hand_over(&mut self, offset: i64) {
-        self.under_way -= 1;
+    pub fn move_to_retry_topic(&mut self, offset: i64) {
+        self.in_flight -= 1;
         self.retrying.remove(&offset);
     }
 
     /// Records that a started event was delivered, or given up for a reason.
-    pub fn finish(&mut self, event: Event, given_up: Option<String>) {
-        self.under_way -= 1;
+    pub fn finish(&mut self, event: Event, abandoned: Option<String>) {
+        self.in_flight -= 1;
         self.retrying.remove(&event.offset);
-        if let Some(behind) = event.subject.as_ref().and_then(|subject| self.behind.get_mut(subject)) {
-            match behind.pop_front() {
+        if let Some(blocked) = event.subject.as_ref().and_then(|subject| self.blocked.get_mut(subject)) {
+            match blocked.pop_front() {
                 Some(next) => drop(self.ready.insert(next.offset, next)),
-                None => drop(event.subject.as_ref().and_then(|subject| self.behind.remove(subject))),
+                None => drop(event.subject.as_ref().and_then(|subject| self.blocked.remove(subject))),
             }
         }
         self.close(&event);
-        match given_up {
-            Some(why) => self.give_up(GivenUp { record: event.record, why, is_stored: false }),
+        match abandoned {
+            Some(reason) => self.abandon(AbandonedEvent { record: event.record, reason, is_stored: false }),
             None => self.failures = 0,
         }
     }
@@ -189,43 +190,43 @@ impl Lanes {
     fn close(&mut self, event: &Event) {
         self.open.remove(&event.offset);
         self.bytes -= event.bytes();
-        self.ahead.insert(event.offset);
+        self.finished_out_of_order.insert(event.offset);
         let first = self.open.first().copied().unwrap_or(i64::MAX);
-        while self.ahead.first().is_some_and(|offset| *offset < first) {
-            self.ahead.pop_first();
+        while self.finished_out_of_order.first().is_some_and(|offset| *offset < first) {
+            self.finished_out_of_order.pop_first();
         }
     }
 
     /// Adds an undeliverable event.
-    pub fn give_up(&mut self, event: GivenUp) {
-        self.given_up.push(event);
+    pub fn abandon(&mut self, event: AbandonedEvent) {
+        self.abandoned.push(event);
     }
 
     /// Returns the records that were given up, with the reasons. They stay until [`Self::forget`], without using room in
     /// the queue.
-    pub fn given_up(&self) -> (Columns, Vec<Failure>) {
+    pub fn abandoned(&self) -> (Columns, Vec<Failure>) {
         let (mut records, mut failures) = (Columns::default(), Vec::new());
-        for (event, input) in self.given_up.iter().zip(0..) {
+        for (event, input) in self.abandoned.iter().zip(0..) {
             records.push_from(&event.record, 0);
-            failures.push(Failure { input, message: event.why.clone() });
+            failures.push(Failure { input, message: event.reason.clone() });
         }
         (records, failures)
     }
 
     /// Removes the first `count` events that were given up. Returns the offsets of those in the retry topic.
     pub fn forget(&mut self, count: usize) -> Vec<i64> {
-        let stored = self.given_up.drain(..count).filter(|event| event.is_stored);
+        let stored = self.abandoned.drain(..count).filter(|event| event.is_stored);
         stored.map(|event| event.record.offsets[0]).collect()
     }
 
     /// Returns the offset of the first event that is open, or given up and not yet removed. A restart reads again from
     /// there.
     pub fn first(&self) -> Option<i64> {
-        let given_up = self.given_up.iter().filter(|event| !event.is_stored).map(|event| event.record.offsets[0]);
-        given_up.chain(self.open.first().copied()).min()
+        let abandoned = self.abandoned.iter().filter(|event| !event.is_stored).map(|event| event.record.offsets[0]);
+        abandoned.chain(self.open.first().copied()).min()
     }
 }
 
 #[cfg(test)]
-#[path = "lanes_tests.rs"]
+#[path = "queue_tests.rs"]
 mod tests;

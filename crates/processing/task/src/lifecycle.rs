@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deploy_of_a_paused_one_stays_paused() {
+    fn a_paused_deployment_stays_paused_after_a_deploy() {
         let paused = with_state(&after(1), DeploymentState::Paused).unwrap();
         assert_eq!(deploy(Some(&paused), key("f"), json!(2)).state, DeploymentState::Paused);
         assert_eq!(with_state(&paused, DeploymentState::Paused), None);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_topics() {
+    fn names_follow_the_rules_for_topics() {
         assert!(check_name(&key("a.B_c-9")).is_ok());
         for name in ["", "a b", "ü", "..", "a/b", &"x".repeat(101)] {
             assert_eq!(check_name(&key(name)).unwrap_err().kind, ErrorKind::Invalid, "{name}");

@@ -23,7 +23,7 @@ const RAW_BYTES_MAX: usize = 1024;
 const HOLE_BYTES_MIN: usize = 4;
 
 /// An open file with a read position.
-pub(crate) struct Reading {
+pub(crate) struct OpenFile {
     settings: Arc<Settings>,
     policy: ErrorPolicy,
     path: PathBuf,
@@ -37,7 +37,7 @@ pub(crate) struct Reading {
     buffer: Vec<u8>,
     splitter: Splitter,
     /// Set after the start of the text was found.
-    begun: bool,
+    has_begun: bool,
     /// Set while the rest of an overlong line is skipped.
     discarding: bool,
     /// Set if the file no longer contains the content that was read.
@@ -50,7 +50,7 @@ pub(crate) struct Reading {
     pub history: History,
 }
 
-impl Reading {
+impl OpenFile {
     /// Opens a file at its start.
     pub fn start(settings: &Arc<Settings>, policy: ErrorPolicy, path: &Path) -> Result<Self, OperatorError> {
         let stream = open(settings, path)?;
@@ -73,7 +73,7 @@ impl Reading {
             header_end: 0,
             buffer: Vec::new(),
             splitter: splitter(settings, &[]),
-            begun: false,
+            has_begun: false,
             discarding: false,
             overwritten: false,
             ended: false,
@@ -106,7 +106,7 @@ impl Reading {
         }
         reading.buffer.clear();
         reading.splitter = splitter(settings, &consumed.head);
-        reading.begun = consumed.tail.iter().any(|byte| *byte != 0);
+        reading.has_begun = consumed.tail.iter().any(|byte| *byte != 0);
         reading.discarding = position.discarding;
         (reading.stream, reading.consumed) = (stream, consumed);
         Ok(Some(reading))
@@ -147,7 +147,7 @@ impl Reading {
 
     /// Returns the next batch, or `None` at the current end of the file.
     pub fn step(&mut self) -> Result<Option<SourceBatch>, OperatorError> {
-        if !self.begun && !self.begin()? || self.rows.needs_header() && !self.read_header()? {
+        if !self.has_begun && !self.begin()? || self.rows.needs_header() && !self.read_header()? {
             return Ok(None);
         }
         loop {
@@ -159,27 +159,27 @@ impl Reading {
             }
             let end = self.splitter.scan(&self.buffer);
             if end > 0 {
-                return self.take(end).map(Some);
+                return self.parse_rows(end).map(Some);
             }
             if self.buffer.len() >= self.settings.row_bytes_max {
                 let message = self.rows.too_long();
-                return self.break_off(message).map(Some);
+                return self.fail_row(message).map(Some);
             }
             if self.read_block()? > 0 {
                 continue;
             }
-            if self.buffer.is_empty() || !self.is_whole() {
+            if self.buffer.is_empty() || !self.is_last_row_complete() {
                 return Ok(None);
             }
             if self.splitter.is_quoted() {
-                return self.break_off("it has an opening quote without a closing quote".to_owned()).map(Some);
+                return self.fail_row("it has an opening quote without a closing quote".to_owned()).map(Some);
             }
-            return self.take(self.buffer.len()).map(Some);
+            return self.parse_rows(self.buffer.len()).map(Some);
         }
     }
 
     /// Returns whether a last row without a line end is complete.
-    fn is_whole(&self) -> bool {
+    fn is_last_row_complete(&self) -> bool {
         self.ended || !self.settings.follow && !self.overwritten
     }
 
@@ -192,7 +192,7 @@ impl Reading {
         let start = Consumed::default();
         let has_rows = !self.rows.needs_header() && self.consumed.offset > self.header_end;
         let consumed = if has_rows { &self.consumed } else { &start };
-        let done = if self.stream.is_plain() { self.consumed.offset } else { self.stream.taken() };
+        let done = if self.stream.is_plain() { self.consumed.offset } else { self.stream.bytes_read() };
         let lag = Lag { amount: self.seen.len().saturating_sub(done), unit: "bytes".to_owned() };
         let position = Position {
             offset: consumed.offset,
@@ -217,8 +217,10 @@ impl Reading {
             return Ok(0);
         }
         let before = self.buffer.len();
-        let read =
-            self.stream.read_onto(&mut self.buffer, BLOCK_BYTES).and_then(|read| Ok((read, self.is_intact(before)?)));
+        let read = self
+            .stream
+            .read_block_into(&mut self.buffer, BLOCK_BYTES)
+            .and_then(|read| Ok((read, self.is_intact(before)?)));
         let (read, intact) = read.map_err(|error| explain(&self.settings, &self.path, &error))?;
         if !intact {
             self.buffer.truncate(before);
@@ -266,7 +268,7 @@ impl Reading {
         if head.starts_with("\u{feff}".as_bytes()) {
             self.advance("\u{feff}".len());
         }
-        self.begun = true;
+        self.has_begun = true;
         Ok(true)
     }
 
@@ -286,7 +288,7 @@ impl Reading {
                 if self.read_block()? > 0 {
                     continue;
                 }
-                if self.buffer.is_empty() || !self.is_whole() {
+                if self.buffer.is_empty() || !self.is_last_row_complete() {
                     return Ok(false);
                 }
                 self.splitter.scan(&self.buffer);
@@ -308,15 +310,15 @@ impl Reading {
     }
 
     /// Parses whole rows up to `end`.
-    fn take(&mut self, end: usize) -> Result<SourceBatch, OperatorError> {
+    fn parse_rows(&mut self, end: usize) -> Result<SourceBatch, OperatorError> {
         let parsed = self.rows.parse(&self.buffer[..end], self.consumed.lines + 1, self.splitter.line_end());
-        self.advance(parsed.stopped.unwrap_or(end));
+        self.advance(parsed.stopped_at.unwrap_or(end));
         let outputs = vec![SourceOutput { topic: 0, records: parsed.records }];
         self.batch(outputs, parsed.failures)
     }
 
     /// Reports the row at the start of the buffer as a failure and skips its first line.
-    fn break_off(&mut self, mut message: String) -> Result<SourceBatch, OperatorError> {
+    fn fail_row(&mut self, mut message: String) -> Result<SourceBatch, OperatorError> {
         let line_len = self.splitter.line_end().first(&self.buffer).unwrap_or(self.buffer.len());
         let is_cut = line_len >= self.settings.row_bytes_max.max(RAW_BYTES_MAX);
         if is_cut && self.policy == ErrorPolicy::DeadLetter {

@@ -5,7 +5,7 @@ use super::Host;
 use super::entry::Entry;
 use crate::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo, State, StatefulMode, Work,
-    secret, start, verbs,
+    lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -23,10 +23,10 @@ impl Host {
     /// # Errors
     /// The spec is invalid.
     pub async fn validate(&self, key: &DeploymentKey, spec: Value) -> Result<(), Error> {
-        verbs::check_name(key)?;
+        lifecycle::check_name(key)?;
         let current = self.deployment(key);
         let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
-        let next = verbs::deploy(current.as_ref(), key.clone(), spec);
+        let next = lifecycle::deploy(current.as_ref(), key.clone(), spec);
         self.check(&next).await
     }
 
@@ -36,10 +36,10 @@ impl Host {
     /// # Errors
     /// `Invalid` for an invalid spec, `Conflict` if there was a concurrent deploy.
     pub async fn deploy(&self, key: DeploymentKey, spec: Value) -> Result<Deployment, Error> {
-        verbs::check_name(&key)?;
+        lifecycle::check_name(&key)?;
         let current = self.deployment(&key);
         let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
-        let next = verbs::deploy(current.as_ref(), key, spec);
+        let next = lifecycle::deploy(current.as_ref(), key, spec);
         self.check(&next).await?;
         self.put(next).await
     }
@@ -49,7 +49,7 @@ impl Host {
     /// # Errors
     /// `NotFound` if that generation is not stored; `Invalid` if its spec is no longer valid.
     pub async fn rollback(&self, key: &DeploymentKey, to: Option<u32>) -> Result<Deployment, Error> {
-        let next = verbs::rollback(&self.existing(key)?, to)?;
+        let next = lifecycle::rollback(&self.existing(key)?, to)?;
         self.check(&next).await?;
         self.put(next).await
     }
@@ -70,7 +70,7 @@ impl Host {
         let failed = self.status_one(key).is_some_and(|status| status.state == State::Failed);
         if failed {
             let current = self.existing(key)?;
-            let restarted = verbs::restart(&current);
+            let restarted = lifecycle::restart(&current);
             return self.put(Deployment { state: DeploymentState::Running, ..restarted }).await;
         }
         self.set_state(key, DeploymentState::Running).await
@@ -81,7 +81,7 @@ impl Host {
     /// # Errors
     /// `NotFound`, or an error of the store.
     pub async fn restart(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
-        self.put(verbs::restart(&self.existing(key)?)).await
+        self.put(lifecycle::restart(&self.existing(key)?)).await
     }
 
     /// Restarts the tasks that have failed, while the others keep running, and returns their names. A deployment that
@@ -139,7 +139,7 @@ impl Host {
         };
         let entry = self.entry(&current);
         let mut slot = entry.slot.lock().await;
-        self.inner.halt_held(&mut slot).await;
+        self.inner.stop_locked(&mut slot).await;
         let moved = match offsets {
             // An open transaction is aborted first: otherwise its offsets could be committed after the reset.
             Some(offsets) => match topics.abort(&key.group()).await {
@@ -153,11 +153,11 @@ impl Host {
         };
         let stored = match moved {
             // Read again, because there may have been a concurrent deploy.
-            Ok(()) => self.put(verbs::restart(&self.existing(key)?)).await,
+            Ok(()) => self.put(lifecycle::restart(&self.existing(key)?)).await,
             Err(error) => Err(error),
         };
         drop(slot);
-        self.inner.kick.notify_one();
+        self.inner.reconcile_needed.notify_one();
         stored
     }
 
@@ -169,7 +169,7 @@ impl Host {
         let current = self.existing(key)?;
         let entry = self.entry(&current);
         let mut slot = entry.slot.lock().await;
-        self.inner.halt_held(&mut slot).await;
+        self.inner.stop_locked(&mut slot).await;
         // A new deployment with this name can take over the entry, and must not appear to have caught up. Its owner
         // may lack the right to read the records that the errors quote.
         entry.board().state(State::Starting);
@@ -179,7 +179,7 @@ impl Host {
             Err(error) => Err(error),
         };
         drop(slot);
-        self.inner.kick.notify_one();
+        self.inner.reconcile_needed.notify_one();
         deleted
     }
 
@@ -207,7 +207,7 @@ impl Host {
 
     async fn set_state(&self, key: &DeploymentKey, state: DeploymentState) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
-        match verbs::with_state(&current, state) {
+        match lifecycle::with_state(&current, state) {
             Some(changed) => self.put(changed).await,
             None => Ok(current),
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Commit interval that is so long that only a stop commits.
 const NEVER_MS: u64 = 60_000;
 
-fn exactly(interval_ms: u64, more: Value) -> Value {
+fn exactly_once_spec(interval_ms: u64, more: Value) -> Value {
     let mut spec = spec(more);
     spec["exactly"] = json!(interval_ms);
     spec
@@ -30,11 +30,11 @@ async fn pass(time: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn outputs_are_seen_only_with_the_progress_that_led_to_them() {
+async fn outputs_and_offsets_commit_together() {
     let node = Node::new();
     node.topic("in", 2).await;
     let host = node.start();
-    host.deploy(key(), exactly(5_000, json!({}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(5_000, json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
     node.produce("in", 1, &["b"]).await;
     until("both are written", || node.topics.open_transactions() == 2).await;
@@ -51,11 +51,11 @@ async fn outputs_are_seen_only_with_the_progress_that_led_to_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_batches_share_a_commit_and_none_is_made_where_nothing_is_done() {
+async fn batches_share_a_commit_and_idle_tasks_do_not_commit() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), exactly(1_000, json!({}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(1_000, json!({}))).await.unwrap();
     for _ in 0..20 {
         node.produce("in", 0, &["x"]).await;
         pass(Duration::from_millis(10)).await;
@@ -73,7 +73,7 @@ async fn input_is_not_read_before_its_transaction_is_committed() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), exactly(100, json!({}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(100, json!({}))).await.unwrap();
     let client = node.topics.producer("client", Duration::from_secs(60)).await.unwrap();
     let partition = node.topics.topic("in").unwrap().topic_partitions().next().unwrap();
     let mut record = millstream_record::Columns::default();
@@ -91,12 +91,12 @@ async fn input_is_not_read_before_its_transaction_is_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_failed_is_undone_with_all_since_the_last_commit_and_done_again() {
+async fn a_failed_write_aborts_and_repeats_the_transaction() {
     for kind in [ErrorKind::Timeout, ErrorKind::Unavailable, ErrorKind::Conflict, ErrorKind::Fenced] {
         let node = Node::new();
         node.topic("in", 1).await;
         let host = node.start();
-        host.deploy(key(), exactly(1_000, json!({}))).await.unwrap();
+        host.deploy(key(), exactly_once_spec(1_000, json!({}))).await.unwrap();
         node.produce("in", 0, &["a"]).await;
         until("the first is written", || node.topics.open_transactions() == 1).await;
         node.produce("in", 0, &["b"]).await;
@@ -119,7 +119,7 @@ async fn a_commit_with_a_lost_response_is_detected() {
         let node = Node::new();
         node.topic("in", 1).await;
         let host = node.start();
-        host.deploy(key(), exactly(100, json!({}))).await.unwrap();
+        host.deploy(key(), exactly_once_spec(100, json!({}))).await.unwrap();
         node.topics.fail_next(operation, 1, kind);
         node.produce("in", 0, &["a", "b"]).await;
         until("all is committed", || node.committed(0) == Some(Offset(2))).await;
@@ -130,11 +130,11 @@ async fn a_commit_with_a_lost_response_is_detected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dead_letters_are_of_the_same_transaction() {
+async fn dead_letters_are_in_the_same_transaction() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), exactly(1_000, json!({"policy": "dead-letter"}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(1_000, json!({"policy": "dead-letter"}))).await.unwrap();
     node.produce("in", 0, &["a", "poison", "b"]).await;
     until("both topics are written", || node.topics.open_transactions() == 2).await;
     assert_eq!((node.values("out", 0).len(), node.values("dead", 0).len()), (0, 0));
@@ -147,30 +147,30 @@ async fn dead_letters_are_of_the_same_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_came_before_the_record_that_stops_a_function_is_committed() {
+async fn records_before_a_fatal_one_are_committed() {
     for culprit in ["bad", "poison"] {
         let node = Node::new();
         node.topic("in", 1).await;
         node.produce("in", 0, &["a", culprit, "b"]).await;
         let host = node.start();
-        host.deploy(key(), exactly(NEVER_MS, json!({}))).await.unwrap();
+        host.deploy(key(), exactly_once_spec(NEVER_MS, json!({}))).await.unwrap();
         state(&host, &key(), State::Failed).await;
         until("it is committed", || node.committed(0) == Some(Offset(1))).await;
         assert_eq!((node.values("out", 0), node.topics.open_transactions()), (vec!["a".to_owned()], 0));
-        host.deploy(key(), exactly(100, json!({"policy": "skip"}))).await.unwrap();
+        host.deploy(key(), exactly_once_spec(100, json!({"policy": "skip"}))).await.unwrap();
         until("the rest is through", || node.values("out", 0) == ["a", "b"]).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_an_output_does_not_take_leave_the_transaction_whole() {
+async fn rejected_outputs_do_not_abort_the_transaction() {
     let node = Node::new();
     node.topic("in", 1).await;
     let long = "x".repeat(60);
     node.produce("in", 0, &["a", &long, "b"]).await;
     node.topics.set_append_bytes_max(50);
     let host = node.start();
-    host.deploy(key(), exactly(100, json!({"policy": "skip"}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(100, json!({"policy": "skip"}))).await.unwrap();
     until("all is committed", || node.committed(0) == Some(Offset(3))).await;
     assert_eq!(node.values("out", 0), ["a", "b"]);
     assert_eq!(host.status_one(&key()).unwrap().counts.retries, 0);
@@ -181,7 +181,7 @@ async fn a_deleted_output_stops_the_deployment_and_leaves_nothing_open() {
     let node = Node::new();
     node.topic("in", 2).await;
     let host = node.start();
-    host.deploy(key(), exactly(NEVER_MS, json!({"policy": "dead-letter"}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(NEVER_MS, json!({"policy": "dead-letter"}))).await.unwrap();
     node.produce("in", 1, &["bad"]).await;
     until("a dead letter is written", || node.topics.open_transactions() == 1).await;
     node.topics.delete_topic("out");
@@ -193,20 +193,20 @@ async fn a_deleted_output_stops_the_deployment_and_leaves_nothing_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_end_of_a_run_commits_what_is_open() {
+async fn every_stop_commits_the_open_transaction() {
     for verb in ["pause", "restart", "redeploy", "rollback", "reset", "stop", "delete"] {
         let node = Node::new();
         node.topic("in", 1).await;
         let host = node.start();
-        host.deploy(key(), exactly(NEVER_MS, json!({}))).await.unwrap();
-        host.deploy(key(), exactly(NEVER_MS, json!({"suffix": ""}))).await.unwrap();
+        host.deploy(key(), exactly_once_spec(NEVER_MS, json!({}))).await.unwrap();
+        host.deploy(key(), exactly_once_spec(NEVER_MS, json!({"suffix": ""}))).await.unwrap();
         node.produce("in", 0, &["a"]).await;
         until("it is written", || node.topics.open_transactions() == 1).await;
         assert_eq!(node.values("out", 0).len(), 0, "{verb}");
         match verb {
             "pause" => drop(host.pause(&key()).await.unwrap()),
             "restart" => drop(host.restart(&key()).await.unwrap()),
-            "redeploy" => drop(host.deploy(key(), exactly(NEVER_MS, json!({"suffix": "2"}))).await.unwrap()),
+            "redeploy" => drop(host.deploy(key(), exactly_once_spec(NEVER_MS, json!({"suffix": "2"}))).await.unwrap()),
             "rollback" => drop(host.rollback(&key(), None).await.unwrap()),
             "reset" => drop(host.reset(&key(), ResetTo::Latest).await.unwrap()),
             "stop" => assert!(host.stop().await),
@@ -221,11 +221,11 @@ async fn every_end_of_a_run_commits_what_is_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_can_not_be_committed_at_the_end_of_a_run_is_undone() {
+async fn a_failed_final_commit_is_aborted() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), exactly(NEVER_MS, json!({}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(NEVER_MS, json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
     until("it is written", || node.topics.open_transactions() == 1).await;
     node.topics.fail_next(Operation::End, 1, ErrorKind::Unavailable);
@@ -243,7 +243,7 @@ async fn a_takeover_fences_the_previous_run_and_aborts_its_transaction() {
     let node = Node::new();
     node.topic("in", 1).await;
     let _stuck = node.start();
-    _stuck.deploy(key(), exactly(NEVER_MS, json!({}))).await.unwrap();
+    _stuck.deploy(key(), exactly_once_spec(NEVER_MS, json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
     until("it is written", || node.topics.open_transactions() == 1).await;
     // Another process uses the same log while the first one still runs.
@@ -260,11 +260,11 @@ fn end_of_first(other: &Host) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_least_once_may_be_asked_for_after_exactly_once_was() {
+async fn exactly_once_can_change_to_at_least_once() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), exactly(NEVER_MS, json!({}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(NEVER_MS, json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
     until("it is written", || node.topics.open_transactions() == 1).await;
     host.deploy(key(), spec(json!({}))).await.unwrap();
@@ -279,7 +279,7 @@ async fn random_failures(seed: u64) {
     let node = Node::new();
     node.topic("in", 3).await;
     let mut host = node.start();
-    host.deploy(key(), exactly(20 + draw.below(200), json!({"policy": "dead-letter"}))).await.unwrap();
+    host.deploy(key(), exactly_once_spec(20 + draw.below(200), json!({"policy": "dead-letter"}))).await.unwrap();
     let mut sent: Vec<Vec<String>> = vec![Vec::new(); 3];
     let operations = [Operation::Read, Operation::End, Operation::Ended, Operation::Commit, Operation::Append];
     let kinds = [ErrorKind::Timeout, ErrorKind::Unavailable, ErrorKind::NotLeader, ErrorKind::Throttled];
