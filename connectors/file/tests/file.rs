@@ -192,7 +192,7 @@ async fn a_growing_file_is_followed_across_rotation_and_truncation() {
     until("what came meanwhile is there", || node.values().len() == 6).await;
     OpenOptions::new().write(true).truncate(true).open(&path).unwrap().write_all(b"f\n").unwrap();
     until("the truncated file is read anew", || node.values() == ["a", "bb", "c", "ending", "d", "e", "f"]).await;
-    assert_eq!(host.status_one(&key()).unwrap().state, State::Running);
+    assert_eq!(host.deployment_status(&key()).unwrap().state, State::Running);
     assert!(host.stop().await);
 }
 

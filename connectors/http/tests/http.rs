@@ -192,7 +192,7 @@ async fn events_are_acknowledged_only_after_their_append() {
     let (status, answer) = send(address, "u", "application/json", &format!("[1, \"{}\"]", "x".repeat(60))).await;
     assert_eq!((status, &answer["appended"]), (422, &json!(1)));
     assert!(answer["refused"][0].as_str().unwrap().starts_with("event 1: "), "{answer}");
-    assert_eq!(node.host.status_one(&key()).unwrap().state, State::Running);
+    assert_eq!(node.host.deployment_status(&key()).unwrap().state, State::Running);
 }
 
 #[tokio::test]
@@ -203,7 +203,7 @@ async fn a_port_in_use_is_retried() {
     let spec = json!({"type": "http-source", "topics": ["t"], "settings": {"listen": address}});
     node.host.deploy(key(), spec).await.unwrap();
     until_state(&node.host, State::Retrying).await;
-    let message = node.host.status_one(&key()).unwrap().error.unwrap().message;
+    let message = node.host.deployment_status(&key()).unwrap().error.unwrap().message;
     assert!(message.starts_with(&format!("could not listen on {address}")), "{message}");
     drop(holder);
     until_state(&node.host, State::Running).await;

@@ -311,7 +311,7 @@ async fn a_new_schema_ends_the_object_so_that_its_fields_are_kept() {
     node.numbers(0, 1).await;
     let host = node.start();
     host.deploy(key(), node.spec(json!({"roll_records": 2, "roll_ms": 86_400_000}), "fail")).await.unwrap();
-    until("the object is open", || host.status_one(&key()).unwrap().counts.records_in == 1).await;
+    until("the object is open", || host.deployment_status(&key()).unwrap().counts.records_in == 1).await;
     node.schemas.register("t-value", SchemaType::Json, &schema(r#", "s": {"type": "string"}"#), &[]).unwrap();
     node.produce(&[(NEW_YEAR, br#"{"n": 1, "s": "a"}"#), (NEW_YEAR, br#"{"n": 2, "s": "b"}"#)]).await;
     until("an object is committed", || node.committed() >= 2).await;

@@ -46,7 +46,7 @@ async fn while_stopped(change: impl FnOnce(&Path)) -> (Node, PathBuf, Host) {
 }
 
 fn notices(host: &Host) -> Vec<String> {
-    let tasks = host.status_one(&key()).unwrap().tasks;
+    let tasks = host.deployment_status(&key()).unwrap().tasks;
     tasks.into_iter().flat_map(|task| task.notices).map(|notice| notice.message).collect()
 }
 
@@ -102,7 +102,7 @@ async fn a_log_that_was_rotated_while_the_node_was_stopped_is_read_to_its_end() 
         assert_eq!(notices(&host), [""; 0], "{name}");
         assert!(host.stop().await);
         let host = node.start();
-        until("it reads again", || host.status_one(&key()).unwrap().state == State::Running).await;
+        until("it reads again", || host.deployment_status(&key()).unwrap().state == State::Running).await;
         assert_eq!(node.values(), expected, "nothing is doubled");
         assert!(host.stop().await);
     }
@@ -221,7 +221,7 @@ async fn a_connector_that_is_given_another_path_reads_that_file_from_its_start()
     for path in [first, second] {
         host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
         until("it is finished", || {
-            let status = host.status_one(&key()).unwrap();
+            let status = host.deployment_status(&key()).unwrap();
             let read = status.tasks.first().and_then(|task| task.position.clone()).unwrap_or_default();
             status.state == State::Finished && read["path"] == path.to_str().unwrap()
         })
@@ -333,8 +333,10 @@ async fn a_log_that_is_copied_and_truncated_before_its_first_row_was_read_loses_
         let host = node.start();
         let settings = json!({"format": format, "follow": true, "poll_interval_ms": 10});
         host.deploy(key(), spec(&path, settings, json!({}))).await.unwrap();
-        until("the position", || host.status_one(&key()).unwrap().tasks.iter().any(|task| task.position.is_some()))
-            .await;
+        until("the position", || {
+            host.deployment_status(&key()).unwrap().tasks.iter().any(|task| task.position.is_some())
+        })
+        .await;
         assert!(host.stop().await);
         for number in [1, 2] {
             append(&path, &format!("{number}\n"));

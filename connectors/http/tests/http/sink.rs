@@ -118,7 +118,7 @@ async fn only_unaccepted_requests_are_retried() {
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3]"]);
-    let status = node.host.status_one(&key()).unwrap();
+    let status = node.host.deployment_status(&key()).unwrap();
     assert!(status.last_error.unwrap().message.contains("500 Internal Server Error: told to"));
     assert_eq!((status.state, *receiver.requests.lock()), (State::Running, 5));
 }
@@ -153,7 +153,7 @@ async fn a_slow_idempotent_receiver_gets_no_duplicates() {
     until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
     assert!(*receiver.requests.lock() >= 6, "every request was retried");
-    assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
+    assert_eq!(node.host.deployment_status(&key()).unwrap().counts.records_failed, 0);
 }
 
 #[tokio::test]
@@ -170,9 +170,9 @@ async fn requests_that_the_receiver_has_from_an_earlier_run_are_no_failures() {
     produce(&node, &["50"]).await;
     until("all is committed", || node.committed() == Some(51)).await;
     assert_eq!(numbers(&receiver), (0..51).collect::<Vec<_>>());
-    let notices = node.host.status_one(&key()).unwrap().tasks.remove(0).notices;
+    let notices = node.host.deployment_status(&key()).unwrap().tasks.remove(0).notices;
     assert!(notices[0].message.contains("got status 409 and counts as delivered"), "{notices:?}");
-    assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 0);
+    assert_eq!(node.host.deployment_status(&key()).unwrap().counts.records_failed, 0);
 }
 
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn no_message_has_a_secret_that_the_receiver_repeats() {
     receiver.next.lock().extend([404]);
     produce(&node, &["1"]).await;
     sink(&node, &url, json!({"headers": {"authorization": "told to"}}), "fail").await;
-    let error = || node.host.status_one(&key()).and_then(|status| status.error);
+    let error = || node.host.deployment_status(&key()).and_then(|status| status.error);
     until("it stops", || error().is_some()).await;
     let message = error().unwrap().message;
     assert!(message.starts_with("the receiver responded with 404 Not Found: ***;"), "{message}");
@@ -230,7 +230,7 @@ async fn retry_after_is_respected() {
     receiver.next.lock().push_back(503);
     *receiver.retry_after.lock() = Some("600".to_owned());
     sink(&node, &url, json!({}), "fail").await;
-    let message = || node.host.status_one(&key()).unwrap().error.map(|error| error.message).unwrap_or_default();
+    let message = || node.host.deployment_status(&key()).unwrap().error.map(|error| error.message).unwrap_or_default();
     until("the status says so", || message().contains("accepts the next request in")).await;
     assert_eq!(*receiver.requests.lock(), 1);
     node.host.pause(&key()).await.unwrap();
@@ -246,7 +246,7 @@ async fn single_requests_carry_values_unchanged() {
     sink(&node, &url, json!({"format": "single", "content_type": "text/plain"}), "skip").await;
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["a b", "c"]);
-    assert_eq!(node.host.status_one(&key()).unwrap().counts.records_failed, 1);
+    assert_eq!(node.host.deployment_status(&key()).unwrap().counts.records_failed, 1);
 }
 
 #[tokio::test]
@@ -257,7 +257,7 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     receiver.next.lock().push_back(401);
     sink(&node, &url, json!({}), "skip").await;
     until_state(&node.host, State::Failed).await;
-    assert_eq!(node.host.status_one(&key()).unwrap().error.unwrap().kind, ErrorKind::Unauthorized);
+    assert_eq!(node.host.deployment_status(&key()).unwrap().error.unwrap().kind, ErrorKind::Unauthorized);
     let nobody = free_port().await;
     sink(
         &node,
@@ -267,7 +267,7 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     )
     .await;
     until_state(&node.host, State::Retrying).await;
-    let message = node.host.status_one(&key()).unwrap().error.unwrap().message;
+    let message = node.host.deployment_status(&key()).unwrap().error.unwrap().message;
     assert!(message.contains("Connection refused") && !message.contains("t0ken"), "{message}");
     let error = node
         .host
@@ -324,5 +324,5 @@ async fn a_topic_that_is_named_twice_is_sent_once() {
     let spec = json!({"type": "http-sink", "topics": ["t", "t"], "settings": {"url": url}});
     node.host.deploy(key(), spec).await.unwrap();
     until("all is committed", || node.committed() == Some(1)).await;
-    assert_eq!((node.host.status_one(&key()).unwrap().tasks.len(), receiver.bodies().len()), (1, 1));
+    assert_eq!((node.host.deployment_status(&key()).unwrap().tasks.len(), receiver.bodies().len()), (1, 1));
 }

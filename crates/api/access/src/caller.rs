@@ -136,7 +136,7 @@ impl Caller {
         if checked.is_ok() || self.sees(stored) {
             return checked;
         }
-        let (user, kind, name) = (self.name(), stored.key.kind.word(), &stored.key.name);
+        let (user, kind, name) = (self.name(), stored.key.kind.as_str(), &stored.key.name);
         let message = format!("user {user:?} lacks the permission to change {kind} {name:?}: ask an administrator");
         Err(Error::new(ErrorKind::Unauthorized, message))
     }
@@ -153,7 +153,7 @@ impl Caller {
                     Right::Admin => "an administrator, because it can reach the node's disk, network or secrets",
                     _ => "the rights on its topics",
                 };
-                Error::new(error.kind, format!("{} {:?} needs {needs}: {}", key.kind.word(), key.name, error.message))
+                Error::new(error.kind, format!("{} {:?} needs {needs}: {}", key.kind.as_str(), key.name, error.message))
             })
         })
     }

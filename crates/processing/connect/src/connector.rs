@@ -24,7 +24,7 @@ pub enum Direction {
 impl Direction {
     /// Returns the direction's name.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Source => "source",
             Self::Sink => "sink",

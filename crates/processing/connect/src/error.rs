@@ -21,7 +21,7 @@ pub enum Error {
         known: String,
     },
     /// A connector that supports one topic has several, or none.
-    #[error("connector type {name:?} (a {direction}) takes exactly one topic, not {count}: name one in `topics`", direction = .direction.word())]
+    #[error("connector type {name:?} (a {direction}) takes exactly one topic, not {count}: name one in `topics`", direction = .direction.as_str())]
     OneTopic {
         /// Name of the connector type.
         name: String,

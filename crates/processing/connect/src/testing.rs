@@ -163,6 +163,6 @@ pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
 
 /// Waits until the connector [`key`] has a state, and returns its status.
 pub async fn until_state(host: &Host, state: State) -> DeploymentStatus {
-    until(state.word(), || host.status_one(&key()).unwrap().state == state).await;
-    host.status_one(&key()).unwrap()
+    until(state.as_str(), || host.deployment_status(&key()).unwrap().state == state).await;
+    host.deployment_status(&key()).unwrap()
 }

@@ -214,7 +214,7 @@ async fn a_source_and_a_sink_run_in_the_task_host() {
     host.deploy(key("out"), json!({"type": "ear", "topics": ["t"], "settings": {"count": 1}})).await.unwrap();
     until("the sink has both records", || ear.0.lock().len() == 2).await;
     assert_eq!(*ear.0.lock(), ["t-0: say hush", "t-0: say hush"]);
-    assert_eq!(host.status_one(&key("in")).unwrap().state, State::Finished);
+    assert_eq!(host.deployment_status(&key("in")).unwrap().state, State::Finished);
     assert!(!serde_json::to_string(&host.deployments()).unwrap().contains("hush"), "a secret is not stored");
     let error = host.deploy(key("bad"), json!({"type": "echo", "topics": []})).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Invalid);

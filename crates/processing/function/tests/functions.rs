@@ -89,7 +89,7 @@ impl Node {
     /// Waits until that generation of "f" is running. Before that, the previous one may still process records.
     async fn runs(&self, generation: u32) {
         let runs = || {
-            let status = self.host.status_one(&key("f"));
+            let status = self.host.deployment_status(&key("f"));
             status.is_some_and(|status| {
                 status.generation == generation && status.state == State::Running && !status.tasks.is_empty()
             })
@@ -248,7 +248,8 @@ async fn partitions_with_large_outputs_take_turns() {
     node.host.deploy(key("f"), spec).await.unwrap();
     for (partition, count) in (0..2).zip(1..) {
         node.produce("events", partition, &["one"]).await;
-        until("the output is written", || node.host.status_one(&key("f")).unwrap().counts.records_in == count).await;
+        until("the output is written", || node.host.deployment_status(&key("f")).unwrap().counts.records_in == count)
+            .await;
     }
 }
 
@@ -355,10 +356,10 @@ async fn a_hostile_function_stops_alone() {
     node.produce("events", 0, &[&event(1, "900")]).await;
     until("the healthy one answers", || node.values("large").len() == 1).await;
     until("the hostile one stops", || {
-        node.host.status_one(&key("spin")).is_some_and(|status| status.state == State::Failed)
+        node.host.deployment_status(&key("spin")).is_some_and(|status| status.state == State::Failed)
     })
     .await;
-    let error = node.host.status_one(&key("spin")).unwrap().error.unwrap();
+    let error = node.host.deployment_status(&key("spin")).unwrap().error.unwrap();
     assert!(error.message.contains("spin") && error.message.contains("CPU time"), "{}", error.message);
     node.produce("events", 0, &[&event(2, "901")]).await;
     until("the healthy one goes on", || node.values("large").len() == 2).await;
@@ -427,7 +428,7 @@ async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothin
             "settings": {"deed": "leak"}, "on_error": "skip",
         });
         node.host.deploy(key("f"), spec).await.unwrap();
-        let status = || node.host.status_one(&key("f")).unwrap();
+        let status = || node.host.deployment_status(&key("f")).unwrap();
         for (partition, count) in (0..3).zip(1..) {
             node.produce("events", partition, &["one"]).await;
             until("the record is processed", || status().counts.records_in >= count).await;

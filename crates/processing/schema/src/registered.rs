@@ -23,7 +23,7 @@ pub enum SchemaType {
 impl SchemaType {
     /// Returns the name in the registry API.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Avro => "AVRO",
             Self::Json => "JSON",
@@ -34,7 +34,7 @@ impl SchemaType {
 
 impl fmt::Display for SchemaType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 

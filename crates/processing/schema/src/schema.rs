@@ -91,7 +91,7 @@ impl Schema {
     #[must_use]
     pub fn fingerprint(&self) -> String {
         let mut digest = Sha256::new();
-        digest.update(self.schema_type.word());
+        digest.update(self.schema_type.as_str());
         digest.update([0]);
         digest.update(&self.canonical);
         digest.finalize().iter().fold(String::with_capacity(64), |mut text, byte| {

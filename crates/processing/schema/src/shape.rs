@@ -88,7 +88,7 @@ impl Shape {
 
     /// Returns the name of the type for error messages.
     #[must_use]
-    pub const fn word(&self) -> &'static str {
+    pub const fn type_name(&self) -> &'static str {
         match self {
             Self::Boolean => "true or false",
             Self::Int32 | Self::Int64 => "an integer",

@@ -22,7 +22,7 @@ pub enum DeploymentKind {
 impl DeploymentKind {
     /// Returns the kind's name in group names, metrics and messages.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Function => "function",
             Self::Stream => "stream",
@@ -45,7 +45,7 @@ impl DeploymentKey {
     /// Returns the consumer group that stores the deployment's progress.
     #[must_use]
     pub fn group(&self) -> String {
-        format!("millstream-{}-{}", self.kind.word(), self.name)
+        format!("millstream-{}-{}", self.kind.as_str(), self.name)
     }
 }
 

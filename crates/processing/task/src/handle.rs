@@ -138,14 +138,14 @@ impl TaskHandle {
         Origin {
             topic: self.input.topic.clone(),
             partition: self.input.partition.partition.0,
-            deployment: format!("{}/{}", self.job.key.kind.word(), self.job.key.name),
+            deployment: format!("{}/{}", self.job.key.kind.as_str(), self.job.key.name),
             generation: self.job.generation,
         }
     }
 
     fn stop_at(&self, input: &Columns, stop: &Failure) -> (Offset, Error) {
         let at = Offset(input.offsets[stop.input as usize]);
-        let (kind, name) = (self.job.key.kind.word(), &self.job.key.name);
+        let (kind, name) = (self.job.key.kind.as_str(), &self.job.key.name);
         let message = format!(
             "the record at offset {at} of {} can't be processed: {}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
             self.input.name(),

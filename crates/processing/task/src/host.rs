@@ -120,7 +120,7 @@ impl Host {
 
     /// Returns the status of a deployment.
     #[must_use]
-    pub fn status_one(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
+    pub fn deployment_status(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
         self.deployment(key).map(|deployment| self.status_of(&deployment))
     }
 

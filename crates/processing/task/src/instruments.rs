@@ -14,7 +14,7 @@ pub(crate) struct TaskMetrics {
 
 impl TaskMetrics {
     pub fn new(metrics: &Metrics, key: &DeploymentKey, policy: ErrorPolicy) -> Self {
-        let labels = [key.kind.word(), key.name.as_str()];
+        let labels = [key.kind.as_str(), key.name.as_str()];
         let action = match policy {
             ErrorPolicy::Fail => "fail",
             ErrorPolicy::Skip => "skip",
@@ -32,10 +32,10 @@ impl TaskMetrics {
 
 /// Updates the gauges of a deployment from its status.
 pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
-    let (kind, name) = (status.key.kind.word(), status.key.name.as_str());
+    let (kind, name) = (status.key.kind.as_str(), status.key.name.as_str());
     for state in State::ALL {
         let count = status.tasks.iter().filter(|task| task.state == state).count();
-        metrics.gauge(&catalogue::TASKS, &[kind, name, state.word()]).set(i64::try_from(count).unwrap_or(i64::MAX));
+        metrics.gauge(&catalogue::TASKS, &[kind, name, state.as_str()]).set(i64::try_from(count).unwrap_or(i64::MAX));
     }
     if let Some(last) = &status.last_error {
         metrics.gauge(&catalogue::TASK_LAST_ERROR, &[kind, name]).set(last.at.0 / 1000);
@@ -51,9 +51,9 @@ pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
 
 /// Removes the gauges of a deleted deployment.
 pub(crate) fn forget(metrics: &Metrics, status: &DeploymentStatus) {
-    let (kind, name) = (status.key.kind.word(), status.key.name.as_str());
+    let (kind, name) = (status.key.kind.as_str(), status.key.name.as_str());
     for state in State::ALL {
-        metrics.forget(catalogue::TASKS.definition(), &[kind, name, state.word()]);
+        metrics.forget(catalogue::TASKS.definition(), &[kind, name, state.as_str()]);
     }
     for action in ["fail", "skip", "dead-letter"] {
         metrics.forget(catalogue::TASK_RECORDS_FAILED.definition(), &[kind, name, action]);

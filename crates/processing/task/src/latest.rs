@@ -54,5 +54,5 @@ pub(crate) async fn forget(
 
 /// Returns a key that no source has, because the names of deployments have no colon.
 fn owner(key: &DeploymentKey) -> DeploymentKey {
-    DeploymentKey { kind: key.kind, name: format!("{}:{}", key.kind.word(), key.name) }
+    DeploymentKey { kind: key.kind, name: format!("{}:{}", key.kind.as_str(), key.name) }
 }

@@ -18,7 +18,7 @@ pub(crate) fn check_name(key: &DeploymentKey) -> Result<(), Error> {
     let message = format!(
         "{:?} is not a valid name of a {}: expected 1 to {NAME_LEN_MAX} letters, digits, '.', '_' or '-'; choose another name",
         key.name,
-        key.kind.word()
+        key.kind.as_str()
     );
     Err(Error::new(ErrorKind::Invalid, message))
 }
@@ -55,7 +55,7 @@ pub(crate) fn rollback(current: &Deployment, to: Option<u32>) -> Result<Deployme
         let wanted =
             to.map_or_else(|| "earlier generation".to_owned(), |generation| format!("generation {generation}"));
         let message =
-            format!("{} {:?} has no {wanted} to roll back to: {kept}", current.key.kind.word(), current.key.name);
+            format!("{} {:?} has no {wanted} to roll back to: {kept}", current.key.kind.as_str(), current.key.name);
         return Err(Error::new(ErrorKind::NotFound, message));
     };
     let spec = spec.clone();

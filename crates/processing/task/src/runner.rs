@@ -73,7 +73,7 @@ impl Runner {
             Ok(()) => self.board.state(State::Finished),
             Err(Halt::Stopped) => {}
             Err(Halt::Failed(error) | Halt::Aborted(error)) => {
-                tracing::error!(kind = self.deployment.key.kind.word(), name = %self.deployment.key.name, %error, "a deployment failed");
+                tracing::error!(kind = self.deployment.key.kind.as_str(), name = %self.deployment.key.name, %error, "a deployment failed");
                 self.board.error(State::Failed, &error, self.context.runtime.clock.now());
             }
         }
@@ -378,7 +378,7 @@ impl Runner {
             };
             if let Err(error) = outcome.unwrap_or_else(|_| Err(panicked())) {
                 let task = progress.status().task;
-                tracing::warn!(kind = key.kind.word(), name = %key.name, %task, %error, "a task failed");
+                tracing::warn!(kind = key.kind.as_str(), name = %key.name, %task, %error, "a task failed");
                 progress.error(State::Failed, &error, clock.now());
             }
             ended.notify_one();

@@ -14,7 +14,7 @@ use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
 
-pub use masking::{hide, mask_field, restore};
+pub use masking::{mask_field, mask_spec, restore};
 
 /// Prefix of the environment variables that deployments may read. Without it, anyone who can create a deployment could
 /// send any variable to an external system.

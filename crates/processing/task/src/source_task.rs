@@ -303,7 +303,7 @@ impl SourceTask {
 
     async fn write_dead_letters(&self, failures: &[SourceFailure]) -> Result<(), Halt> {
         let now = self.job.context.runtime.clock.now().0;
-        let deployment = format!("{}/{}", self.job.key.kind.word(), self.job.key.name);
+        let deployment = format!("{}/{}", self.job.key.kind.as_str(), self.job.key.name);
         let generation = self.job.generation.to_string();
         let mut dead_letters = Columns::default();
         for failure in failures {

@@ -59,7 +59,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
     let logs = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>, Path(name): Path<String>| async move {
         logs(&node, &caller, &key(name))
     };
-    let doc = KindDocs { kind: kind.word() };
+    let doc = KindDocs { kind: kind.as_str() };
     let one = format!("{path}/{{name}}");
     Api::default()
         .get(path, list, doc.list().needs(Permission::Login))
@@ -192,7 +192,7 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 /// List entries of the deployments of one kind that the caller may see.
 fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
     let visible = node.host.deployments().into_iter().filter(|one| one.key.kind == kind && caller.sees(one));
-    visible.filter_map(|one| node.host.status_one(&one.key)).map(|status| row(&status)).collect()
+    visible.filter_map(|one| node.host.deployment_status(&one.key)).map(|status| row(&status)).collect()
 }
 
 fn row(status: &DeploymentStatus) -> Value {
@@ -208,13 +208,13 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
     let missing = || {
         not_found(format!(
             "{} {:?} does not exist; `millstream {} list` shows all",
-            key.kind.word(),
+            key.kind.as_str(),
             key.name,
-            key.kind.word()
+            key.kind.as_str()
         ))
     };
     let stored = node.host.deployment(key).filter(|stored| caller.sees(stored));
-    let (status, stored) = node.host.status_one(key).zip(stored).ok_or_else(missing)?;
+    let (status, stored) = node.host.deployment_status(key).zip(stored).ok_or_else(missing)?;
     let mut described = row(&status);
     described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
     described["last_error"] = json!(
@@ -240,13 +240,14 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
 /// Looks for a cycle through this deployment, among those that the caller may see.
 fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
     let visible = node.host.deployments().into_iter().filter(|one| caller.sees(one));
-    let all: Vec<Step> = visible.filter_map(|one| node.host.status_one(&one.key)).map(|one| Step::from(&one)).collect();
+    let all: Vec<Step> =
+        visible.filter_map(|one| node.host.deployment_status(&one.key)).map(|one| Step::from(&one)).collect();
     cycles::warning(&Step::from(status), &all)
 }
 
 /// Returns the recent log lines and errors of a deployment.
 fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
-    let missing = || not_found(format!("{} {:?} does not exist", key.kind.word(), key.name));
+    let missing = || not_found(format!("{} {:?} does not exist", key.kind.as_str(), key.name));
     node.host.deployment(key).filter(|stored| caller.sees(stored)).ok_or_else(missing)?;
     let guest = node
         .components
@@ -257,7 +258,7 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
     lines.extend(node.host.errors(key).into_iter().map(|LoggedError { since, error }| {
         json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
     }));
-    let status = node.host.status_one(key).into_iter().flat_map(|status| status.tasks);
+    let status = node.host.deployment_status(key).into_iter().flat_map(|status| status.tasks);
     let notices = status.flat_map(|task| task.notices);
     lines.extend(
         notices.map(|notice| json!({"time": format_time(notice.at), "level": "warning", "message": notice.message})),
@@ -296,7 +297,7 @@ pub async fn deploy(
     require_stored(node, caller, &key)?;
     caller.require_deployment(&key, &deploy.spec)?;
     if deploy.replace == Some(false) && node.host.deployment(&key).is_some_and(|stored| stored.spec != deploy.spec) {
-        let (kind, name) = (key.kind.word(), &key.name);
+        let (kind, name) = (key.kind.as_str(), &key.name);
         let message = format!(
             "{kind} {name:?} already exists with other settings, which `millstream {kind} describe {name}` shows: choose another name, or change it with --replace (\"replace\": true)"
         );
@@ -313,5 +314,5 @@ pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiR
 }
 
 fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {
-    caller.changed(action, &format!("{}:{}", key.kind.word(), key.name));
+    caller.changed(action, &format!("{}:{}", key.kind.as_str(), key.name));
 }

@@ -110,7 +110,7 @@ async fn reset(
 
 fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {
     let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) else { return Ok(()) };
-    let (kind, name) = (owner.key.kind.word(), owner.key.name);
+    let (kind, name) = (owner.key.kind.as_str(), owner.key.name);
     let message = format!(
         "group {group:?} belongs to {kind} {name:?}, which has its own offsets: use `millstream {kind} reset {name}`"
     );

@@ -72,6 +72,6 @@ async fn test(
     let (buses, specs) = (node.buses.clone(), rules.clone());
     let matches = node.runtime.compute.run(async move { buses.test(&test.event, &specs) }).await;
     let matches = matches.map_err(|error| millstream_task::Error::new(ErrorKind::Internal, error.to_string()))??;
-    let row = |((name, spec), matches): ((String, Value), bool)| json!({"rule": name, "matches": matches, "target": secret::hide(&spec, &[])["target"]});
+    let row = |((name, spec), matches): ((String, Value), bool)| json!({"rule": name, "matches": matches, "target": secret::mask_spec(&spec, &[])["target"]});
     Ok(Json(rules.into_iter().zip(matches).map(row).collect()))
 }

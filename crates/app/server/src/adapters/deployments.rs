@@ -68,7 +68,7 @@ impl DeploymentStore for QuorumDeployments {
         let value =
             serde_json::to_value(&deployment).map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
         let record = DeploymentRecord {
-            kind: deployment.key.kind.word().to_owned(),
+            kind: deployment.key.kind.as_str().to_owned(),
             name: deployment.key.name.clone(),
             generation: deployment.generation,
             value,
@@ -79,7 +79,7 @@ impl DeploymentStore for QuorumDeployments {
     }
 
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
-        let delete = Delete { kind: key.kind.word().to_owned(), name: key.name.clone() };
+        let delete = Delete { kind: key.kind.as_str().to_owned(), name: key.name.clone() };
         self.quorum.ask(delete).await.map_err(|error| refused(&error))?;
         self.current.send_replace(read(&self.quorum.image()));
         Ok(())

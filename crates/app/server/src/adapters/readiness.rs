@@ -43,7 +43,7 @@ impl Startup {
             return Ok(());
         }
         match self.host.status().into_iter().find(|status| status.state == State::Starting) {
-            Some(status) => Err(format!("the {} {:?} is still starting", status.key.kind.word(), status.key.name)),
+            Some(status) => Err(format!("the {} {:?} is still starting", status.key.kind.as_str(), status.key.name)),
             None => Ok(()),
         }
     }

@@ -105,7 +105,7 @@ async fn a_recreated_bus_forgets_event_ids() {
 #[tokio::test]
 async fn an_event_whose_sender_stopped_waiting_is_not_written_twice() {
     let harness = Harness::new().await;
-    harness.topics.acknowledge_late();
+    harness.topics.delay_acks();
     let one = [event("1", json!(1))];
     assert!(futures::FutureExt::now_or_never(put(&harness.buses, &one)).is_none());
     assert_eq!(put(&harness.buses, &one).await.unwrap(), Accepted { accepted: 0, duplicates: 1 });

@@ -145,7 +145,7 @@ async fn an_event_that_fails_delays_its_own_subject_only() {
     assert_eq!(subjects.map(|subject| taken(&endpoint, subject))[1..], [ids("a"), ids("b"), ids("c")]);
     assert_eq!(taken(&endpoint, "slow"), [] as [String; 0]);
     // The status shows the failed attempts before the event is given up.
-    let status = harness.host.status_one(&key).unwrap();
+    let status = harness.host.deployment_status(&key).unwrap();
     let error = status.last_error.unwrap().message;
     assert_eq!(error, format!("{} responded with 503 Service Unavailable: what it is", endpoint.shown()));
     // Undelivered events are not committed, so the rule continues with them after a stop.
@@ -246,7 +246,7 @@ async fn messages_and_dead_letters_have_no_secret() {
     };
     let spec = |target: Value| json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target, "dead_letter_topic": "dead"});
     let key = harness.rule(spec(target("hush-token", "Bearer hush-word"))).await.unwrap();
-    let shown = secret::hide(&harness.host.deployment(&key).unwrap().spec, &[]);
+    let shown = secret::mask_spec(&harness.host.deployment(&key).unwrap().spec, &[]);
     assert_eq!(shown, spec(target("***", "***")));
     put(&harness.buses, &[event("1", json!(1))]).await.unwrap();
     until("the dead letter", || causes(&harness).len() == 1).await;
@@ -293,7 +293,7 @@ async fn a_rule_from_latest_sees_only_new_events() {
     until("it runs", || {
         harness
             .host
-            .status_one(&key)
+            .deployment_status(&key)
             .is_some_and(|status| status.state == millstream_task::State::Running && !status.tasks.is_empty())
     })
     .await;

@@ -34,7 +34,7 @@ pub(super) fn check(nodes: &Nodes) -> Result<(), String> {
         let Node::Record(record) = node else { continue };
         for field in &record.fields {
             if field.default.as_ref().is_some_and(|default| !check.fits(field.node, default)) {
-                let (name, record, expected) = (&field.name, &record.names.name, nodes.get(field.node).word());
+                let (name, record, expected) = (&field.name, &record.names.name, nodes.get(field.node).type_name());
                 return Err(match check.steps > STEPS_MAX {
                     true => format!("the default of the field {name:?} in {record:?} is too large to be checked"),
                     false => {

@@ -35,7 +35,7 @@ pub(crate) enum Node {
 
 impl Node {
     /// Returns Avro's name of the type.
-    pub(crate) const fn word(&self) -> &'static str {
+    pub(crate) const fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
             Self::Boolean => "boolean",
@@ -58,7 +58,7 @@ impl Node {
     pub(crate) fn branch_name(&self) -> &str {
         match self {
             Self::Record(Record { names, .. }) | Self::Enum(Enum { names, .. }) => &names.name,
-            other => other.word(),
+            other => other.type_name(),
         }
     }
 }

@@ -172,9 +172,11 @@ impl Resolver<'_> {
                 Step::Map(Box::new(self.step(*written, *read, value)))
             }
             (written, read, _) if promotes(written, read) => Step::Scalar(w),
-            (written, read, _) => {
-                Step::Incompatible(format!("it was written as {} and is read as {}", written.word(), read.word()))
-            }
+            (written, read, _) => Step::Incompatible(format!(
+                "it was written as {} and is read as {}",
+                written.type_name(),
+                read.type_name()
+            )),
         }
     }
 

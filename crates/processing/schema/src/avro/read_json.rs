@@ -176,7 +176,7 @@ impl Writer<'_> {
             // If null is the only other branch, the branch's own error is more specific.
             (Some(only), true) => Err(only),
             _ => {
-                let words: Vec<&str> = branches.iter().map(|branch| nodes.get(*branch).word()).collect();
+                let words: Vec<&str> = branches.iter().map(|branch| nodes.get(*branch).type_name()).collect();
                 Err(Mismatch::new(format!("expected one of {}, found {}", words.join(", "), shown(value))))
             }
         }
@@ -253,7 +253,11 @@ fn type_mismatch(node: &Node, value: &Value) -> Box<Mismatch> {
         Node::Fixed(size, _) => format!("text whose characters stand for {size} bytes"),
         Node::Record(_) | Node::Map(_) => "an object".to_owned(),
         other => {
-            format!("{} {}", if matches!(other, Node::Array(_) | Node::Enum(_)) { "an" } else { "a" }, other.word())
+            format!(
+                "{} {}",
+                if matches!(other, Node::Array(_) | Node::Enum(_)) { "an" } else { "a" },
+                other.type_name()
+            )
         }
     };
     Mismatch::new(format!("expected {expected}, found {}", shown(value)))

@@ -74,7 +74,7 @@ impl<'a> Check<'a> {
             (Node::Union(branches), _) => branches.iter().for_each(|branch| self.pair(*branch, r)),
             (written, Node::Union(branches)) => {
                 if !branches.iter().any(|branch| self.is_compatible_pair(w, *branch)) {
-                    self.add_conflict(format!("no type of the reader's union takes {}", written.word()));
+                    self.add_conflict(format!("no type of the reader's union takes {}", written.type_name()));
                 }
             }
             (Node::Array(w), Node::Array(r)) | (Node::Map(w), Node::Map(r)) => self.pair(*w, *r),
@@ -97,7 +97,7 @@ impl<'a> Check<'a> {
             }
             (Node::Fixed(_, a) | Node::Bytes(a), Node::Fixed(_, b) | Node::Bytes(b)) => self.decimals(*a, *b),
             (written, read) if promotes(written, read) => {}
-            (written, read) => self.add_conflict(format!("{} is read as {}", written.word(), read.word())),
+            (written, read) => self.add_conflict(format!("{} is read as {}", written.type_name(), read.type_name())),
         }
     }
 

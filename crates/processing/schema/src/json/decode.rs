@@ -285,7 +285,7 @@ fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: us
             push_text(&text, column)
         }
         (Shape::Date | Shape::Timestamp(..), b'"') => temporal(shape, cursor, column),
-        _ => Err(type_mismatch(shape.word(), cursor)),
+        _ => Err(type_mismatch(shape.type_name(), cursor)),
     }
 }
 
@@ -335,7 +335,7 @@ fn temporal(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column) -> Deco
     };
     if pushed.is_none() {
         cursor.at = start;
-        return Err(type_mismatch(shape.word(), cursor));
+        return Err(type_mismatch(shape.type_name(), cursor));
     }
     column.pushed();
     Ok(())

@@ -186,7 +186,7 @@ fn keep_floats(now: &mut Shape, earlier: &Shape) {
 }
 
 fn changed(column: &FieldShape, was: &Shape, is: &Shape) -> String {
-    format!("the column {:?} is {} there and would be {}", column.name, was.word(), is.word())
+    format!("the column {:?} is {} there and would be {}", column.name, was.type_name(), is.type_name())
 }
 
 /// Returns whether a column of shape `reader` accepts the values of a column of shape `writer`.

@@ -37,6 +37,6 @@ fn find_failed(host: &Host, name: &str) -> Option<String> {
 }
 
 fn has_failed(host: &Host, stored: &Deployment) -> bool {
-    let status = host.status_one(&stored.key);
+    let status = host.deployment_status(&stored.key);
     status.is_some_and(|status| status.generation == stored.generation && status.state == State::Failed)
 }

@@ -81,8 +81,10 @@ impl Inner {
         let board = Arc::new(StatusBoard::new(&deployment, State::Starting, entry.errors.clone()));
         entry.set_board(board.clone());
         let Some(kind) = self.kinds.lock().get(&deployment.key.kind).cloned() else {
-            let message =
-                format!("this node was built without {}s: use a binary that includes them", deployment.key.kind.word());
+            let message = format!(
+                "this node was built without {}s: use a binary that includes them",
+                deployment.key.kind.as_str()
+            );
             board.error(State::Failed, &Error::new(ErrorKind::Unavailable, message), self.context.runtime.clock.now());
             return None;
         };

@@ -15,7 +15,7 @@ impl Host {
     /// Returns a spec with `***` in place of each secret.
     #[must_use]
     pub fn masked_spec(&self, kind: DeploymentKind, spec: &Value) -> Value {
-        secret::hide(spec, self.secret_fields(kind, spec))
+        secret::mask_spec(spec, self.secret_fields(kind, spec))
     }
 
     /// Validates a spec like [`Self::deploy`] without storing it.
@@ -67,7 +67,7 @@ impl Host {
     /// # Errors
     /// `NotFound`, or an error of the store.
     pub async fn resume(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
-        let failed = self.status_one(key).is_some_and(|status| status.state == State::Failed);
+        let failed = self.deployment_status(key).is_some_and(|status| status.state == State::Failed);
         if failed {
             let current = self.existing(key)?;
             let restarted = lifecycle::restart(&current);
@@ -93,7 +93,7 @@ impl Host {
         let board = self.entry(&self.existing(key)?).board();
         let status = board.status();
         if status.state != State::Failed {
-            let (kind, name, state) = (key.kind.word(), &key.name, status.state.word());
+            let (kind, name, state) = (key.kind.as_str(), &key.name, status.state.as_str());
             let message = format!(
                 "{kind} {name:?} is {state} and has no failed task: `millstream {kind} restart {name}` restarts all tasks"
             );
@@ -201,7 +201,8 @@ impl Host {
         let mut others =
             self.deployments().into_iter().filter(|one| one.key.kind == next.key.kind && one.key != next.key);
         let Some(owner) = others.find(|one| kind.claim(one).as_ref() == Some(&claim)) else { return Ok(()) };
-        let message = format!("{} {:?} already has {claim}: choose another one", owner.key.kind.word(), owner.key.name);
+        let message =
+            format!("{} {:?} already has {claim}: choose another one", owner.key.kind.as_str(), owner.key.name);
         Err(Error::new(ErrorKind::Conflict, message))
     }
 
@@ -219,7 +220,7 @@ impl Host {
     }
 
     fn existing(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
-        let word = key.kind.word();
+        let word = key.kind.as_str();
         let missing = || {
             Error::new(
                 ErrorKind::NotFound,
@@ -233,7 +234,7 @@ impl Host {
         let missing = || {
             Error::new(
                 ErrorKind::Unavailable,
-                format!("this node was built without {}s: use a binary that includes them", kind.word()),
+                format!("this node was built without {}s: use a binary that includes them", kind.as_str()),
             )
         };
         self.inner.kinds.lock().get(&kind).cloned().ok_or_else(missing)

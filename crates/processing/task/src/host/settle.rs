@@ -56,7 +56,9 @@ impl Host {
             }
         }
         loop {
-            let Some(now) = self.status_one(&status.key).filter(|now| now.state == State::Running) else { return };
+            let Some(now) = self.deployment_status(&status.key).filter(|now| now.state == State::Running) else {
+                return;
+            };
             let is_done = |(task, end): &(String, Offset)| {
                 now.tasks.iter().any(|known| known.task == *task && known.committed >= Some(*end))
             };

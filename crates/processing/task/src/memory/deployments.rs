@@ -61,7 +61,7 @@ impl DeploymentStore for MemoryDeployments {
         if found {
             return Ok(());
         }
-        Err(Error::new(ErrorKind::NotFound, format!("{} {:?} does not exist", key.kind.word(), key.name)))
+        Err(Error::new(ErrorKind::NotFound, format!("{} {:?} does not exist", key.kind.as_str(), key.name)))
     }
 }
 
@@ -72,7 +72,7 @@ fn conflict(deployment: &Deployment, before: Option<u32>) -> Error {
         format!(
             "generation {} of {} {:?} does not follow the stored one ({stored}) because of a concurrent change: check it and deploy again",
             deployment.generation,
-            deployment.key.kind.word(),
+            deployment.key.kind.as_str(),
             deployment.key.name
         ),
     )

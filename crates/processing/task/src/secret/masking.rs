@@ -27,7 +27,7 @@ const COMPONENT: &str = "component";
 
 /// Returns a spec with `***` in place of each secret.
 #[must_use]
-pub fn hide(spec: &Value, declared: &[&str]) -> Value {
+pub fn mask_spec(spec: &Value, declared: &[&str]) -> Value {
     let Value::Object(fields) = spec else { return spec.clone() };
     let field = |(name, value): (&String, &Value)| {
         let shown = if SECRET_SECTIONS.contains(&name.as_str()) {
@@ -155,7 +155,7 @@ fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secret
     }
 }
 
-/// Replaces each `***` in a spec, as written by [`hide`], by the stored secret. A secret is restored only if the
+/// Replaces each `***` in a spec, as written by [`mask_spec`], by the stored secret. A secret is restored only if the
 /// address or component that receives it is unchanged.
 ///
 /// # Errors
@@ -250,21 +250,24 @@ mod tests {
 
     #[test]
     fn only_secrets_are_masked() {
-        assert_eq!(hide(&rule(URL, "Bearer hush"), &[]), rule("https://***@example.com/***?token=***&v=***", "***"));
+        assert_eq!(
+            mask_spec(&rule(URL, "Bearer hush"), &[]),
+            rule("https://***@example.com/***?token=***&v=***", "***")
+        );
         let named = rule("https://example.com/${env:MILLSTREAM_SECRET_A}", "Bearer ${env:MILLSTREAM_SECRET_B}");
-        assert_eq!(hide(&named, &[]), named);
-        assert_eq!(hide(&rule("hooks.example.com/T0/x7", ""), &[]), rule("hooks.example.com/***", ""));
+        assert_eq!(mask_spec(&named, &[]), named);
+        assert_eq!(mask_spec(&rule("hooks.example.com/T0/x7", ""), &[]), rule("hooks.example.com/***", ""));
         let connector = json!({"type": "object-store", "settings": {"secret_access_key": "x", "access_key_id": "id", "bearer_token": "y",
             "auth": {"api-key": "z"}, "key": "name", "session_token": null, "path": "/a?b=c"}});
         let shown = json!({"type": "object-store", "settings": {"secret_access_key": "***", "access_key_id": "id", "bearer_token": "***",
             "auth": {"api-key": "***"}, "key": "name", "session_token": null, "path": "/a?b=c"}});
-        assert_eq!(hide(&connector, &[]), shown);
+        assert_eq!(mask_spec(&connector, &[]), shown);
     }
 
     #[test]
     fn a_redeployed_masked_spec_keeps_its_secrets() {
         let stored = rule(URL, "Bearer hush");
-        assert_eq!(restore(hide(&stored, &[]), Some(&stored), &[]), Ok(stored.clone()));
+        assert_eq!(restore(mask_spec(&stored, &[]), Some(&stored), &[]), Ok(stored.clone()));
         // Other changes are allowed: the path, a header and a secret.
         let changed = rule("https://***@example.com/out?v=2&token=***", "Bearer new");
         let expected = rule("https://me:word@example.com/out?v=2&token=abc", "Bearer new");
@@ -275,7 +278,7 @@ mod tests {
     fn nested_secrets_are_restored_only_for_the_same_component() {
         let spec = |component: &str, eu: &str| json!({"component": component, "settings": {"tokens": {"by_region": {"eu": eu}}, "region": "eu"}});
         let stored = spec("a1", "hush");
-        assert_eq!(hide(&stored, &[]), spec("a1", "***"));
+        assert_eq!(mask_spec(&stored, &[]), spec("a1", "***"));
         assert_eq!(super::super::inline_secrets(&stored["settings"], &[]).mask_in("eu: hush"), "eu: ***");
         assert_eq!(restore(spec("a1", "***"), Some(&stored), &[]), Ok(stored.clone()));
         assert!(restore(spec("b2", "***"), Some(&stored), &[]).is_err());
@@ -285,8 +288,8 @@ mod tests {
     fn declared_fields_are_secret_whatever_their_name() {
         let spec = |pin: &str| json!({"settings": {"pin": pin, "other": {"pin": "shown"}}});
         let stored = spec("hush");
-        assert_eq!(hide(&stored, &[]), stored);
-        assert_eq!(hide(&stored, &["pin"]), spec("***"));
+        assert_eq!(mask_spec(&stored, &[]), stored);
+        assert_eq!(mask_spec(&stored, &["pin"]), spec("***"));
         assert_eq!(super::super::inline_secrets(&stored["settings"], &["pin"]).mask_in("hush, shown"), "***, shown");
         assert_eq!(restore(spec("***"), Some(&stored), &["pin"]), Ok(stored.clone()));
     }
@@ -303,6 +306,6 @@ mod tests {
             let error = restore(rule(url, authorization), Some(&stored), &[]).unwrap_err();
             assert!(error.message.starts_with(&format!("{field} is ***")), "{error}");
         }
-        assert!(restore(hide(&stored, &[]), None, &[]).is_err());
+        assert!(restore(mask_spec(&stored, &[]), None, &[]).is_err());
     }
 }

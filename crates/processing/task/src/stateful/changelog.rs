@@ -51,7 +51,7 @@ pub(super) struct Checkpoint {
 }
 
 fn topic_name(key: &DeploymentKey) -> String {
-    format!("__millstream_state_{}_{}", key.kind.word(), key.name)
+    format!("__millstream_state_{}_{}", key.kind.as_str(), key.name)
 }
 
 /// Deletes the state of a stopped deployment, if it has any.

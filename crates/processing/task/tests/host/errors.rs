@@ -37,7 +37,7 @@ async fn an_error_is_shown_during_the_retry() {
     let status = state(&host, &key(), State::Retrying).await;
     assert_eq!((status.error.unwrap().message.as_str(), status.counts.retries), ("the receiver responded with 503", 1));
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(host.status_one(&key()).unwrap().state, State::Retrying, "it still waits");
+    assert_eq!(host.deployment_status(&key()).unwrap().state, State::Retrying, "it still waits");
     let status = state(&host, &key(), State::Running).await;
     assert_eq!((status.error, node.values("out", 0)), (None, vec!["slow".to_owned()]));
 }
@@ -50,7 +50,7 @@ async fn a_skipped_record_sets_the_last_error() {
     let host = node.start();
     host.deploy(key(), spec(json!({"policy": "skip"}))).await.unwrap();
     until("all is committed", || node.committed(0) == Some(Offset(3))).await;
-    let status = host.status_one(&key()).unwrap();
+    let status = host.deployment_status(&key()).unwrap();
     assert_eq!((status.state, status.error), (State::Running, None));
     let last = status.last_error.unwrap();
     assert_eq!(

@@ -46,7 +46,7 @@ async fn outputs_and_offsets_commit_together() {
     assert_eq!((node.committed(0), node.committed(1)), (Some(Offset(1)), Some(Offset(1))));
     let epoch = node.topics.committed_epoch("millstream-function-f", "in", 0);
     assert_eq!(epoch, Some(LeaderEpoch::FIRST), "that of the batch that was read");
-    let shown = host.status_one(&key()).unwrap();
+    let shown = host.deployment_status(&key()).unwrap();
     assert_eq!(shown.tasks.iter().map(|task| task.committed).collect::<Vec<_>>(), [Some(Offset(1)), Some(Offset(1))]);
 }
 
@@ -173,7 +173,7 @@ async fn rejected_outputs_do_not_abort_the_transaction() {
     host.deploy(key(), exactly_once_spec(100, json!({"policy": "skip"}))).await.unwrap();
     until("all is committed", || node.committed(0) == Some(Offset(3))).await;
     assert_eq!(node.values("out", 0), ["a", "b"]);
-    assert_eq!(host.status_one(&key()).unwrap().counts.retries, 0);
+    assert_eq!(host.deployment_status(&key()).unwrap().counts.retries, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,7 +256,7 @@ async fn a_takeover_fences_the_previous_run_and_aborts_its_transaction() {
 }
 
 fn end_of_first(other: &Host) -> bool {
-    other.status_one(&key()).is_some_and(|status| status.counts.records_in == 1)
+    other.deployment_status(&key()).is_some_and(|status| status.counts.records_in == 1)
 }
 
 #[tokio::test(start_paused = true)]

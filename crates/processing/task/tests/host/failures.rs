@@ -25,7 +25,7 @@ async fn fail_stops_before_the_record_and_the_next_generation_resumes_there() {
     assert_eq!((node.values("out", 0), node.committed(0)), (vec!["a".to_owned()], Some(Offset(1))));
     host.deploy(key(), spec(json!({"policy": "skip"}))).await.unwrap();
     until("the rest is through", || node.values("out", 0) == ["a", "b"]).await;
-    until("it runs", || host.status_one(&key()).unwrap().state == State::Running).await;
+    until("it runs", || host.deployment_status(&key()).unwrap().state == State::Running).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,7 +75,7 @@ async fn dead_letters_carry_their_cause() {
     assert_eq!(header(&dead_letters, 1, "millstream.error").unwrap(), "bad2 is bad");
     assert_eq!(header(&dead_letters, 1, "millstream.source.offset").unwrap(), "3");
     assert_eq!(header(&dead_letters, 1, "millstream.deployment").unwrap(), "function/f");
-    let counts = host.status_one(&key()).unwrap().counts;
+    let counts = host.deployment_status(&key()).unwrap().counts;
     assert_eq!((counts.records_failed, counts.dead_letters, counts.records_out), (2, 2, 2));
 }
 
@@ -106,7 +106,7 @@ async fn damaged_input_follows_the_error_policy_and_is_never_forwarded() {
         let dead_letters = node.topics.records("dead", 0);
         assert_eq!((dead_letters.len(), dead_letters.values.get(0)), (1, None));
         assert_eq!(header(&dead_letters, 0, "millstream.source.offset").as_deref(), Some("1"));
-        assert_eq!(host.status_one(&key()).unwrap().counts.records_failed, 1);
+        assert_eq!(host.deployment_status(&key()).unwrap().counts.records_failed, 1);
     }
 }
 
@@ -245,7 +245,7 @@ async fn a_rejected_output_follows_the_error_policy() {
     host.deploy(key(), spec(json!({"policy": "skip"}))).await.unwrap();
     until("all is committed", || node.committed(0) == Some(Offset(3))).await;
     assert_eq!(node.values("out", 0), ["a", "b"]);
-    assert_eq!(host.status_one(&key()).unwrap().counts.records_failed, 1);
+    assert_eq!(host.deployment_status(&key()).unwrap().counts.records_failed, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,7 +308,7 @@ async fn a_failed_task_stops_alone_and_restarts_alone() {
         let host = node.start();
         host.deploy(key(), spec(guarantee)).await.unwrap();
         assert_eq!(state(&host, &key(), State::Failed).await.failed_tasks(), ["in-0"]);
-        let other = || host.status_one(&key()).unwrap().tasks[1].counts.records_in;
+        let other = || host.deployment_status(&key()).unwrap().tasks[1].counts.records_in;
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         node.produce("in", 1, &["c"]).await;
         until("the other task goes on", || other() == 1).await;
@@ -363,7 +363,7 @@ async fn a_long_bisection_commits_partial_results() {
         assert!(node.committed(0) < Some(Offset(8)));
         until("all is committed", || node.committed(0) == Some(Offset(8))).await;
         assert_eq!(node.values("out", 0), ["slow", "a", "slow", "slow", "b", "c"]);
-        let counts = host.status_one(&key()).unwrap().counts;
+        let counts = host.deployment_status(&key()).unwrap().counts;
         assert_eq!((counts.records_in, counts.records_failed), (8, 2));
     }
 }
@@ -403,6 +403,6 @@ async fn outputs_that_are_older_than_their_retention_get_one_notice() {
         node.produce("in", 0, &["of 1970"]).await;
         until("it is committed", || node.committed(0) == Some(Offset(count))).await;
     }
-    let notices = host.status_one(&key()).unwrap().tasks.remove(0).notices;
+    let notices = host.deployment_status(&key()).unwrap().tasks.remove(0).notices;
     assert!(matches!(&notices[..], [one] if one.message.contains("retention.ms of 1000")), "{notices:?}");
 }

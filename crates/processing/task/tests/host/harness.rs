@@ -96,7 +96,7 @@ pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Waits until the deployment has a state, and returns its status.
 pub async fn state(host: &Host, key: &DeploymentKey, state: State) -> DeploymentStatus {
-    let now = || host.status_one(key).unwrap();
+    let now = || host.deployment_status(key).unwrap();
     for _ in 0..200_000 {
         if now().state == state {
             return now();

@@ -22,12 +22,12 @@ async fn records_are_processed_and_progress_is_committed() {
     assert_eq!(node.topics.topic("out").unwrap().partitions, 2);
     assert_eq!((node.values("out", 0), node.values("out", 1)), (vec!["a!".into(), "b!".into()], vec!["c!".into()]));
     assert_eq!(node.topics.records("out", 0).timestamps, [1, 1]);
-    let status = host.status_one(&key()).unwrap();
+    let status = host.deployment_status(&key()).unwrap();
     assert_eq!((status.state, status.generation, status.tasks.len()), (State::Running, 1, 2));
     assert_eq!((status.counts.records_in, status.counts.records_out, status.counts.records_dropped), (4, 3, 1));
     node.produce("in", 0, &["d"]).await;
     until("a later record is through", || node.values("out", 0).len() == 3).await;
-    until("nothing is left", || host.status_one(&key()).unwrap().lag.unwrap().amount == 0).await;
+    until("nothing is left", || host.deployment_status(&key()).unwrap().lag.unwrap().amount == 0).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,7 +63,7 @@ async fn a_graceful_stop_commits_and_repeats_nothing() {
         assert!(host.stop().await);
         assert_eq!(node.committed(0), Some(Offset(round as i64)));
         host = node.start();
-        until("it is idle", || host.status_one(&key()).unwrap().lag.is_some_and(|lag| lag.amount == 0)).await;
+        until("it is idle", || host.deployment_status(&key()).unwrap().lag.is_some_and(|lag| lag.amount == 0)).await;
         assert_eq!(node.values("out", 0).len(), round);
     }
 }
@@ -113,14 +113,14 @@ async fn a_new_generation_resumes_at_the_committed_offset_and_can_be_rolled_back
     until("the first is through", || node.values("out", 0) == ["a1"]).await;
     host.deploy(key(), spec(json!({"suffix": "2"}))).await.unwrap();
     until("the second runs", || {
-        host.status_one(&key()).is_some_and(|now| now.generation == 2 && now.state == State::Running)
+        host.deployment_status(&key()).is_some_and(|now| now.generation == 2 && now.state == State::Running)
     })
     .await;
     node.produce("in", 0, &["b"]).await;
     until("the next is through", || node.values("out", 0) == ["a1", "b2"]).await;
     assert_eq!(host.rollback(&key(), Some(1)).await.unwrap().generation, 3);
     until("the third runs", || {
-        host.status_one(&key()).is_some_and(|now| now.generation == 3 && now.state == State::Running)
+        host.deployment_status(&key()).is_some_and(|now| now.generation == 3 && now.state == State::Running)
     })
     .await;
     node.produce("in", 0, &["c"]).await;
@@ -159,7 +159,7 @@ async fn a_deleted_deployment_leaves_no_progress_behind() {
     node.produce("in", 0, &["a"]).await;
     until("it is committed", || node.committed(0) == Some(Offset(1))).await;
     host.delete(&key()).await.unwrap();
-    assert_eq!((node.committed(0), host.status_one(&key())), (None, None));
+    assert_eq!((node.committed(0), host.deployment_status(&key())), (None, None));
     assert_eq!(host.delete(&key()).await.unwrap_err().kind, ErrorKind::NotFound);
     host.deploy(key(), spec(json!({}))).await.unwrap();
     until("it begins anew", || node.values("out", 0) == ["a", "a"]).await;
@@ -175,7 +175,7 @@ async fn new_partitions_of_the_input_are_read_from_their_start() {
     node.topics.grow("in", 2);
     node.produce("in", 1, &["a"]).await;
     until("it is through", || node.values("out", 0) == ["a"]).await;
-    assert_eq!(host.status_one(&key()).unwrap().tasks.len(), 2);
+    assert_eq!(host.deployment_status(&key()).unwrap().tasks.len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,7 +211,7 @@ async fn a_deployment_has_caught_up_when_its_backlog_is_in_the_output() {
     node.produce("in", 0, &["a", "b"]).await;
     let host = node.start();
     host.deploy(key(), spec(json!({"exactly": 500}))).await.unwrap();
-    until("it has caught up", || host.status_one(&key()).unwrap().caught_up).await;
+    until("it has caught up", || host.deployment_status(&key()).unwrap().caught_up).await;
     assert_eq!(node.values("out", 0), ["a", "b"]);
 }
 
@@ -242,6 +242,6 @@ async fn a_deployment_that_is_slow_to_stop_delays_no_other() {
     other.name = "g".into();
     host.deploy(other.clone(), spec(json!({"latest": true}))).await.unwrap();
     state(&host, &other, State::Running).await;
-    assert_ne!(host.status_one(&key()).unwrap().state, State::Paused);
+    assert_ne!(host.deployment_status(&key()).unwrap().state, State::Paused);
     state(&host, &key(), State::Paused).await;
 }

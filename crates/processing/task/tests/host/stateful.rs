@@ -156,7 +156,7 @@ async fn expect(node: &Node, expected: Value) {
 }
 
 async fn fails_with(host: &Host, words: &str) {
-    let error = || host.status_one(&key()).filter(|status| status.state == State::Failed)?.error;
+    let error = || host.deployment_status(&key()).filter(|status| status.state == State::Failed)?.error;
     until(words, || error().is_some_and(|error| error.message.contains(words))).await;
 }
 
@@ -172,7 +172,7 @@ async fn errors_and_aborts_neither_count_twice_nor_restore() {
         expect(&node, json!({"a": 2 * round, "b": round})).await;
     }
     assert_eq!(kind.operators.load(Ordering::SeqCst), 1);
-    assert_eq!(host.status_one(&key()).unwrap().counts.records_dropped, 0);
+    assert_eq!(host.deployment_status(&key()).unwrap().counts.records_dropped, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ pub struct Step {
 impl From<&DeploymentStatus> for Step {
     fn from(status: &DeploymentStatus) -> Self {
         Self {
-            name: format!("{} {:?}", status.key.kind.word(), status.key.name),
+            name: format!("{} {:?}", status.key.kind.as_str(), status.key.name),
             reads: status.inputs.clone(),
             writes: status.outputs.iter().chain(&status.dead_letter_topic).cloned().collect(),
         }

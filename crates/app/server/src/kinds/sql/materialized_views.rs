@@ -47,7 +47,7 @@ impl Streams {
         let reader = |deployment: &Deployment| {
             let (noun, inputs) = match StreamSpec::of(deployment) {
                 Some(spec) => (spec.noun(), spec.inputs().to_vec()),
-                None => (deployment.key.kind.word(), self.host.status_one(&deployment.key)?.inputs),
+                None => (deployment.key.kind.as_str(), self.host.deployment_status(&deployment.key)?.inputs),
             };
             inputs.iter().any(|input| topics.contains(&input)).then(|| named_for(caller, noun, deployment))
         };
@@ -89,7 +89,7 @@ impl Streams {
 
 /// Returns the row of `system.materialized_views` if the deployment is a view.
 pub(super) fn system_row(host: &Host, deployment: &Deployment) -> Option<MaterializedViewRow> {
-    let (spec, status) = (StreamSpec::of(deployment)?, host.status_one(&deployment.key)?);
+    let (spec, status) = (StreamSpec::of(deployment)?, host.deployment_status(&deployment.key)?);
     Some(MaterializedViewRow {
         key_columns: spec.view?.key_columns,
         name: spec.name,

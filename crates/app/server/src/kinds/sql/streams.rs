@@ -169,7 +169,7 @@ impl Streams {
         let noun = self.host.deployment(&key).as_ref().and_then(StreamSpec::of).map_or("stream", |spec| spec.noun());
         let deadline = self.clock.elapsed() + self.results_wait;
         while self.clock.elapsed() < deadline {
-            let status = self.host.status_one(&key).filter(|status| status.generation == generation);
+            let status = self.host.deployment_status(&key).filter(|status| status.generation == generation);
             match status {
                 Some(status) if status.state == State::Failed => {
                     let error = status.error.map_or_else(String::new, |error| format!(": {}", error.message));
@@ -202,7 +202,7 @@ impl Streams {
         let others = self.host.status().into_iter().filter(|other| other.key != *key);
         let writers = others.filter(|other| other.outputs.iter().any(|topic| topic == output));
         let writers = writers.filter_map(|other| self.host.deployment(&other.key));
-        let writers = writers.map(|other| named_for(caller, other.key.kind.word(), &other)).collect();
+        let writers = writers.map(|other| named_for(caller, other.key.kind.as_str(), &other)).collect();
         Ok(ExistingNames { stream, topic: Some(ExistingTopic { has_records, writers }) })
     }
 }

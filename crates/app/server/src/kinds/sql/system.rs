@@ -231,7 +231,7 @@ impl System {
             DeploymentKind::Connector => {
                 let r#type = text("/type");
                 let direction = r#type.as_ref().and_then(|name| self.connectors.direction(name));
-                let direction = direction.map(|direction| direction.word().to_owned());
+                let direction = direction.map(|direction| direction.as_str().to_owned());
                 ConnectorRow {
                     name,
                     r#type,
