@@ -21,7 +21,7 @@ use crate::settings::ListenerLimits;
 use crate::{Error, Settings};
 use millstream_connect::Environment;
 use millstream_metadata::CLUSTER_LISTENER;
-use millstream_net::{Adopted, Budget, ConnectionQuota, Listener, ListenerConfig, Serving, Tls};
+use millstream_net::{Budget, ConnectionQuota, ExternalConnections, Listener, ListenerConfig, Serving, Tls};
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
@@ -89,7 +89,7 @@ impl Node {
         let broker = core.broker(&runtime, &metrics, &settings, &doors)?;
         let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());
         config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
-        links.services.serve_kafka(Adopted::new(config, &runtime, &metrics, broker.clone()));
+        links.services.serve_kafka(ExternalConnections::new(config, &runtime, &metrics, broker.clone()));
         let following = Following {
             runtime: runtime.clone(),
             settings: settings.clone(),
@@ -176,19 +176,19 @@ async fn bind(
     for listener in &settings.listeners {
         let mut config = ListenerConfig::new(&listener.name, listener.address.to_string());
         let ListenerLimits { max, rate } = listener.connections;
-        config.places = places.of_listener(max, rate);
+        config.quota = places.of_listener(max, rate);
         config.budget = budget.clone();
         config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
         config.idle =
             u64::try_from(settings.broker_number::<i64>("connections.max.idle.ms")?).ok().map(Duration::from_millis);
         if listener.sasl.is_some() {
-            config.authenticates = Some(settings.broker_number("sasl.server.max.receive.size")?);
+            config.unauthenticated_frame_bytes_max = Some(settings.broker_number("sasl.server.max.receive.size")?);
         }
         if let Some(files) = &listener.tls {
             let interval = settings.tls_reload_interval;
             config.tls = Some(Tls::open(runtime, &listener.name, files.clone(), interval).await?);
         }
-        doors.push(DynamicListener { places: config.places.clone(), tls: config.tls.clone() });
+        doors.push(DynamicListener { places: config.quota.clone(), tls: config.tls.clone() });
         listeners.push(Listener::bind(config).await?);
     }
     Ok((listeners, doors))

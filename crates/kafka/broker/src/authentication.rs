@@ -42,7 +42,7 @@ impl fmt::Debug for Sasl {
 /// Authentication state of the broker.
 pub(crate) struct Authentication {
     listeners: BTreeMap<String, Rules>,
-    known: StaticUsers,
+    static_users: StaticUsers,
     tokens: Option<Arc<dyn Verifier>>,
     conversations: Mutex<HashMap<u64, Arc<Mutex<Conversation>>>>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Authentication {
 /// Decision about a request before it reaches its handler.
 pub(crate) enum Admission<'a> {
     /// The request proceeds, with the connection's user if it has one.
-    In(Option<Arc<str>>),
+    Proceed(Option<Arc<str>>),
     /// The request gets this response instead.
     Answer(BoxFuture<'a, Answer>),
 }
@@ -64,7 +64,7 @@ enum ResponseEncoding<'a> {
 
 /// Credential lookup in one metadata image.
 struct Lookup<'a> {
-    known: &'a StaticUsers,
+    static_users: &'a StaticUsers,
     tokens: Option<&'a dyn Verifier>,
     clock: &'a dyn Clock,
     image: Arc<Image>,
@@ -81,12 +81,16 @@ impl Users for Lookup<'_> {
     fn credential(&self, scram: Scram, user: &str) -> Credential {
         let stored = self.image.scram_credential(user, scram).map(|credential| (**credential).clone());
         stored.unwrap_or_else(|| {
-            if self.is_stored(user) { self.known.unmatched(scram, user) } else { self.known.credential(scram, user) }
+            if self.is_stored(user) {
+                self.static_users.decoy_credential(scram, user)
+            } else {
+                self.static_users.credential(scram, user)
+            }
         })
     }
 
     fn has_password(&self, user: &str, password: &str) -> bool {
-        self.known.has_password(user, password) && !self.is_stored(user)
+        self.static_users.has_password(user, password) && !self.is_stored(user)
     }
 
     fn bearer(&self, token: &str) -> Result<Bearer, jwt::Error> {
@@ -102,7 +106,7 @@ impl Authentication {
         let users = if sasl.listeners.is_empty() { Vec::new() } else { sasl.users };
         Ok(Self {
             listeners: sasl.listeners,
-            known: StaticUsers::new(&users)?,
+            static_users: StaticUsers::new(&users)?,
             tokens,
             conversations: Mutex::default(),
         })
@@ -131,7 +135,7 @@ impl Broker {
         };
         if is_bare {
             let verdict = self.decide(connection, &conversation, &SaslRequest::Authenticate(frame));
-            return Some(self.tell(connection, verdict, &ResponseEncoding::Bare));
+            return Some(self.respond(connection, verdict, &ResponseEncoding::Bare));
         }
         let api = frame.first_chunk().and_then(|key| ApiKey::try_from(i16::from_be_bytes(*key)).ok());
         let asks_who = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
@@ -140,13 +144,13 @@ impl Broker {
         }
         let name = api.map_or_else(|| "an unknown request".to_owned(), |api| format!("{api:?}"));
         let verdict = self.decide(connection, &conversation, &SaslRequest::Other(&name));
-        Some(self.tell(connection, verdict, &ResponseEncoding::Bare))
+        Some(self.respond(connection, verdict, &ResponseEncoding::Bare))
     }
 
     /// Decides whether a decoded request proceeds to its handler.
     pub(crate) fn admit<'a>(&'a self, connection: &'a ConnectionContext, request: &Request) -> Admission<'a> {
         let conversation = self.authentication.conversation(connection.id);
-        let asked = match &request.body {
+        let sasl_request = match &request.body {
             RequestKind::ApiVersions(_) => SaslRequest::ApiVersions,
             RequestKind::SaslHandshake(body) => match nonce() {
                 Ok(nonce) => SaslRequest::Handshake { version: request.version, mechanism: &body.mechanism, nonce },
@@ -157,10 +161,10 @@ impl Broker {
             RequestKind::SaslAuthenticate(body) => SaslRequest::Authenticate(&body.auth_bytes),
             _ => SaslRequest::Other("a request"),
         };
-        match self.decide(connection, &conversation, &asked) {
+        match self.decide(connection, &conversation, &sasl_request) {
             // The handlers of SASL requests report that authentication was not needed.
-            Verdict::Pass | Verdict::Needless => Admission::In(conversation.lock().user().cloned()),
-            verdict => Admission::Answer(self.tell(connection, verdict, &ResponseEncoding::Request(request))),
+            Verdict::Pass | Verdict::Needless => Admission::Proceed(conversation.lock().user().cloned()),
+            verdict => Admission::Answer(self.respond(connection, verdict, &ResponseEncoding::Request(request))),
         }
     }
 
@@ -168,15 +172,16 @@ impl Broker {
         &self,
         connection: &ConnectionContext,
         conversation: &Mutex<Conversation>,
-        asked: &SaslRequest<'_>,
+        sasl_request: &SaslRequest<'_>,
     ) -> Verdict {
         let Some(rules) = self.authentication.listeners.get(&*connection.listener) else {
             return Verdict::Close(format!("the listener {} has no authentication rules", connection.listener));
         };
         let now_ms = u64::try_from(self.runtime.clock.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let Authentication { known, tokens, .. } = &self.authentication;
-        let users = Lookup { known, tokens: tokens.as_deref(), clock: &*self.runtime.clock, image: self.image() };
-        let verdict = conversation.lock().take(asked, now_ms, rules, &users);
+        let Authentication { static_users, tokens, .. } = &self.authentication;
+        let users =
+            Lookup { static_users, tokens: tokens.as_deref(), clock: &*self.runtime.clock, image: self.image() };
+        let verdict = conversation.lock().take(sasl_request, now_ms, rules, &users);
         if let Verdict::Failed { error, .. } = &verdict {
             let resource = format!("listener:{} {error}", connection.listener);
             self.permissions(&users.image, connection, ANONYMOUS).audit(
@@ -199,11 +204,11 @@ impl Broker {
         verdict
     }
 
-    fn tell<'a>(
+    fn respond<'a>(
         &'a self,
         connection: &'a ConnectionContext,
         verdict: Verdict,
-        words: &ResponseEncoding<'_>,
+        encoding: &ResponseEncoding<'_>,
     ) -> BoxFuture<'a, Answer> {
         let mechanisms = || {
             let rules = self.authentication.listeners.get(&*connection.listener);
@@ -212,23 +217,23 @@ impl Broker {
         };
         let refusal = match verdict {
             Verdict::Close(reason) => return futures::future::ready(Answer::Close(reason)).boxed(),
-            Verdict::Chosen => return futures::future::ready(words.answer(mechanisms())).boxed(),
+            Verdict::Chosen => return futures::future::ready(encoding.answer(mechanisms())).boxed(),
             Verdict::Pass | Verdict::Needless => return futures::future::ready(Answer::NoReply).boxed(),
-            Verdict::OutOfTurn => return futures::future::ready(words.out_of_turn()).boxed(),
-            Verdict::Challenge(token) => return futures::future::ready(words.token(token, 0)).boxed(),
+            Verdict::OutOfTurn => return futures::future::ready(encoding.illegal_state()).boxed(),
+            Verdict::Challenge(token) => return futures::future::ready(encoding.token(token, 0)).boxed(),
             Verdict::Authenticated { token, session_ms } => {
                 connection.authentication.done();
-                return futures::future::ready(words.token(token, session_ms)).boxed();
+                return futures::future::ready(encoding.token(token, session_ms)).boxed();
             }
             Verdict::NotOffered(mechanism) => {
                 let answer = mechanisms().with_error_code(ResponseError::UnsupportedSaslMechanism.code());
-                (words.answer(answer), format!("the SASL mechanism {mechanism:?} is not in sasl.enabled.mechanisms"))
+                (encoding.answer(answer), format!("the SASL mechanism {mechanism:?} is not in sasl.enabled.mechanisms"))
             }
             Verdict::Failed { told, error } => {
                 let answer = SaslAuthenticateResponse::default()
                     .with_error_code(ResponseError::SaslAuthenticationFailed.code())
                     .with_error_message(Some(StrBytes::from_string(told)));
-                (words.answer(answer), format!("the client was rejected: {error}"))
+                (encoding.answer(answer), format!("the client was rejected: {error}"))
             }
         };
         self.refuse_later(refusal).boxed()
@@ -260,7 +265,7 @@ impl ResponseEncoding<'_> {
     }
 
     /// Response to a request that arrives in place of a SASL token.
-    fn out_of_turn(&self) -> Answer {
+    fn illegal_state(&self) -> Answer {
         let (code, reason) = (ResponseError::IllegalSaslState.code(), "it arrived during an authentication");
         let answer = match self {
             ResponseEncoding::Request(Request { body: RequestKind::SaslHandshake(_), .. }) => {

@@ -53,7 +53,7 @@ impl Access {
     }
 
     /// Returns whether listings may contain the resource.
-    pub(crate) fn sees(&self, resource: Resource<'_>) -> bool {
+    pub(crate) fn can_describe(&self, resource: Resource<'_>) -> bool {
         self.allows(Operation::Describe, resource)
     }
 
@@ -89,13 +89,13 @@ impl Access {
     }
 
     /// Checks that the client may create the topic.
-    pub(crate) fn creation(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn check_create(&self, name: &str) -> Result<(), Failure> {
         self.cluster_or(Operation::Create, Operation::Create, Resource::topic(name))
     }
 
     /// Checks that only an administrator turns a topic's cold storage on or off. Kafka has no such rule. `value` is the
     /// option's new value, or `None` for the default.
-    pub(crate) fn cold_storage(&self, is_on: bool, value: Option<&str>) -> Result<(), Failure> {
+    pub(crate) fn check_cold_storage(&self, is_on: bool, value: Option<&str>) -> Result<(), Failure> {
         if is_on == value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false")) {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Access {
     }
 
     /// Checks that the client may get a producer id without a transactional id (KIP-679).
-    pub(crate) fn idempotence(&self) -> Result<(), Failure> {
+    pub(crate) fn check_idempotent_write(&self) -> Result<(), Failure> {
         let writes = self.permissions.as_ref().is_none_or(|it| it.allows_any(Operation::Write, ResourceType::Topic));
         if writes { Ok(()) } else { self.cluster(Operation::IdempotentWrite) }
     }
@@ -136,7 +136,7 @@ impl Access {
         let topic = topics::of_id(image, id)?;
         match self.topic(operation, &topic.name) {
             Ok(()) => Ok(topic),
-            Err(failure) if self.sees(Resource::topic(&topic.name)) => Err(failure),
+            Err(failure) if self.can_describe(Resource::topic(&topic.name)) => Err(failure),
             Err(failure) => {
                 Err(Failure::new(failure.code, format!("the user lacks the permission {operation} on topic {id}")))
             }
@@ -144,7 +144,11 @@ impl Access {
     }
 
     /// Checks that the description of a group reveals no hidden topic.
-    pub(crate) fn assigned<'a>(&self, image: &Image, ids: impl Iterator<Item = &'a TopicId>) -> Result<(), Failure> {
+    pub(crate) fn check_assigned_topics<'a>(
+        &self,
+        image: &Image,
+        ids: impl Iterator<Item = &'a TopicId>,
+    ) -> Result<(), Failure> {
         let checked =
             ids.filter_map(|id| image.topic(*id)).try_for_each(|topic| self.topic(Operation::Describe, &topic.name));
         let message = "the group has topics that the user lacks the permission to describe";
@@ -164,7 +168,7 @@ impl Access {
         let own: &[Operation] = match resource.kind {
             ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
             ResourceType::Group => &[O::Read, O::Delete],
-            ResourceType::Cluster if self.sees(resource) => {
+            ResourceType::Cluster if self.can_describe(resource) => {
                 &[O::Create, O::Alter, O::ClusterAction, O::IdempotentWrite]
             }
             _ => return 0,
@@ -174,16 +178,16 @@ impl Access {
     }
 
     /// Adds a change that the request has made to the audit log.
-    pub(crate) fn changed(&self, resource: impl Display) {
+    pub(crate) fn audit(&self, resource: impl Display) {
         if let Some(permissions) = &self.permissions {
             permissions.audit(Outcome::Changed, &format!("{:?}", self.api), &resource.to_string());
         }
     }
 
     /// Audits changed options by their names. Values may be secret.
-    pub(crate) fn changed_configs<'a>(&self, kind: i8, name: &str, options: impl Iterator<Item = &'a str>) {
+    pub(crate) fn audit_configs<'a>(&self, kind: i8, name: &str, options: impl Iterator<Item = &'a str>) {
         if let Some(resource) = config_resource(kind, name) {
-            self.changed(format_args!("{resource} {}", options.collect::<Vec<_>>().join(",")));
+            self.audit(format_args!("{resource} {}", options.collect::<Vec<_>>().join(",")));
         }
     }
 }

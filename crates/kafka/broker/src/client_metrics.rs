@@ -8,7 +8,7 @@ pub(crate) mod subscription;
 /// Maximum size of a push in bytes, compressed.
 pub(crate) const PUSH_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a push in bytes, decompressed.
-pub(crate) const UNPACKED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of client instances. Above it, the instances that were idle longest are evicted.
 pub(crate) const INSTANCES_MAX: usize = 1_000;
 /// Maximum number of exported series per client. Further series are counted and dropped.

@@ -29,7 +29,7 @@ impl Failure {
         {
             first.make_ascii_uppercase();
         }
-        if let Some(sentence) = standard(self.code).filter(|sentence| !text.contains(sentence)) {
+        if let Some(sentence) = standard_message(self.code).filter(|sentence| !text.contains(sentence)) {
             text = format!("{}. {sentence}", text.trim_end_matches('.'));
         }
         Some(StrBytes::from_string(text))
@@ -38,7 +38,7 @@ impl Failure {
 
 /// Returns the standard sentence from `org.apache.kafka.common.protocol.Errors`, for codes that Kafka's brokers send
 /// without a message of their own.
-const fn standard(code: ResponseError) -> Option<&'static str> {
+const fn standard_message(code: ResponseError) -> Option<&'static str> {
     Some(match code {
         ResponseError::UnknownTopicOrPartition => "This server does not host this topic-partition.",
         ResponseError::UnknownTopicId => "This server does not host this topic ID.",
@@ -136,10 +136,10 @@ impl From<millstream_partition::Error> for Failure {
         use millstream_partition::Error as E;
         let code = match &error {
             E::NotHere { .. } | E::NotOpen { .. } | E::Closed { .. } => ResponseError::NotLeaderOrFollower,
-            E::Replica { source, .. } => replica(source),
-            E::Producer { source, .. } => producer(source),
-            E::Storage { source, .. } => storage(source),
-            E::Cold { source, .. } => cold(source.kind),
+            E::Replica { source, .. } => replica_code(source),
+            E::Producer { source, .. } => producer_code(source),
+            E::Storage { source, .. } => storage_code(source),
+            E::Cold { source, .. } => cold_storage_code(source.kind),
             E::Timeout { .. } => ResponseError::RequestTimedOut,
             E::Busy { .. } => ResponseError::ThrottlingQuotaExceeded,
             E::OnlyCompacted { .. } => ResponseError::PolicyViolation,
@@ -160,7 +160,7 @@ impl From<millstream_partition::Error> for Failure {
     }
 }
 
-const fn replica(error: &millstream_replica::Error) -> ResponseError {
+const fn replica_code(error: &millstream_replica::Error) -> ResponseError {
     use millstream_replica::Error as E;
     match error {
         E::NotLeader { .. } | E::NotAReplica { .. } => ResponseError::NotLeaderOrFollower,
@@ -173,7 +173,7 @@ const fn replica(error: &millstream_replica::Error) -> ResponseError {
     }
 }
 
-const fn storage(error: &millstream_storage::Error) -> ResponseError {
+const fn storage_code(error: &millstream_storage::Error) -> ResponseError {
     use millstream_storage::Error as E;
     match error {
         E::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
@@ -193,7 +193,7 @@ const fn storage(error: &millstream_storage::Error) -> ResponseError {
 
 /// An unavailable object store must look retriable to a consumer that reads tiered data. Kafka's code for that is
 /// OFFSET_NOT_AVAILABLE.
-const fn cold(kind: ErrorKind) -> ResponseError {
+const fn cold_storage_code(kind: ErrorKind) -> ResponseError {
     match kind {
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Throttled | ErrorKind::Exhausted => {
             ResponseError::OffsetNotAvailable
@@ -210,7 +210,7 @@ const fn cold(kind: ErrorKind) -> ResponseError {
 }
 
 /// Returns the code for a producer or transaction error.
-pub(crate) const fn producer(error: &millstream_txn::Error) -> ResponseError {
+pub(crate) const fn producer_code(error: &millstream_txn::Error) -> ResponseError {
     use millstream_txn::Error as E;
     match error {
         E::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
@@ -281,7 +281,7 @@ impl From<millstream_coordinator::Error> for Failure {
         use millstream_coordinator::Error as E;
         let code = match &error {
             E::Group(error) => group(error),
-            E::Transaction(error) => producer(error),
+            E::Transaction(error) => producer_code(error),
             E::NotCoordinator { .. }
             | E::NotTxnCoordinator { .. }
             | E::NotShareCoordinator { .. }

@@ -19,7 +19,7 @@ pub struct Config {
     /// Broker options under Kafka's names, as given. All others have their defaults.
     pub values: BTreeMap<String, String>,
     /// Options of the node outside of the broker. DescribeConfigs returns them, and clients cannot change them.
-    pub told: Vec<NodeOption>,
+    pub node_options: Vec<NodeOption>,
     /// Listeners that require authentication, and the users.
     pub sasl: Sasl,
     /// TLS settings by listener name in lower case.
@@ -54,7 +54,7 @@ pub(crate) struct Settings {
     /// Options as given, for DescribeConfigs.
     pub(crate) given: BTreeMap<String, String>,
     /// Other options of the node, which cannot change at runtime.
-    pub(crate) told: Vec<NodeOption>,
+    pub(crate) node_options: Vec<NodeOption>,
     pub(crate) tls: BTreeMap<String, Arc<Tls>>,
 }
 
@@ -83,7 +83,7 @@ impl Settings {
             failed_authentication_delay: Duration::from_millis(
                 values.read("connection.failed.authentication.delay.ms")?,
             ),
-            told: config.told.clone(),
+            node_options: config.told.clone(),
             tls: config.tls.clone(),
             given,
         })
@@ -110,7 +110,7 @@ mod tests {
         Settings::new(&Config {
             node: BrokerId(1),
             values,
-            told: Vec::new(),
+            node_options: Vec::new(),
             sasl: Sasl::default(),
             tls: BTreeMap::new(),
         })
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_checked() {
+    fn given_options_are_validated() {
         assert_eq!(settings(&[("num.partitions", "6")]).unwrap().num_partitions, 6);
         assert_eq!(settings(&[("default.replication.factor", "1")]).unwrap().replication_factor, 1);
         assert!(settings(&[("num.partitions", "0")]).unwrap_err().to_string().contains("integer from 1"));

@@ -95,7 +95,7 @@ fn layers(image: &Image) -> [Layer<'_>; 3] {
 /// Returns the options of a topic with these overrides.
 pub(crate) fn of_topic(image: &Image, overrides: &BTreeMap<String, String>) -> Vec<View> {
     let layers = layers(image);
-    let told = |definition: &'static ConfigDef| {
+    let describe = |definition: &'static ConfigDef| {
         let own = overrides.get(definition.name);
         let set = |name: &str| layers.iter().find_map(|(options, _)| options.as_ref()?.get(name));
         let inherited = || definition.inherited().find_map(|(name, units)| Some(in_units(set(name)?, units)));
@@ -108,7 +108,7 @@ pub(crate) fn of_topic(image: &Image, overrides: &BTreeMap<String, String>) -> V
         let source = synonyms.first().map_or(Source::Default, |(_, _, source)| *source);
         View { value, source, synonyms, ..unset }
     };
-    TOPIC_CONFIGS.iter().map(told).collect()
+    TOPIC_CONFIGS.iter().map(describe).collect()
 }
 
 /// Returns the broker options that determine a topic option's default: first the values set in each layer, then the
@@ -142,7 +142,7 @@ fn in_units(value: &str, units: i64) -> String {
 pub(crate) fn of_group(image: &Image, group: &str) -> Vec<View> {
     let set = image.group_config(group).map(|options| (**options).clone()).unwrap_or_default();
     let layers = layers(image);
-    let told = |definition: &'static ConfigDef| {
+    let describe = |definition: &'static ConfigDef| {
         let own = set.get(definition.name).map(|value| (Cow::Borrowed(definition.name), value.clone(), Source::Group));
         let given = layers.iter().filter_map(|(options, source)| {
             let name = definition.synonym?;
@@ -153,9 +153,9 @@ pub(crate) fn of_group(image: &Image, group: &str) -> Vec<View> {
             synonyms: with_default(own.into_iter().chain(given), Some(default)),
             ..view(definition, definition.name)
         }
-        .in_force()
+        .with_effective_value()
     };
-    GROUP_CONFIGS.iter().map(told).collect()
+    GROUP_CONFIGS.iter().map(describe).collect()
 }
 
 /// Returns the options of this broker: its own, the defaults for topics, and the other options of the node.
@@ -163,13 +163,13 @@ pub(crate) fn of_broker(
     image: &Image,
     node: BrokerId,
     given: &BTreeMap<String, String>,
-    told: &[NodeOption],
+    node_options: &[NodeOption],
 ) -> Vec<View> {
     let is_set = |name: &str| image.broker_option(node, name).is_some();
     let throttles = BROKER_THROTTLES.iter().filter(|definition| is_set(definition.name));
     let own = BROKER_CONFIGS.iter().chain(throttles);
     let own = own.map(|definition| (definition, definition.name, !definition.dynamic));
-    let of_node_given = told.iter().filter_map(|option| Some((option.name.clone(), option.value.clone()?)));
+    let of_node_given = node_options.iter().filter_map(|option| Some((option.name.clone(), option.value.clone()?)));
     let given = given.clone().into_iter().chain(of_node_given).collect();
     let for_topics = TOPIC_CONFIGS.iter().filter_map(|definition| Some((definition, definition.synonym?, false)));
     let layers = [
@@ -185,10 +185,10 @@ pub(crate) fn of_broker(
             });
             let default = (!definition.falls_back).then_some((name, definition.default));
             let unset = View { value: default.map(|(_, value)| value.to_owned()), read_only, ..view(definition, name) };
-            View { synonyms: with_default(set, default), ..unset }.in_force()
+            View { synonyms: with_default(set, default), ..unset }.with_effective_value()
         })
         .collect();
-    views.extend(of_node(told, &layers));
+    views.extend(of_node(node_options, &layers));
     views.sort_by(|a, b| a.definition_name.cmp(&b.definition_name));
     views.dedup_by(|a, b| a.definition_name == b.definition_name);
     views
@@ -196,14 +196,14 @@ pub(crate) fn of_broker(
 
 /// Returns the node's options outside of the broker, which can be set only at startup, and the overrides of single
 /// listeners.
-fn of_node(told: &[NodeOption], layers: &[Layer<'_>]) -> Vec<View> {
+fn of_node(node_options: &[NodeOption], layers: &[Layer<'_>]) -> Vec<View> {
     let set = layers.iter().filter_map(|(options, _)| *options).flat_map(BTreeMap::keys);
     let of_listeners = set.filter_map(|name| {
         let definition = ListenerOption::named(name)?.definition;
-        let is_told = told.iter().any(|option| option.name == *name);
-        (!is_told).then(|| NodeOption { name: name.clone(), definition, is_given: false, value: None })
+        let is_node_option = node_options.iter().any(|option| option.name == *name);
+        (!is_node_option).then(|| NodeOption { name: name.clone(), definition, is_given: false, value: None })
     });
-    told.iter().cloned().chain(of_listeners).map(|option| of_node_or_listener(&option, layers)).collect()
+    node_options.iter().cloned().chain(of_listeners).map(|option| of_node_or_listener(&option, layers)).collect()
 }
 
 fn of_node_or_listener(option: &NodeOption, layers: &[Layer<'_>]) -> View {
@@ -220,7 +220,7 @@ fn of_node_or_listener(option: &NodeOption, layers: &[Layer<'_>]) -> View {
         read_only: true,
         ..view(definition, definition.name)
     };
-    View { synonyms: with_default(set_in(layers, &names), default), ..unset }.in_force()
+    View { synonyms: with_default(set_in(layers, &names), default), ..unset }.with_effective_value()
 }
 
 /// Returns the values of options with these names, layer by layer.
@@ -235,12 +235,12 @@ fn set_in<'a>(layers: &'a [Layer<'_>], names: &'a [String]) -> impl Iterator<Ite
 /// Returns the options of a client metrics subscription, which does not have to exist.
 pub(crate) fn of_client_metrics(image: &Image, name: &str) -> Vec<View> {
     let set = image.client_metrics().get(name);
-    let told = |definition: &'static ConfigDef| {
+    let describe = |definition: &'static ConfigDef| {
         let value = set.and_then(|set| set.get(definition.name));
         let value = value.map(|value| (Cow::Borrowed(definition.name), value.clone(), Source::ClientMetrics));
-        View { synonyms: value.into_iter().collect(), ..view(definition, definition.name) }.in_force()
+        View { synonyms: value.into_iter().collect(), ..view(definition, definition.name) }.with_effective_value()
     };
-    OPTIONS.iter().map(told).collect()
+    OPTIONS.iter().map(describe).collect()
 }
 
 /// Returns only the options that are set on all brokers.
@@ -252,13 +252,14 @@ pub(crate) fn of_all_brokers(image: &Image) -> Vec<View> {
             let synonyms = set_in(&layers, &[name.clone(), definition.name.to_owned()]).collect();
             let view = view(definition, definition.name);
             return Some(
-                View { definition_name: Cow::Owned(name.clone()), read_only: true, synonyms, ..view }.in_force(),
+                View { definition_name: Cow::Owned(name.clone()), read_only: true, synonyms, ..view }
+                    .with_effective_value(),
             );
         }
         let definition = millstream_metadata::configs::broker_definition(name)?;
         let name = if definition.name == name { definition.name } else { definition.synonym? };
         let synonyms = vec![(Cow::Borrowed(name), value.clone(), Source::AllBrokers)];
-        Some(View { synonyms, ..view(definition, name) }.in_force())
+        Some(View { synonyms, ..view(definition, name) }.with_effective_value())
     });
     views.collect()
 }
@@ -284,7 +285,7 @@ fn with_default(set: impl Iterator<Item = Synonym>, default: Option<(&'static st
 
 impl View {
     /// Makes the first synonym the effective value.
-    fn in_force(mut self) -> Self {
+    fn with_effective_value(mut self) -> Self {
         if let Some((_, value, source)) = self.synonyms.first() {
             (self.value, self.source) = (Some(value.clone()), *source);
         }
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_inherits_what_its_broker_was_told_while_it_runs() {
+    fn group_inherits_dynamic_broker_options() {
         let given = BTreeMap::from([("group.share.session.timeout.ms".to_owned(), "50000".to_owned())]);
         let mut image = Image::default().on_node(Some(BrokerId(1)), std::sync::Arc::new(given)).unwrap();
         let interval = "group.consumer.assignment.interval.ms";
@@ -330,8 +331,8 @@ mod tests {
         let views = of_group(&image, "g");
         let view = find(&views, "consumer.assignment.interval.ms");
         assert_eq!((view.value.as_deref(), view.source), (Some("500"), Source::Broker));
-        let told = [("500", Source::Broker), ("600", Source::AllBrokers), ("0", Source::Default)];
-        assert_eq!(view.synonyms, told.map(|(value, source)| (interval.into(), value.to_owned(), source)));
+        let expected = [("500", Source::Broker), ("600", Source::AllBrokers), ("0", Source::Default)];
+        assert_eq!(view.synonyms, expected.map(|(value, source)| (interval.into(), value.to_owned(), source)));
         assert_eq!(find(&views, "share.session.timeout.ms").source, Source::Static);
         // An option without a broker-level equivalent has its default under its own name.
         let isolation = find(&views, "share.isolation.level");
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_inherits_what_the_broker_was_started_with_by_its_name_there() {
+    fn topic_inherits_static_broker_synonyms() {
         let given = BTreeMap::from([("log.retention.ms".to_owned(), "1000".to_owned())]);
         let image = Image::default().on_node(None, std::sync::Arc::new(given)).unwrap();
         let view = find(&of_topic(&image, &BTreeMap::new()), "retention.ms");
@@ -356,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_coarser_option_gives_is_told_in_the_topics_units_and_not_where_it_comes_from() {
+    fn coarser_synonym_is_converted_to_the_topics_unit() {
         let given = BTreeMap::from([("log.roll.hours".to_owned(), "2".to_owned())]);
         let image = Image::default().on_node(None, std::sync::Arc::new(given)).unwrap();
         let view = find(&of_topic(&image, &BTreeMap::new()), "segment.ms");
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_was_started_with_is_static() {
+    fn startup_options_are_static() {
         let given = BTreeMap::from([("num.partitions".to_owned(), "6".to_owned())]);
         let views = of_broker(&Image::default(), BrokerId(1), &given, &[]);
         let view = find(&views, "num.partitions");
@@ -374,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_option_gives_is_not_set_on_a_broker() {
+    fn fallback_option_has_no_value() {
         let given = BTreeMap::from([("log.roll.ms".to_owned(), "7".to_owned())]);
         let views = of_broker(&Image::default(), BrokerId(1), &given, &[]);
         for name in ["log.retention.ms", "log.retention.minutes", "log.roll.jitter.ms", "log.flush.interval.ms"] {
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_options_are_told_and_its_secrets_are_not() {
+    fn node_options_are_described_without_secrets() {
         static SECRET: ConfigDef = ConfigDef::new("a.secret", ConfigType::String, "", "").secret();
         static TYPE: ConfigDef = ConfigDef::new("a.type", ConfigType::String, "PEM", "");
         static PLACE: ConfigDef = ConfigDef::new("a.place", ConfigType::String, "", "").falls_back();
@@ -397,13 +398,13 @@ mod tests {
             is_given: value.is_some(),
             value: value.map(str::to_owned),
         };
-        let told = [
+        let node_options = [
             NodeOption { is_given: true, ..option("a.secret", &SECRET, None) },
             option("a.type", &TYPE, None),
             option("a.place", &PLACE, None),
-            option("listener.name.door.a.place", &PLACE, Some("here")),
+            option("listener.name.inner.a.place", &PLACE, Some("here")),
         ];
-        let views = of_broker(&Image::default(), BrokerId(1), &BTreeMap::new(), &told);
+        let views = of_broker(&Image::default(), BrokerId(1), &BTreeMap::new(), &node_options);
         let found = |name: &str| {
             let view = find(&views, name);
             (kind(&view), view.value, view.source)
@@ -411,9 +412,9 @@ mod tests {
         assert_eq!(found("a.secret"), (PASSWORD, None, Source::Static));
         assert_eq!(found("a.type"), (2, Some("PEM".to_owned()), Source::Default));
         assert_eq!(found("a.place"), (2, None, Source::Default));
-        assert_eq!(found("listener.name.door.a.place"), (2, Some("here".to_owned()), Source::Static));
-        let synonyms = find(&views, "listener.name.door.a.place").synonyms;
-        assert_eq!(synonyms, [("listener.name.door.a.place".into(), "here".to_owned(), Source::Static)]);
+        assert_eq!(found("listener.name.inner.a.place"), (2, Some("here".to_owned()), Source::Static));
+        let synonyms = find(&views, "listener.name.inner.a.place").synonyms;
+        assert_eq!(synonyms, [("listener.name.inner.a.place".into(), "here".to_owned(), Source::Static)]);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Broker {
 
     /// Returns the leader and offline replicas of a partition. A replica on this node is offline if its data directory
     /// is.
-    pub(crate) fn standing(
+    pub(crate) fn leadership(
         &self,
         image: &Image,
         listener: &str,

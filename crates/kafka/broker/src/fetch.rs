@@ -1,7 +1,7 @@
 //! Parts of Fetch: the session, one read pass over its partitions, and the response.
 
-pub(crate) mod answer;
 pub(crate) mod append_gate;
 pub(crate) mod followers;
 pub(crate) mod pass;
+pub(crate) mod response;
 pub(crate) mod session;

@@ -34,7 +34,7 @@ impl Meters {
     }
 
     /// Records a completed request.
-    pub(crate) fn answered(&self, api: ApiKey, took: Duration, bytes: usize, answer: &Answer) {
+    pub(crate) fn record(&self, api: ApiKey, took: Duration, bytes: usize, answer: &Answer) {
         let Some(meter) = self.0.get(&(api as i16)) else { return };
         meter.requests.inc();
         meter.time.observe(took);

@@ -27,7 +27,7 @@ const SENSORS_MAX: usize = 10_000;
 
 /// Resource that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Used {
+pub(crate) enum QuotaType {
     /// Bytes of produce requests.
     Produced,
     /// Bytes of fetched records.
@@ -38,7 +38,7 @@ pub(crate) enum Used {
     Mutations,
 }
 
-impl Used {
+impl QuotaType {
     const fn key(self) -> &'static str {
         match self {
             Self::Produced => PRODUCER_BYTE_RATE,
@@ -58,25 +58,25 @@ pub(crate) struct Client<'a> {
 
 impl Client<'_> {
     /// Returns the quota that applies to the client, if any.
-    fn limit(self, image: &Image, used: Used) -> Option<Limit> {
-        limit(image, self.user, self.id, used.key())
+    fn limit(self, image: &Image, quota_type: QuotaType) -> Option<Limit> {
+        limit(image, self.user, self.id, quota_type.key())
     }
 
     /// Returns whether a quota of this kind applies to the client.
-    pub(crate) fn is_limited(self, image: &Image, used: Used) -> bool {
-        self.limit(image, used).is_some()
+    pub(crate) fn is_limited(self, image: &Image, quota_type: QuotaType) -> bool {
+        self.limit(image, quota_type).is_some()
     }
 
     /// Returns the largest burst that is not throttled, if a quota applies.
-    pub(crate) fn at_once(self, image: &Image, used: Used) -> Option<f64> {
-        self.limit(image, used).map(|limit| limit.value * Rate::BURST.as_secs_f64())
+    pub(crate) fn burst(self, image: &Image, quota_type: QuotaType) -> Option<f64> {
+        self.limit(image, quota_type).map(|limit| limit.value * Rate::BURST.as_secs_f64())
     }
 }
 
 /// Entity whose usage is summed up: a user, a client id or both, depending on the quota.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct QuotaEntity {
-    used: Used,
+    quota_type: QuotaType,
     user: Option<String>,
     client: Option<String>,
 }
@@ -93,13 +93,13 @@ pub(crate) struct Quotas {
 
 impl Quotas {
     /// Records usage and returns the resulting throttle time.
-    pub(crate) fn charge(&self, image: &Image, client: Client<'_>, what: (Used, f64), now: Duration) -> Charge {
-        let (used, amount) = what;
-        let Some(limit) = client.limit(image, used) else { return Charge::None };
+    pub(crate) fn charge(&self, image: &Image, client: Client<'_>, what: (QuotaType, f64), now: Duration) -> Charge {
+        let (quota_type, amount) = what;
+        let Some(limit) = client.limit(image, quota_type) else { return Charge::None };
         let mut sensors = self.sensors.lock();
-        let whose = whose(used, client, limit);
+        let whose = quota_entity(quota_type, client, limit);
         if !sensors.contains_key(&whose) && sensors.len() >= SENSORS_MAX {
-            sensors.retain(|_, sensor| !sensor.is_quiet(now));
+            sensors.retain(|_, sensor| !sensor.is_idle(now));
             if sensors.len() >= SENSORS_MAX {
                 return Charge::Unmeasured;
             }
@@ -107,9 +107,9 @@ impl Quotas {
         let sensor = sensors.entry(whose).or_default();
         sensor.add(amount, now);
         let throttle = sensor.throttle(limit.value, now);
-        match used {
-            Used::Time => Charge::Throttle(throttle.min(REQUEST_THROTTLE_MAX)),
-            Used::Produced | Used::Fetched | Used::Mutations => Charge::Throttle(throttle),
+        match quota_type {
+            QuotaType::Time => Charge::Throttle(throttle.min(REQUEST_THROTTLE_MAX)),
+            QuotaType::Produced | QuotaType::Fetched | QuotaType::Mutations => Charge::Throttle(throttle),
         }
     }
 
@@ -145,7 +145,7 @@ pub(crate) enum Charge {
 
 impl Charge {
     /// Returns the throttle time and updates the metrics.
-    pub(crate) fn counted(self, metrics: &Metrics, used: Used) -> Duration {
+    pub(crate) fn record_metrics(self, metrics: &Metrics, quota_type: QuotaType) -> Duration {
         match self {
             Self::None | Self::Throttle(Duration::ZERO) => Duration::ZERO,
             Self::Unmeasured => {
@@ -153,17 +153,17 @@ impl Charge {
                 Duration::ZERO
             }
             Self::Throttle(time) => {
-                metrics.counter(&THROTTLED_REQUESTS, &[used.key()]).inc();
+                metrics.counter(&THROTTLED_REQUESTS, &[quota_type.key()]).inc();
                 time
             }
         }
     }
 }
 
-fn whose(used: Used, client: Client<'_>, limit: Limit) -> QuotaEntity {
+fn quota_entity(quota_type: QuotaType, client: Client<'_>, limit: Limit) -> QuotaEntity {
     let user = limit.per_user.then(|| client.user.to_owned());
     let client = limit.per_client.then(|| client.id.to_owned());
-    QuotaEntity { used, user, client }
+    QuotaEntity { quota_type, user, client }
 }
 
 #[cfg(test)]
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn without_a_quota_nothing_is_measured() {
         let quotas = Quotas::default();
-        let charge = quotas.charge(&Image::default(), client("u", "c"), (Used::Produced, 1e9), at(1));
+        let charge = quotas.charge(&Image::default(), client("u", "c"), (QuotaType::Produced, 1e9), at(1));
         assert_eq!(charge, Charge::None);
         assert!(quotas.sensors.lock().is_empty());
     }
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn a_client_over_its_quota_is_throttled() {
         let (image, quotas) = (image(&[(&[("user", None)], PRODUCER_BYTE_RATE, 1_000.0)]), Quotas::default());
-        let charge = |bytes: f64, now| quotas.charge(&image, client("u", "c"), (Used::Produced, bytes), now);
+        let charge = |bytes: f64, now| quotas.charge(&image, client("u", "c"), (QuotaType::Produced, bytes), now);
         // A burst of 10 seconds at 1,000 bytes each is allowed.
         assert_eq!(seconds(charge(10_000.0, at(100))), 0.0);
         // 5,000 more bytes cost 5 seconds.
@@ -225,45 +225,45 @@ mod tests {
     fn a_steady_use_within_the_limit_is_never_throttled() {
         let (image, quotas) = (image(&[(&[("client-id", None)], CONSUMER_BYTE_RATE, 1_000.0)]), Quotas::default());
         for second in 0..100 {
-            let charge = quotas.charge(&image, client("u", "c"), (Used::Fetched, 900.0), at(second));
+            let charge = quotas.charge(&image, client("u", "c"), (QuotaType::Fetched, 900.0), at(second));
             assert_eq!(seconds(charge), 0.0, "at {second}");
         }
     }
 
     #[test]
-    fn time_throttles_a_second_at_most() {
+    fn request_quota_throttles_at_most_a_second() {
         let (image, quotas) = (image(&[(&[("user", Some("u"))], REQUEST_PERCENTAGE, 1.0)]), Quotas::default());
-        assert_eq!(seconds(quotas.charge(&image, client("u", "c"), (Used::Time, 1e6), at(5))), 1.0);
+        assert_eq!(seconds(quotas.charge(&image, client("u", "c"), (QuotaType::Time, 1e6), at(5))), 1.0);
     }
 
     #[test]
-    fn a_users_clients_share_its_quota_and_each_client_has_its_own_where_the_quota_is_by_client() {
+    fn usage_is_summed_per_quota_entity() {
         let by_user = image(&[(&[("user", None)], PRODUCER_BYTE_RATE, 1_000.0)]);
         let by_client = image(&[(&[("client-id", None)], PRODUCER_BYTE_RATE, 1_000.0)]);
         for (image, is_shared) in [(by_user, true), (by_client, false)] {
             let quotas = Quotas::default();
-            quotas.charge(&image, client("u", "a"), (Used::Produced, 20_000.0), at(1));
-            let other = seconds(quotas.charge(&image, client("u", "b"), (Used::Produced, 1.0), at(1)));
+            quotas.charge(&image, client("u", "a"), (QuotaType::Produced, 20_000.0), at(1));
+            let other = seconds(quotas.charge(&image, client("u", "b"), (QuotaType::Produced, 1.0), at(1)));
             assert_eq!(other > 0.0, is_shared);
         }
     }
 
     #[test]
-    fn measured_clients_are_bounded_and_quiet_ones_make_room() {
+    fn idle_sensors_are_evicted_at_the_limit() {
         let (image, quotas) = (image(&[(&[("client-id", None)], PRODUCER_BYTE_RATE, 1.0)]), Quotas::default());
         for number in 0..SENSORS_MAX {
-            quotas.charge(&image, client("u", &number.to_string()), (Used::Produced, 1.0), at(1));
+            quotas.charge(&image, client("u", &number.to_string()), (QuotaType::Produced, 1.0), at(1));
         }
-        assert_eq!(quotas.charge(&image, client("u", "new"), (Used::Produced, 1.0), at(2)), Charge::Unmeasured);
+        assert_eq!(quotas.charge(&image, client("u", "new"), (QuotaType::Produced, 1.0), at(2)), Charge::Unmeasured);
         assert!(matches!(
-            quotas.charge(&image, client("u", "new"), (Used::Produced, 1.0), at(60)),
+            quotas.charge(&image, client("u", "new"), (QuotaType::Produced, 1.0), at(60)),
             Charge::Throttle(_)
         ));
         assert_eq!(quotas.sensors.lock().len(), 1);
     }
 
     #[test]
-    fn a_muted_connection_is_told_once() {
+    fn mute_deadline_is_taken_once() {
         let quotas = Quotas::default();
         assert_eq!(quotas.take_muted(7), None);
         quotas.mute(7, at(9));

@@ -5,15 +5,15 @@ use crate::authentication::{Admission, Authentication};
 use crate::authorization::{self, Access};
 use crate::client_metrics::instances::Instances;
 use crate::config::{Config, Settings};
-use crate::fetch::answer::Assembly;
 use crate::fetch::append_gate::AppendGate;
 use crate::fetch::followers::FollowerSessions;
+use crate::fetch::response::FetchResponseBuilder;
 use crate::fetch::session::Sessions;
 use crate::handlers::produce::Produced;
 use crate::handlers::{delegation_tokens, sasl};
 use crate::meters::Meters;
-use crate::quotas::{Client, Mutations, Quotas, Used};
-use crate::shares::{Registry, RegistryPorts, ShareAssembly, ShareSessions, watch_locks};
+use crate::quotas::{Client, Mutations, QuotaType, Quotas};
+use crate::shares::{Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks};
 use async_trait::async_trait;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::access::Authorizer;
@@ -107,9 +107,9 @@ pub(crate) struct Call<'a> {
 enum Reply {
     Kind(ResponseKind),
     /// Fetch response whose records are still in their files.
-    Fetched(Assembly),
+    Fetched(FetchResponseBuilder),
     /// Share fetch response whose records are still in their files.
-    Shared(ShareAssembly),
+    ShareFetched(ShareFetchResponseBuilder),
     Nothing,
     Close(String),
 }
@@ -129,12 +129,12 @@ impl Reply {
         }
     }
 
-    fn tell_throttle(&mut self, time: Duration) {
+    fn set_throttle_time(&mut self, time: Duration) {
         let milliseconds = i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
         match self {
             Self::Kind(kind) => kind.set_throttle_time_ms(milliseconds),
             Self::Fetched(fetched) => fetched.answer.throttle_time_ms = milliseconds,
-            Self::Shared(shared) => shared.answer.message.throttle_time_ms = milliseconds,
+            Self::ShareFetched(shared) => shared.answer.message.throttle_time_ms = milliseconds,
             Self::Nothing | Self::Close(_) => {}
         }
     }
@@ -190,7 +190,7 @@ impl Handler for Service {
     async fn handle(&self, connection: &ConnectionContext, frame: Frame) -> Answer {
         let broker = &*self.0;
         broker.wait_while_muted(connection.id).await;
-        let (begun, bytes) = (broker.runtime.clock.elapsed(), frame.bytes.len());
+        let (started, bytes) = (broker.runtime.clock.elapsed(), frame.bytes.len());
         if connection.authentication.is_needed()
             && let Some(answer) = broker.before_decoding(connection, &frame.bytes)
         {
@@ -237,25 +237,25 @@ impl Handler for Service {
             connection: connection.id,
             mutations: &mutations,
         };
-        let (mut reply, throttle) = broker.throttled(&call, &image, request.body, bytes).await;
+        let (mut reply, throttle) = broker.dispatch_throttled(&call, &image, request.body, bytes).await;
         if !throttle.is_zero() {
             broker.quotas.mute(connection.id, broker.runtime.clock.elapsed() + throttle);
-            reply.tell_throttle(throttle);
+            reply.set_throttle_time(throttle);
         }
-        let answer = encoded(reply, call.version, call.correlation_id);
-        let took = broker.runtime.clock.elapsed().saturating_sub(begun);
-        broker.meters.answered(request.api, took, bytes, &answer);
+        let answer = encode_reply(reply, call.version, call.correlation_id);
+        let took = broker.runtime.clock.elapsed().saturating_sub(started);
+        broker.meters.record(request.api, took, bytes, &answer);
         answer
     }
 
-    fn overlaps(&self, frame: &[u8]) -> bool {
+    fn may_overlap(&self, frame: &[u8]) -> bool {
         // A plain produce request enters its partitions' queues before it first waits, so the next request cannot
         // overtake it. Transactional requests first wait for their coordinator, and throttled requests wait for the
         // throttle time. Their order is kept because each request completes before the next one starts.
         millstream_protocol::is_plain_produce(frame) && self.0.image().client_quotas().is_empty()
     }
 
-    fn lingers(&self, frame: &[u8]) -> bool {
+    fn may_wait(&self, frame: &[u8]) -> bool {
         millstream_protocol::may_wait(frame)
     }
 
@@ -270,10 +270,10 @@ impl Handler for Service {
     }
 }
 
-fn encoded(reply: Reply, version: i16, correlation_id: i32) -> Answer {
+fn encode_reply(reply: Reply, version: i16, correlation_id: i32) -> Answer {
     match reply {
-        Reply::Fetched(fetched) => in_parts(fetched.encode(version, correlation_id)),
-        Reply::Shared(shared) => in_parts(shared.encode(version, correlation_id)),
+        Reply::Fetched(fetched) => reply_or_close(fetched.encode(version, correlation_id)),
+        Reply::ShareFetched(shared) => reply_or_close(shared.encode(version, correlation_id)),
         Reply::Kind(kind) => match millstream_protocol::encode_kind(&kind, version, correlation_id) {
             Ok(frame) => Answer::Reply(vec![Part::Bytes(frame)]),
             Err(error) => Answer::Close(error.to_string()),
@@ -283,7 +283,7 @@ fn encoded(reply: Reply, version: i16, correlation_id: i32) -> Answer {
     }
 }
 
-fn in_parts(encoded: Result<Vec<Part>, millstream_protocol::Error>) -> Answer {
+fn reply_or_close(encoded: Result<Vec<Part>, millstream_protocol::Error>) -> Answer {
     match encoded {
         Ok(parts) => Answer::Reply(parts),
         Err(error) => Answer::Close(error.to_string()),
@@ -309,34 +309,47 @@ impl Broker {
     }
 
     /// Handles a request and returns the throttle time with the response.
-    async fn throttled(&self, call: &Call<'_>, image: &Image, body: RequestKind, bytes: usize) -> (Reply, Duration) {
+    async fn dispatch_throttled(
+        &self,
+        call: &Call<'_>,
+        image: &Image,
+        body: RequestKind,
+        bytes: usize,
+    ) -> (Reply, Duration) {
         // Client quotas do not apply to other brokers.
         match image.client_quotas().is_empty() || call.listener == CLUSTER_LISTENER {
             true => (self.dispatch(call, body).await, Duration::ZERO),
-            false => Box::pin(self.charged(call, image, body, bytes)).await,
+            false => Box::pin(self.dispatch_charged(call, image, body, bytes)).await,
         }
     }
 
     /// Handles a request and charges its usage to the client's quotas.
-    async fn charged(&self, call: &Call<'_>, image: &Image, body: RequestKind, bytes: usize) -> (Reply, Duration) {
+    async fn dispatch_charged(
+        &self,
+        call: &Call<'_>,
+        image: &Image,
+        body: RequestKind,
+        bytes: usize,
+    ) -> (Reply, Duration) {
         let client = Client { user: call.user, id: call.client_id };
         let is_produce = matches!(body, RequestKind::Produce(_));
-        let (reply, time) = match client.is_limited(image, Used::Time) {
+        let (reply, time) = match client.is_limited(image, QuotaType::Time) {
             true => self.timed(self.dispatch(call, body)).await,
             false => (self.dispatch(call, body).await, Duration::ZERO),
         };
         let percent_seconds = time.as_secs_f64() * 100.0;
         #[expect(clippy::cast_precision_loss, reason = "sizes of requests and answers are far below 2^52")]
         let moved = match &reply {
-            Reply::Fetched(fetched) => Some((Used::Fetched, fetched.records_len() as f64)),
-            Reply::Shared(shared) => Some((Used::Fetched, shared.records_len() as f64)),
-            _ if is_produce => Some((Used::Produced, bytes as f64)),
+            Reply::Fetched(fetched) => Some((QuotaType::Fetched, fetched.records_len() as f64)),
+            Reply::ShareFetched(shared) => Some((QuotaType::Fetched, shared.records_len() as f64)),
+            _ if is_produce => Some((QuotaType::Produced, bytes as f64)),
             _ => None,
         };
-        let charges = moved.into_iter().chain([(Used::Time, percent_seconds)]);
+        let charges = moved.into_iter().chain([(QuotaType::Time, percent_seconds)]);
         let now = self.runtime.clock.elapsed();
-        let waits = charges.map(|what| self.quotas.charge(image, client, what, now).counted(&self.metrics, what.0));
-        let changed = call.mutations.throttle().counted(&self.metrics, Used::Mutations);
+        let waits =
+            charges.map(|what| self.quotas.charge(image, client, what, now).record_metrics(&self.metrics, what.0));
+        let changed = call.mutations.throttle().record_metrics(&self.metrics, QuotaType::Mutations);
         (reply, waits.max().unwrap_or_default().max(changed))
     }
 
@@ -344,9 +357,9 @@ impl Broker {
     async fn timed<T>(&self, future: impl Future<Output = T>) -> (T, Duration) {
         let (mut future, mut spent) = (std::pin::pin!(future), Duration::ZERO);
         let output = std::future::poll_fn(|context| {
-            let begun = self.runtime.clock.elapsed();
+            let started = self.runtime.clock.elapsed();
             let polled = future.as_mut().poll(context);
-            spent += self.runtime.clock.elapsed().saturating_sub(begun);
+            spent += self.runtime.clock.elapsed().saturating_sub(started);
             polled
         })
         .await;
@@ -428,11 +441,11 @@ impl Broker {
             R::RenewDelegationToken(_) => delegation_tokens::renew_delegation_token(call).into(),
             R::ExpireDelegationToken(_) => delegation_tokens::expire_delegation_token(call).into(),
             R::DescribeDelegationToken(_) => delegation_tokens::describe_delegation_token(call).into(),
-            R::SaslHandshake(_) => sasl::handshake_needless().into(),
-            R::SaslAuthenticate(_) => sasl::authenticate_needless().into(),
+            R::SaslHandshake(_) => sasl::unexpected_handshake().into(),
+            R::SaslAuthenticate(_) => sasl::unexpected_authenticate().into(),
             R::DescribeUserScramCredentials(request) => self.describe_user_scram_credentials(request).into(),
             R::AlterUserScramCredentials(request) => self.alter_user_scram_credentials(call, request).await.into(),
-            R::ShareFetch(request) => Reply::Shared(self.share_fetch(call, request).await),
+            R::ShareFetch(request) => Reply::ShareFetched(self.share_fetch(call, request).await),
             R::ShareAcknowledge(request) => self.share_acknowledge(call, request).await.into(),
             R::InitializeShareGroupState(request) => self.initialize_share_states(call, request).await.into(),
             R::ReadShareGroupState(request) => self.read_share_states(call, request).await.into(),

@@ -9,24 +9,24 @@
 //! and is valid for one leader epoch of its log. Its writes go through one queue, so that they are stored in the order
 //! of the decisions; queued writes are batched.
 
-mod answer;
 mod dead_letter_queue;
 mod dead_letters;
 mod fetch;
 mod locks;
-mod opened;
+mod open_partition;
 mod options;
 mod registry;
+mod response;
 mod scan;
 mod session;
 mod writes;
 
-pub(crate) use answer::{ShareAssembly, endpoint, leader};
 pub(crate) use fetch::{AcquireLimits, AcquireResult};
 pub(crate) use locks::watch_locks;
-pub(crate) use opened::Opened;
+pub(crate) use open_partition::OpenPartition;
 pub(crate) use options::ShareOptions;
 pub(crate) use registry::{Registry, RegistryPorts};
+pub(crate) use response::{ShareFetchResponseBuilder, endpoint, leader};
 pub(crate) use session::{
     Context as SessionContext, FINAL_EPOCH, Member, Partition, Refused, Request as SessionRequest,
     Sessions as ShareSessions,

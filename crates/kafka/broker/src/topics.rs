@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time limit for the first partition of a new topic to open.
-const OPEN_LIMIT: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prefix of the topics in which the node keeps its own state.
-const OWN_PREFIX: &str = "__millstream_";
+const RESERVED_PREFIX: &str = "__millstream_";
 
 /// Returns whether responses mark the topic as internal.
 pub(crate) fn is_internal(name: &str) -> bool {
@@ -27,8 +27,8 @@ pub(crate) fn is_internal(name: &str) -> bool {
 
 /// Refuses to change a topic in which the node keeps its own state, such as the components of functions. Unlike Kafka's
 /// internal topics, these cannot be created again.
-pub(crate) fn check_not_own(name: &str) -> Result<(), Failure> {
-    if !name.starts_with(OWN_PREFIX) {
+pub(crate) fn check_not_reserved(name: &str) -> Result<(), Failure> {
+    if !name.starts_with(RESERVED_PREFIX) {
         return Ok(());
     }
     let message = format!("{name:?} holds the node's own state: only the node may create, write, extend or delete it");
@@ -55,7 +55,7 @@ pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
 
 /// Refuses to change the records of a topic that only the node writes.
 pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
-    check_not_own(name)?;
+    check_not_reserved(name)?;
     view_refusal(image, name).map_or(Ok(()), |message| Err(Failure::new(ResponseError::InvalidTopicException, message)))
 }
 
@@ -111,7 +111,7 @@ impl Broker {
     /// Creates a topic with the broker's defaults on behalf of a client. It succeeds if the topic was created
     /// concurrently. The coordinator creates its internal topics itself, even if a client names them first.
     pub(crate) async fn auto_create(&self, call: &Call<'_>, name: &str) -> Result<(), Failure> {
-        check_not_own(name)?;
+        check_not_reserved(name)?;
         if is_internal(name) {
             return Ok(self.coordinator.ensure_topic(name).await?);
         }
@@ -144,13 +144,13 @@ impl Broker {
         let name = (!create.validate_only).then(|| create.name.clone());
         let created = self.quorum.ask(create).await?;
         if let Some(name) = name {
-            call.access.changed(Resource::topic(&name));
+            call.access.audit(Resource::topic(&name));
         }
         let first = TopicPartition::new(created.id, PartitionIndex(0));
         let image = self.image();
         if image.partition(first).is_some_and(|partition| partition.leader == self.settings.node) {
             // The topic exists even if it does not open in time. A client that is too early gets a retriable error.
-            let _ = self.partitions.ready(first, OPEN_LIMIT).await;
+            let _ = self.partitions.ready(first, OPEN_TIMEOUT).await;
         }
         Ok(created)
     }

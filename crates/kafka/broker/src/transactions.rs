@@ -7,7 +7,7 @@ use crate::topics;
 use bytes::Bytes;
 use kafka_protocol::messages::ProducerId as WireProducer;
 use kafka_protocol::messages::produce_request::TopicProduceData;
-use millstream_coordinator::{Error, Transactor};
+use millstream_coordinator::{Error, TransactionalProducer};
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Topic};
 use millstream_partition::PartitionHandle;
@@ -19,39 +19,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// First version of Produce with TRANSACTION_ABORTABLE.
-const PRODUCE_TELLS_ABORTABLE: i16 = 11;
+const PRODUCE_ABORTABLE_SINCE: i16 = 11;
 /// First version of Produce in which the broker adds partitions to the transaction (KIP-890).
-const PRODUCE_BUMPS: i16 = 12;
+const PRODUCE_TRANSACTION_V2_SINCE: i16 = 12;
 /// First version of Produce that identifies topics by id.
-const PRODUCE_BY_ID: i16 = 13;
+const PRODUCE_TOPIC_IDS_SINCE: i16 = 13;
 
 /// Returns the transactional producer that sent a request.
-pub(crate) fn transactor(id: &str, (producer, epoch): (WireProducer, i16), version: Version) -> Transactor {
+pub(crate) fn transactional_producer(
+    id: &str,
+    (producer, epoch): (WireProducer, i16),
+    version: Version,
+) -> TransactionalProducer {
     let identity = Identity { producer: ProducerId(producer.0), epoch: ProducerEpoch(epoch) };
-    Transactor { id: id.to_owned(), identity, version }
+    TransactionalProducer { id: id.to_owned(), identity, version }
 }
 
 /// Returns the code of an error. Versions without PRODUCER_FENCED get INVALID_PRODUCER_EPOCH instead.
-pub(crate) fn code(error: Error, tells_fenced: bool) -> i16 {
-    told(Failure::from(error).code, tells_fenced).code()
+pub(crate) fn code(error: Error, supports_fenced: bool) -> i16 {
+    downgrade_fenced(Failure::from(error).code, supports_fenced).code()
 }
 
 /// Replaces PRODUCER_FENCED for versions that do not have it.
-pub(crate) const fn told(code: ResponseError, tells_fenced: bool) -> ResponseError {
+pub(crate) const fn downgrade_fenced(code: ResponseError, supports_fenced: bool) -> ResponseError {
     match code {
-        ResponseError::ProducerFenced if !tells_fenced => ResponseError::InvalidProducerEpoch,
+        ResponseError::ProducerFenced if !supports_fenced => ResponseError::InvalidProducerEpoch,
         code => code,
     }
 }
 
 /// Result for each partition.
-type Answers = BTreeMap<(TopicId, i32), Result<Guard, Failure>>;
+type Verifications = BTreeMap<(TopicId, i32), Result<Guard, Failure>>;
 
 /// Partitions of a produce request that had to be verified or added to the transaction, with the coordinator's result.
 #[derive(Default)]
-pub(crate) struct Joined(Answers);
+pub(crate) struct VerifiedPartitions(Verifications);
 
-impl Joined {
+impl VerifiedPartitions {
     /// Returns the guard for an append to the partition, if it needs one.
     pub(crate) fn of<'a>(
         &'a self,
@@ -68,7 +72,7 @@ impl Joined {
 }
 
 /// A partition whose producer state does not contain the transaction of a batch yet.
-struct Unjoined {
+struct UnverifiedPartition {
     key: (TopicId, i32),
     handle: PartitionHandle,
     partition: Partition,
@@ -85,39 +89,39 @@ impl Broker {
         image: &Image,
         id: &str,
         topics: &[TopicProduceData],
-    ) -> Joined {
-        let version = if call.version >= PRODUCE_BUMPS { Version::Bumping } else { Version::Classic };
-        let (unjoined, mut answers) = self.unjoined(call, image, topics, version);
-        let Some(identity) = unjoined.first().map(|first| first.identity) else { return Joined(answers) };
-        let (own, strange): (Vec<Unjoined>, Vec<Unjoined>) =
-            unjoined.into_iter().partition(|one| one.identity == identity);
-        for Unjoined { key, .. } in strange {
+    ) -> VerifiedPartitions {
+        let version = if call.version >= PRODUCE_TRANSACTION_V2_SINCE { Version::Bumping } else { Version::Classic };
+        let (unverified, mut answers) = self.unverified(call, image, topics, version);
+        let Some(identity) = unverified.first().map(|first| first.identity) else { return VerifiedPartitions(answers) };
+        let (own, strange): (Vec<UnverifiedPartition>, Vec<UnverifiedPartition>) =
+            unverified.into_iter().partition(|one| one.identity == identity);
+        for UnverifiedPartition { key, .. } in strange {
             let message = "a produce request has batches of one transactional producer only";
             answers.insert(key, Err(Failure::new(ResponseError::InvalidRequest, message)));
         }
         let partitions: BTreeSet<Partition> = own.iter().map(|one| one.partition.clone()).collect();
-        let transactor = Transactor { id: id.to_owned(), identity, version };
-        let answer = self.coordinator.join_transaction(&transactor, &partitions).await;
+        let transactional_producer = TransactionalProducer { id: id.to_owned(), identity, version };
+        let answer = self.coordinator.join_transaction(&transactional_producer, &partitions).await;
         let answer = answer.map_err(|error| refusal(error.into(), call.version));
         // A node that lost its leadership has lost the coordinator too. The append then tells the client to look for
         // the new leader, whereas the coordinator's error would make the client retry on this node.
         let answered =
             own.into_iter().filter(|one| answer.is_ok() || one.handle.check_leads(LeaderEpoch::NONE).is_ok());
         answers.extend(answered.map(|one| (one.key, answer.clone().map(|()| one.guard))));
-        Joined(answers)
+        VerifiedPartitions(answers)
     }
 
     /// Returns the partitions that the coordinator must verify, and the errors of partitions that refuse the producer.
-    fn unjoined(
+    fn unverified(
         &self,
         call: &Call<'_>,
         image: &Image,
         data: &[TopicProduceData],
         version: Version,
-    ) -> (Vec<Unjoined>, Answers) {
-        let (mut unjoined, mut refused) = (Vec::new(), Answers::new());
+    ) -> (Vec<UnverifiedPartition>, Verifications) {
+        let (mut unverified, mut refused) = (Vec::new(), Verifications::new());
         for topic in data {
-            let found = match call.version >= PRODUCE_BY_ID {
+            let found = match call.version >= PRODUCE_TOPIC_IDS_SINCE {
                 true => topics::of_id(image, TopicId(topic.topic_id)),
                 false => topics::named(image, &topic.name),
             };
@@ -132,7 +136,7 @@ impl Broker {
                     continue;
                 }
                 let identity = Identity { producer: first.producer_id(), epoch: first.producer_epoch() };
-                let asked = Unverified {
+                let request = Unverified {
                     producer: identity.producer,
                     epoch: identity.epoch,
                     first_sequence: first.base_sequence(),
@@ -140,15 +144,19 @@ impl Broker {
                 };
                 let partition = Partition { topic: found.name.to_string(), index: partition.index };
                 let key = (found.id, partition.index);
-                match handle.verify(&asked) {
-                    Ok(guard) => {
-                        unjoined.extend(guard.map(|guard| Unjoined { key, handle, partition, guard, identity }))
-                    }
+                match handle.verify(&request) {
+                    Ok(guard) => unverified.extend(guard.map(|guard| UnverifiedPartition {
+                        key,
+                        handle,
+                        partition,
+                        guard,
+                        identity,
+                    })),
                     Err(error) => drop(refused.insert(key, Err(Failure::new(producer(&error), error.to_string())))),
                 }
             }
         }
-        (unjoined, refused)
+        (unverified, refused)
     }
 }
 
@@ -168,13 +176,13 @@ pub(crate) fn is_transactional(records: &Bytes) -> bool {
 fn refusal(failure: Failure, version: i16) -> Failure {
     use ResponseError as E;
     let code = match failure.code {
-        E::ConcurrentTransactions if version >= PRODUCE_BUMPS => E::ConcurrentTransactions,
+        E::ConcurrentTransactions if version >= PRODUCE_TRANSACTION_V2_SINCE => E::ConcurrentTransactions,
         // Older clients retry after this code without refreshing their metadata first.
         E::ConcurrentTransactions | E::CoordinatorLoadInProgress | E::CoordinatorNotAvailable | E::NotCoordinator => {
             E::NotEnoughReplicas
         }
         E::ProducerFenced => E::InvalidProducerEpoch,
-        E::TransactionAbortable if version < PRODUCE_TELLS_ABORTABLE => E::InvalidTxnState,
+        E::TransactionAbortable if version < PRODUCE_ABORTABLE_SINCE => E::InvalidTxnState,
         code => code,
     };
     Failure { code, ..failure }

@@ -17,7 +17,7 @@ impl Handle {
     /// `GroupIdNotFound` (requests before version 6 show it as a dead group), or an error that the group is not served
     /// here.
     pub fn describe(&self, group: &str) -> Result<Description, Error> {
-        Ok(self.inner.groups.slot_of(group)?.ask(group, |shard, _| shard.describe(group))??)
+        Ok(self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.describe(group))??)
     }
 
     /// ConsumerGroupDescribe, for one group.
@@ -25,7 +25,7 @@ impl Handle {
     /// # Errors
     /// `GroupIdNotFound`, also for a classic group, or an error that the group is not served here.
     pub fn describe_consumer(&self, group: &str) -> Result<ConsumerDescription, Error> {
-        Ok(self.inner.groups.slot_of(group)?.ask(group, |shard, _| shard.describe_consumer(group))??)
+        Ok(self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.describe_consumer(group))??)
     }
 
     /// ListGroups: groups that this node coordinates, by id. Groups in damaged partitions are left out.
@@ -35,7 +35,7 @@ impl Handle {
     pub fn list(&self, filter: &ListFilter) -> Result<Vec<Listed>, Error> {
         let mut listed = Vec::new();
         for slot in self.inner.groups.slots() {
-            listed.extend(slot.ask_unless_damaged(|shard, _| shard.list(filter))?.unwrap_or_default());
+            listed.extend(slot.query_unless_damaged(|shard, _| shard.list(filter))?.unwrap_or_default());
         }
         listed.sort_unstable_by(|one, other| one.group.cmp(&other.group));
         Ok(listed)
@@ -46,7 +46,7 @@ impl Handle {
     pub fn refresh_metrics(&self) {
         let mut counts = BTreeMap::new();
         for slot in self.inner.groups.slots() {
-            let listed = slot.ask("", |shard, _| shard.list(&ListFilter::default())).unwrap_or_default();
+            let listed = slot.query("", |shard, _| shard.list(&ListFilter::default())).unwrap_or_default();
             for group in listed {
                 *counts.entry(group.state).or_insert(0i64) += 1;
             }
@@ -65,7 +65,7 @@ impl Handle {
             }
         }
         // All deletions begin before the first is awaited, so that they share one write.
-        let begun: Vec<_> = groups
+        let receiver: Vec<_> = groups
             .iter()
             .map(|group| {
                 if let Some(error) = kept.remove(group.as_str()) {
@@ -77,9 +77,9 @@ impl Handle {
             })
             .collect();
         let mut answers = Vec::with_capacity(groups.len());
-        for (group, begun) in groups.iter().zip(begun) {
-            let answer = match begun {
-                Ok(begun) => self.deleted(group, begun).await,
+        for (group, receiver) in groups.iter().zip(receiver) {
+            let answer = match receiver {
+                Ok(receiver) => self.await_deletion(group, receiver).await,
                 Err(error) => Err(error),
             };
             answers.push((group.clone(), answer));
@@ -93,12 +93,12 @@ impl Handle {
     /// As [`Self::delete`].
     pub async fn delete_as_admin(&self, group: &str) -> Result<(), Error> {
         let slot = self.inner.groups.slot_of(group)?;
-        let begun = slot.begin(group, |shard, waiter, now| shard.delete(&[group.to_owned()], waiter, now))?;
-        self.deleted(group, begun).await
+        let receiver = slot.begin(group, |shard, waiter, now| shard.delete(&[group.to_owned()], waiter, now))?;
+        self.await_deletion(group, receiver).await
     }
 
-    async fn deleted(&self, group: &str, begun: tokio::sync::oneshot::Receiver<Reply>) -> Result<(), Error> {
-        match self.answer(group, begun).await? {
+    async fn await_deletion(&self, group: &str, receiver: tokio::sync::oneshot::Receiver<Reply>) -> Result<(), Error> {
+        match self.await_reply(group, receiver).await? {
             Reply::Deleted(results) => Ok(results.into_iter().try_for_each(|(_, result)| result)?),
             _ => Err(Error::WrongReply { expected: "a deletion" }),
         }
@@ -111,12 +111,12 @@ impl Handle {
     pub async fn delete_offsets(&self, request: OffsetDeleteRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         reserved::check_group(&request.group)?;
         let group = request.group.as_str();
-        let begun = self
+        let receiver = self
             .inner
             .groups
             .slot_of(group)?
             .begin(group, |shard, waiter, now| shard.delete_offsets(&request, waiter, now))?;
-        self.offsets_answer(group, begun).await
+        self.offsets_reply(group, receiver).await
     }
 
     /// Removes the offsets of deleted topics from every group that this node coordinates. Otherwise, a new topic with
@@ -125,7 +125,7 @@ impl Handle {
     /// # Errors
     /// The first error of any partition. The other partitions are processed anyway, and the call can be repeated.
     pub async fn topics_deleted(&self, topics: &Arc<BTreeSet<Arc<str>>>) -> Result<(), Error> {
-        let begun: Vec<_> = self
+        let receiver: Vec<_> = self
             .inner
             .groups
             .slots()
@@ -133,9 +133,9 @@ impl Handle {
             .map(|slot| slot.begin("", |shard, waiter, now| shard.topics_deleted(topics, waiter, now)))
             .collect();
         let mut outcome = Ok(());
-        for begun in begun {
-            let done = match begun {
-                Ok(begun) => self.deleted("", begun).await,
+        for receiver in receiver {
+            let done = match receiver {
+                Ok(receiver) => self.await_deletion("", receiver).await,
                 Err(error) => Err(error),
             };
             outcome = outcome.and(done);

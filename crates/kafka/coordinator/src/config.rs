@@ -26,8 +26,8 @@ pub(crate) const RELOAD_BACKOFF: Duration = Duration::from_millis(250);
 pub(crate) const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// Time that a group waits for changes of its share partitions' state, and the number of concurrent changes.
-pub(crate) const SHARE_WORK_MAX: Duration = Duration::from_secs(20);
-pub(crate) const SHARE_WORKERS: usize = 32;
+pub(crate) const PERSISTER_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const PERSISTER_CONCURRENCY: usize = 32;
 
 /// Time that an internal request waits for its group to load.
 pub(crate) const INTERNAL_WAIT: Duration = Duration::from_secs(10);

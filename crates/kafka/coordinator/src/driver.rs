@@ -4,7 +4,7 @@
 use crate::append::append;
 use crate::config::{APPEND_BYTES_MAX, RELOAD_BACKOFF, RELOAD_BACKOFF_MAX, SLEEP_MAX};
 use crate::load;
-use crate::port::{LogError, OffsetsLog};
+use crate::port::{CoordinatorLog, LogError};
 use crate::shard::{JobRunner, Shard};
 use crate::slot::Slot;
 use futures::stream::FuturesUnordered;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 pub(crate) struct Driver<S: Shard> {
     pub(crate) index: PartitionIndex,
     pub(crate) slot: Arc<Slot<S>>,
-    pub(crate) log: Arc<dyn OffsetsLog>,
+    pub(crate) log: Arc<dyn CoordinatorLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: S::Config,
     pub(crate) jobs: Arc<dyn JobRunner<S>>,
@@ -36,17 +36,17 @@ impl<S: Shard> Driver<S> {
                     let count = shard.count();
                     self.slot.install(shard);
                     self.changes.send_modify(|count| *count += 1);
-                    tracing::debug!(topic = S::TOPIC, partition = %self.index, count, "{} loaded", S::HOLDS);
+                    tracing::debug!(topic = S::TOPIC, partition = %self.index, count, "{} loaded", S::ENTRY_NAME);
                     backoff = RELOAD_BACKOFF;
                     let cause = self.drive().await;
-                    tracing::warn!(topic = S::TOPIC, partition = %self.index, %cause, "{} are loaded again after a failed write", S::HOLDS);
+                    tracing::warn!(topic = S::TOPIC, partition = %self.index, %cause, "{} are loaded again after a failed write", S::ENTRY_NAME);
                     self.slot.unload();
                     self.changes.send_modify(|count| *count += 1);
                 }
                 Err(cause) => {
-                    tracing::error!(topic = S::TOPIC, partition = %self.index, %cause, "{} could not be loaded; trying again", S::HOLDS);
+                    tracing::error!(topic = S::TOPIC, partition = %self.index, %cause, "{} could not be loaded; trying again", S::ENTRY_NAME);
                     if let LogError::Corrupt(cause) = cause {
-                        self.slot.note_damage(cause);
+                        self.slot.set_damaged(cause);
                         self.changes.send_modify(|count| *count += 1);
                     }
                 }
@@ -68,10 +68,10 @@ impl<S: Shard> Driver<S> {
                     flight = Some(append(self.log.clone(), writes, self.clock.now()).boxed());
                 }
             }
-            for job in self.slot.take_errands() {
+            for job in self.slot.take_jobs() {
                 jobs.push(self.jobs.run(job, &self.slot, &self.log, &self.clock));
             }
-            let nap = self.slot.until_next_timer().min(SLEEP_MAX);
+            let pause = self.slot.until_next_timer().min(SLEEP_MAX);
             let landed = async {
                 match &mut flight {
                     Some(append) => append.await,
@@ -83,13 +83,13 @@ impl<S: Shard> Driver<S> {
                 outcome = landed => {
                     flight = None;
                     match outcome {
-                        Ok(all) => all.into_iter().for_each(|one| self.slot.settle(one.ticket, one.alone, one.outcome)),
+                        Ok(all) => all.into_iter().for_each(|one| self.slot.complete_writes(one.ticket, one.transactional, one.outcome)),
                         Err(cause) => return cause,
                     }
                 }
                 Some(()) = jobs.next() => {}
                 () = self.slot.wake.notified() => {}
-                () = self.clock.sleep(nap) => self.slot.tick(),
+                () = self.clock.sleep(pause) => self.slot.tick(),
             }
         }
     }

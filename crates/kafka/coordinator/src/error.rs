@@ -19,7 +19,7 @@ pub enum Error {
     /// COORDINATOR_LOAD_IN_PROGRESS: the group's partition is still loading.
     #[error(
         "partition {partition} of __consumer_offsets{} is still being loaded: try again; if that lasts, the node's log has the cause",
-        holds("group", group)
+        name_clause("group", group)
     )]
     LoadInProgress {
         group: String,
@@ -63,7 +63,7 @@ pub enum Error {
     /// COORDINATOR_LOAD_IN_PROGRESS: the transactional id's partition is still loading.
     #[error(
         "partition {partition} of __transaction_state{} is still being loaded: try again; if that lasts, the node's log has the cause",
-        holds("transactional id", id)
+        name_clause("transactional id", id)
     )]
     TxnLoadInProgress {
         /// Transactional id, or empty for a request about all transactions.
@@ -153,7 +153,7 @@ pub struct JoinRefused {
 }
 
 /// Names the requested group or transactional id for an error message. List requests have no name.
-fn holds(what: &str, name: &str) -> String {
+fn name_clause(what: &str, name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(", which holds {what} {name:?},") }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loading_partition_is_named_with_its_group_if_there_is_one() {
+    fn loading_error_names_the_group() {
         let text =
             |group: &str| Error::LoadInProgress { group: group.into(), partition: PartitionIndex(14) }.to_string();
         assert!(text("bills").starts_with("partition 14 of __consumer_offsets, which holds group \"bills\", is still"));

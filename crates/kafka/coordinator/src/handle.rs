@@ -2,12 +2,13 @@
 //! gone.
 
 use crate::error::{Error, JoinRefused};
-use crate::port::OffsetsLog;
+use crate::port::CoordinatorLog;
 use crate::reserved;
 use crate::service::Inner;
 use millstream_group::{
     ByTopic, CommitRequest, ConsumerHeartbeatRequest, FetchRequest, FetchedOffset, HeartbeatRequest, HeartbeatResponse,
-    JoinRequest, Joined, LeaveRequest, LeaveResult, OffsetCommit, PartitionResult, Reply, SyncRequest, Synced,
+    JoinRequest, JoinResponse, LeaveRequest, LeaveResult, OffsetCommit, PartitionResult, Reply, SyncRequest,
+    SyncResponse,
 };
 use millstream_types::{PartitionIndex, ProducerEpoch, ProducerId};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl Handle {
     }
 
     /// Starts to lead partition `index` of the offsets topic. Its groups are available after `log` is loaded.
-    pub fn elected(&self, index: PartitionIndex, log: Arc<dyn OffsetsLog>) {
+    pub fn elected(&self, index: PartitionIndex, log: Arc<dyn CoordinatorLog>) {
         self.inner.groups.elected(index, log);
     }
 
@@ -79,16 +80,16 @@ impl Handle {
     ///
     /// # Errors
     /// The error contains the member id for the response.
-    pub async fn join(&self, mut request: JoinRequest) -> Result<Joined, JoinRefused> {
+    pub async fn join(&self, mut request: JoinRequest) -> Result<JoinResponse, JoinRefused> {
         request.random = self.inner.runtime.random.next_u128();
         let refused = |error| JoinRefused { member: request.member.clone(), error };
         reserved::check_group(&request.group).map_err(refused)?;
-        let begun = self
+        let receiver = self
             .inner
             .groups
             .slot_of(&request.group)
             .and_then(|slot| slot.begin(&request.group, |shard, waiter, now| shard.join(&request, waiter, now)));
-        match self.answer(&request.group, begun.map_err(refused)?).await.map_err(refused)? {
+        match self.await_reply(&request.group, receiver.map_err(refused)?).await.map_err(refused)? {
             Reply::Join(answer) => {
                 answer.map_err(|refused| JoinRefused { member: refused.member, error: refused.error.into() })
             }
@@ -100,11 +101,11 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka.
-    pub async fn sync(&self, request: SyncRequest) -> Result<Synced, Error> {
+    pub async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Error> {
         let group = request.group.clone();
-        let begun =
+        let receiver =
             self.inner.groups.slot_of(&group)?.begin(&group, |shard, waiter, now| shard.sync(request, waiter, now))?;
-        match self.answer(&group, begun).await? {
+        match self.await_reply(&group, receiver).await? {
             Reply::Sync(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "a sync" }),
         }
@@ -119,7 +120,7 @@ impl Handle {
             .inner
             .groups
             .slot_of(&request.group)?
-            .ask(&request.group, |shard, now| shard.heartbeat(request, now))??)
+            .query(&request.group, |shard, now| shard.heartbeat(request, now))??)
     }
 
     /// ConsumerGroupHeartbeat. Returns after the resulting changes are stored. Sets the request's `random`.
@@ -131,9 +132,9 @@ impl Handle {
         request.random = self.inner.runtime.random.next_u128();
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
-        let begun = slot.begin(&group, |shard, waiter, now| shard.consumer_heartbeat(request, waiter, now))?;
-        match self.answer(&group, begun).await? {
-            Reply::Beat(answer) => Ok(answer?),
+        let receiver = slot.begin(&group, |shard, waiter, now| shard.consumer_heartbeat(request, waiter, now))?;
+        match self.await_reply(&group, receiver).await? {
+            Reply::Heartbeat(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "a heartbeat" }),
         }
     }
@@ -144,9 +145,9 @@ impl Handle {
     /// The same as in Kafka. Each member also has its own result.
     pub async fn leave(&self, request: LeaveRequest) -> Result<Vec<LeaveResult>, Error> {
         let group = request.group.as_str();
-        let begun =
+        let receiver =
             self.inner.groups.slot_of(group)?.begin(group, |shard, waiter, now| shard.leave(&request, waiter, now))?;
-        match self.answer(group, begun).await? {
+        match self.await_reply(group, receiver).await? {
             Reply::Leave(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "a leave" }),
         }
@@ -158,17 +159,17 @@ impl Handle {
     /// The same as in Kafka. Requests before version 9 get ILLEGAL_GENERATION instead of `GroupIdNotFound`.
     pub async fn commit(&self, request: CommitRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         reserved::check_group(&request.group)?;
-        self.commit_to_any(request).await
+        self.commit_unchecked(request).await
     }
 
-    async fn commit_to_any(&self, request: CommitRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
+    async fn commit_unchecked(&self, request: CommitRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         let group = request.group.clone();
-        let begun = self
+        let receiver = self
             .inner
             .groups
             .slot_of(&group)?
             .begin(&group, |shard, waiter, now| shard.commit(request, waiter, now))?;
-        let answers = self.offsets_answer(&group, begun).await?;
+        let answers = self.offsets_reply(&group, receiver).await?;
         let committed = answers.iter().flat_map(|topic| &topic.partitions).filter(|one| one.result.is_ok()).count();
         self.inner.commits.add(u64::try_from(committed).unwrap_or(0));
         Ok(answers)
@@ -180,7 +181,7 @@ impl Handle {
     /// # Errors
     /// The group is not served here now.
     pub fn fetch(&self, request: &FetchRequest) -> Result<Vec<ByTopic<FetchedOffset>>, Error> {
-        Ok(self.inner.groups.slot_of(&request.group)?.ask(&request.group, |shard, _| shard.fetch(request))??)
+        Ok(self.inner.groups.slot_of(&request.group)?.query(&request.group, |shard, _| shard.fetch(request))??)
     }
 
     /// InitProducerId without a transactional id. Every request gets a new id with epoch 0, as in Kafka.
@@ -198,7 +199,7 @@ impl Handle {
     /// As [`Self::commit`], including the error of any partition.
     pub async fn commit_as_admin(&self, group: &str, topics: Vec<ByTopic<OffsetCommit>>) -> Result<(), Error> {
         self.inner.groups.wait_until_loaded(group).await?;
-        let answers = self.commit_to_any(CommitRequest::without_member(group, topics)).await?;
+        let answers = self.commit_unchecked(CommitRequest::without_member(group, topics)).await?;
         answers.into_iter().flat_map(|topic| topic.partitions).try_for_each(|partition| partition.result)?;
         Ok(())
     }
@@ -217,19 +218,19 @@ impl Handle {
         self.fetch(&FetchRequest { group: group.to_owned(), member: None, topics, require_stable: false })
     }
 
-    pub(crate) async fn offsets_answer(
+    pub(crate) async fn offsets_reply(
         &self,
         group: &str,
-        begun: oneshot::Receiver<Reply>,
+        receiver: oneshot::Receiver<Reply>,
     ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
-        match self.answer(group, begun).await? {
+        match self.await_reply(group, receiver).await? {
             Reply::Offsets(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "an offset commit" }),
         }
     }
 
-    pub(crate) async fn answer(&self, group: &str, begun: oneshot::Receiver<Reply>) -> Result<Reply, Error> {
+    pub(crate) async fn await_reply(&self, group: &str, receiver: oneshot::Receiver<Reply>) -> Result<Reply, Error> {
         // The slot was unloaded while the request was waiting.
-        begun.await.map_err(|_| millstream_group::Error::NotCoordinator { group: group.to_owned() }.into())
+        receiver.await.map_err(|_| millstream_group::Error::NotCoordinator { group: group.to_owned() }.into())
     }
 }

@@ -3,8 +3,8 @@
 use crate::config::INTERNAL_WAIT;
 use crate::driver::Driver;
 use crate::error::Error;
-use crate::owner::partition_of;
-use crate::port::{Controller, OffsetsLog};
+use crate::partitioner::partition_of;
+use crate::port::{Controller, CoordinatorLog};
 use crate::shard::{JobRunner, Shard, Unavailable};
 use crate::slot::Slot;
 use millstream_runtime::{Runtime, Tasks};
@@ -16,11 +16,11 @@ use tokio::sync::watch;
 
 struct LedPartition<S: Shard> {
     slot: Arc<Slot<S>>,
-    log: Arc<dyn OffsetsLog>,
+    log: Arc<dyn CoordinatorLog>,
     tasks: Tasks,
 }
 
-pub(crate) type SlotAndLog<S> = (Arc<Slot<S>>, Arc<dyn OffsetsLog>);
+pub(crate) type SlotAndLog<S> = (Arc<Slot<S>>, Arc<dyn CoordinatorLog>);
 
 /// Dependencies that the shards of all internal topics share.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ pub(crate) struct ShardPorts {
 
 /// Led partitions of the internal topic [`Shard::TOPIC`].
 pub(crate) struct LedPartitions<S: Shard> {
-    around: ShardPorts,
+    ports: ShardPorts,
     config: S::Config,
     jobs: Arc<dyn JobRunner<S>>,
     led: RwLock<BTreeMap<PartitionIndex, LedPartition<S>>>,
@@ -41,16 +41,16 @@ pub(crate) struct LedPartitions<S: Shard> {
 
 impl<S: Shard> LedPartitions<S> {
     /// Creates an empty set of partitions.
-    pub(crate) fn new(around: ShardPorts, config: S::Config, jobs: Arc<dyn JobRunner<S>>) -> Self {
-        Self { around, config, jobs, led: RwLock::new(BTreeMap::new()) }
+    pub(crate) fn new(ports: ShardPorts, config: S::Config, jobs: Arc<dyn JobRunner<S>>) -> Self {
+        Self { ports, config, jobs, led: RwLock::new(BTreeMap::new()) }
     }
 
     /// Starts to lead partition `index`: replaces an existing slot, loads the log, and then serves requests.
-    pub(crate) fn elected(&self, index: PartitionIndex, log: Arc<dyn OffsetsLog>) {
+    pub(crate) fn elected(&self, index: PartitionIndex, log: Arc<dyn CoordinatorLog>) {
         self.resigned(index);
-        let clock = self.around.runtime.clock.clone();
+        let clock = self.ports.runtime.clock.clone();
         let slot = Arc::new(Slot::new(index, clock.clone()));
-        let tasks = self.around.runtime.tasks.child();
+        let tasks = self.ports.runtime.tasks.child();
         let driver = Driver {
             index,
             slot: slot.clone(),
@@ -58,11 +58,11 @@ impl<S: Shard> LedPartitions<S> {
             clock,
             config: self.config.clone(),
             jobs: self.jobs.clone(),
-            changes: self.around.changes.clone(),
+            changes: self.ports.changes.clone(),
         };
-        tasks.spawn_until_stopped(S::HOLDS, driver.run());
+        tasks.spawn_until_stopped(S::ENTRY_NAME, driver.run());
         self.led.write().insert(index, LedPartition { slot, log, tasks });
-        self.around.changes.send_modify(|count| *count += 1);
+        self.ports.changes.send_modify(|count| *count += 1);
     }
 
     /// Stops leading partition `index`.
@@ -70,7 +70,7 @@ impl<S: Shard> LedPartitions<S> {
         let Some(led) = self.led.write().remove(&index) else { return };
         led.tasks.stop();
         led.slot.close();
-        self.around.changes.send_modify(|count| *count += 1);
+        self.ports.changes.send_modify(|count| *count += 1);
     }
 
     /// Returns whether this node has taken over partition `index`.
@@ -89,16 +89,13 @@ impl<S: Shard> LedPartitions<S> {
 
     /// Slot of the partition that holds `name`.
     pub(crate) fn slot_of(&self, name: &str) -> Result<Arc<Slot<S>>, Error> {
-        self.led_of(name).map(|(slot, _)| slot)
+        self.slot_and_log_of(name).map(|(slot, _)| slot)
     }
 
     /// Slot and log of the partition that holds `name`.
-    pub(crate) fn led_of(&self, name: &str) -> Result<SlotAndLog<S>, Error> {
-        let partitions = self
-            .around
-            .controller
-            .internal_topic(S::TOPIC)
-            .ok_or_else(|| S::unavailable(name, Unavailable::NoTopic))?;
+    pub(crate) fn slot_and_log_of(&self, name: &str) -> Result<SlotAndLog<S>, Error> {
+        let partitions =
+            self.ports.controller.internal_topic(S::TOPIC).ok_or_else(|| S::unavailable(name, Unavailable::NoTopic))?;
         let partition = partition_of(name, partitions);
         let board = self.led.read();
         let led = board.get(&partition).ok_or_else(|| S::unavailable(name, Unavailable::NotLed(partition)))?;
@@ -107,21 +104,21 @@ impl<S: Shard> LedPartitions<S> {
 
     /// Returns the name of the internal topic if one of its partitions here is still being loaded.
     pub(crate) fn loading(&self) -> Option<&'static str> {
-        self.led.read().values().any(|led| !led.slot.is_settled()).then_some(S::TOPIC)
+        self.led.read().values().any(|led| !led.slot.has_finished_loading()).then_some(S::TOPIC)
     }
 
     /// Returns whether the internal topic exists. Without it there is no state.
     pub(crate) fn has_topic(&self) -> bool {
-        self.around.controller.internal_topic(S::TOPIC).is_some()
+        self.ports.controller.internal_topic(S::TOPIC).is_some()
     }
 
     /// Waits until this node serves `name`, or returns the reason after a timeout. Creates the topic if it does not
     /// exist.
     pub(crate) async fn wait_until_loaded(&self, name: &str) -> Result<(), Error> {
         self.partition_of(name).await?;
-        let mut changes = self.around.changes.subscribe();
+        let mut changes = self.ports.changes.subscribe();
         let loaded = async {
-            while !self.slot_of(name).is_ok_and(|slot| slot.is_settled()) {
+            while !self.slot_of(name).is_ok_and(|slot| slot.has_finished_loading()) {
                 if changes.changed().await.is_err() {
                     break;
                 }
@@ -130,16 +127,16 @@ impl<S: Shard> LedPartitions<S> {
         tokio::select! {
             biased;
             () = loaded => {}
-            () = self.around.runtime.clock.sleep(INTERNAL_WAIT) => {}
+            () = self.ports.runtime.clock.sleep(INTERNAL_WAIT) => {}
         }
-        self.slot_of(name)?.ask(name, |_, _| ())
+        self.slot_of(name)?.query(name, |_, _| ())
     }
 
     /// Partition that holds `name`. Creates the topic if it does not exist.
     pub(crate) async fn partition_of(&self, name: &str) -> Result<PartitionIndex, Error> {
-        let partitions = match self.around.controller.internal_topic(S::TOPIC) {
+        let partitions = match self.ports.controller.internal_topic(S::TOPIC) {
             Some(partitions) => partitions,
-            None => self.around.controller.ensure_internal_topic(S::TOPIC).await?,
+            None => self.ports.controller.ensure_internal_topic(S::TOPIC).await?,
         };
         Ok(partition_of(name, partitions))
     }

@@ -1,7 +1,7 @@
 //! Loads a partition of an internal topic into its shard.
 
 use crate::config::LOAD_READ_BYTES;
-use crate::port::{LogError, OffsetsLog};
+use crate::port::{CoordinatorLog, LogError};
 use crate::shard::Shard;
 use millstream_record::{Batch, Limits, RecordRef};
 use millstream_types::Offset;
@@ -11,8 +11,8 @@ const COMMIT_MARKER: i16 = 1;
 
 /// Replays the whole log into `shard`. A new leader may have records that are not committed yet. The shard must not
 /// answer requests until these records are committed, because they could still be lost (KIP-207).
-pub(crate) async fn load<S: Shard>(log: &dyn OffsetsLog, shard: S) -> Result<S, LogError> {
-    let mut loading = Loading { shard, next: Offset::ZERO };
+pub(crate) async fn load<S: Shard>(log: &dyn CoordinatorLog, shard: S) -> Result<S, LogError> {
+    let mut loading = Loader { shard, next: Offset::ZERO };
     loop {
         let batches = log.read(loading.next, LOAD_READ_BYTES).await?;
         if batches.is_empty() {
@@ -20,24 +20,24 @@ pub(crate) async fn load<S: Shard>(log: &dyn OffsetsLog, shard: S) -> Result<S, 
             return Ok(loading.shard);
         }
         for batch in &batches {
-            loading.take(batch)?;
+            loading.replay_batch(batch)?;
         }
         // Yield, because loading a long log would block other tasks on this thread.
         tokio::task::yield_now().await;
     }
 }
 
-struct Loading<S: Shard> {
+struct Loader<S: Shard> {
     shard: S,
     next: Offset,
 }
 
-impl<S: Shard> Loading<S> {
-    fn take(&mut self, batch: &Batch) -> Result<(), LogError> {
+impl<S: Shard> Loader<S> {
+    fn replay_batch(&mut self, batch: &Batch) -> Result<(), LogError> {
         let mut failed = None;
         let visited = batch.each(&Limits::default(), |record| {
             if record.offset >= self.next && failed.is_none() {
-                failed = self.record(batch, &record).err();
+                failed = self.replay_record(batch, &record).err();
             }
         });
         visited.map_err(|error| corrupt(batch.base_offset(), &error))?;
@@ -45,7 +45,7 @@ impl<S: Shard> Loading<S> {
         failed.map_or(Ok(()), Err)
     }
 
-    fn record(&mut self, batch: &Batch, record: &RecordRef<'_>) -> Result<(), LogError> {
+    fn replay_record(&mut self, batch: &Batch, record: &RecordRef<'_>) -> Result<(), LogError> {
         if batch.is_control() {
             let commits = record.key.and_then(|key| key.get(2..4)) == Some(COMMIT_MARKER.to_be_bytes().as_slice());
             self.shard.replay_end(batch.producer_id(), commits);

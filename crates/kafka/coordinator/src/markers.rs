@@ -2,8 +2,8 @@
 
 use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
 use crate::led_partitions::LedPartitions;
-use crate::owner::OFFSETS_TOPIC;
-use crate::port::{MarkError, OffsetsLog, Participants};
+use crate::partitioner::OFFSETS_TOPIC;
+use crate::port::{CoordinatorLog, MarkerError, Participants};
 use crate::shard::{JobRunner, TransactionalWrite};
 use crate::slot::Slot;
 use futures::FutureExt;
@@ -23,27 +23,38 @@ pub(crate) struct Markers {
 }
 
 impl Markers {
-    pub(crate) async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkError> {
+    pub(crate) async fn mark(
+        &self,
+        partition: &Partition,
+        marker: &Marker,
+        version: Version,
+    ) -> Result<(), MarkerError> {
         if partition.topic == OFFSETS_TOPIC {
-            self.mark_offsets(PartitionIndex(partition.index), marker, version).await
+            self.write_offsets_marker(PartitionIndex(partition.index), marker, version).await
         } else {
             self.participants.mark(partition, marker, version).await
         }
     }
 
-    async fn mark_offsets(&self, index: PartitionIndex, marker: &Marker, version: Version) -> Result<(), MarkError> {
-        let retry = |why: &str| MarkError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"));
+    async fn write_offsets_marker(
+        &self,
+        index: PartitionIndex,
+        marker: &Marker,
+        version: Version,
+    ) -> Result<(), MarkerError> {
+        let retry = |why: &str| MarkerError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"));
         let slot = self.groups.slot(index).ok_or_else(|| retry("this node does not lead it now"))?;
         let producer = Producer { id: marker.producer, epoch: marker.epoch };
-        let alone = Some(TransactionalWrite::Marker(*marker, version));
-        let begun = slot.begin_for("", alone, |shard, waiter, _| shard.end_transaction(producer, waiter));
-        match begun.map_err(|error| retry(&error.to_string()))?.await {
+        let transactional = Some(TransactionalWrite::Marker(*marker, version));
+        let receiver =
+            slot.begin_transactional("", transactional, |shard, waiter, _| shard.end_transaction(producer, waiter));
+        match receiver.map_err(|error| retry(&error.to_string()))?.await {
             Ok(Reply::Ended(Ok(()))) => Ok(()),
-            Ok(Reply::Ended(Err(WriteError::CoordinatorFenced))) => {
-                Err(MarkError::Superseded(format!("partition {index} of {OFFSETS_TOPIC} has seen a later coordinator")))
-            }
+            Ok(Reply::Ended(Err(WriteError::CoordinatorFenced))) => Err(MarkerError::Superseded(format!(
+                "partition {index} of {OFFSETS_TOPIC} has seen a later coordinator"
+            ))),
             Ok(Reply::Ended(Err(WriteError::ProducerFenced | WriteError::NotInTransaction))) => {
-                Err(MarkError::Refused(format!("partition {index} of {OFFSETS_TOPIC} has seen a newer epoch")))
+                Err(MarkerError::Refused(format!("partition {index} of {OFFSETS_TOPIC} has seen a newer epoch")))
             }
             Ok(_) | Err(_) => Err(retry("the marker could not be written")),
         }
@@ -66,11 +77,11 @@ impl Markers {
                     slot.wake.notify_one();
                     return;
                 }
-                Err(MarkError::Refused(why) | MarkError::Superseded(why)) => {
+                Err(MarkerError::Refused(why) | MarkerError::Superseded(why)) => {
                     tracing::error!(transactional_id = %id, topic, partition = index, why, "a partition rejected a transaction marker; the coordinator gives up on this partition");
                     return;
                 }
-                Err(MarkError::Retry(why)) => {
+                Err(MarkerError::Retry(why)) => {
                     tracing::warn!(transactional_id = %id, topic, partition = index, why, "could not write a transaction marker; trying again");
                 }
             }
@@ -85,7 +96,7 @@ impl JobRunner<Shard> for Markers {
         &self,
         ending: Ending,
         slot: &Arc<Slot<Shard>>,
-        _: &Arc<dyn OffsetsLog>,
+        _: &Arc<dyn CoordinatorLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
         self.clone().end(ending, slot.clone(), clock.clone()).boxed()

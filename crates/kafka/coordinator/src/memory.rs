@@ -1,7 +1,7 @@
 //! In-memory implementations of the coordinator's ports, for tests and simulations. The log outlives its coordinator
 //! and can inject faults.
 
-use crate::port::{Controller, ControllerError, LogError, MarkError, OffsetsLog, Participants};
+use crate::port::{Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants};
 use async_trait::async_trait;
 use millstream_record::{Batch, Limits, split};
 use millstream_txn::{Guard, Marker, Partition, Producers, Sequenced, Unverified, Version};
@@ -113,7 +113,7 @@ impl MemoryLog {
 }
 
 #[async_trait]
-impl OffsetsLog for MemoryLog {
+impl CoordinatorLog for MemoryLog {
     async fn append(&self, batches: Vec<Batch>) -> Result<(), LogError> {
         let fault = self.0.lock().faults.pop_front();
         match fault {
@@ -130,8 +130,8 @@ impl OffsetsLog for MemoryLog {
         self.append(vec![batch]).await
     }
 
-    fn verify(&self, asked: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
-        self.0.lock().producers.verify(asked, TimestampMs(0))
+    fn verify(&self, request: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
+        self.0.lock().producers.verify(request, TimestampMs(0))
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -217,12 +217,12 @@ impl Controller for MemoryController {
 
 /// Partitions in memory that accept markers. Clones share their state.
 #[derive(Clone, Default)]
-pub struct MemoryParticipants(Arc<Mutex<Marked>>);
+pub struct MemoryParticipants(Arc<Mutex<MarkerLog>>);
 
 #[derive(Default)]
-struct Marked {
+struct MarkerLog {
     markers: Vec<(Partition, Marker)>,
-    faults: VecDeque<MarkError>,
+    faults: VecDeque<MarkerError>,
 }
 
 impl MemoryParticipants {
@@ -233,14 +233,14 @@ impl MemoryParticipants {
     }
 
     /// Injects a fault into the next marker. Several faults apply in order.
-    pub fn fault(&self, fault: MarkError) {
+    pub fn fault(&self, fault: MarkerError) {
         self.0.lock().faults.push_back(fault);
     }
 }
 
 #[async_trait]
 impl Participants for MemoryParticipants {
-    async fn mark(&self, partition: &Partition, marker: &Marker, _version: Version) -> Result<(), MarkError> {
+    async fn mark(&self, partition: &Partition, marker: &Marker, _version: Version) -> Result<(), MarkerError> {
         let mut marked = self.0.lock();
         if let Some(fault) = marked.faults.pop_front() {
             return Err(fault);

@@ -1,6 +1,6 @@
 //! Adapter that uses a partition of this broker as the log of an internal topic.
 
-use crate::port::{LogError, MarkError, OffsetsLog, Participants};
+use crate::port::{CoordinatorLog, LogError, MarkerError, Participants};
 use async_trait::async_trait;
 use millstream_partition::{AppendOptions, Error, Isolation, Origin, PartitionHandle, Partitions, ReadRequest};
 use millstream_record::Batch;
@@ -10,20 +10,20 @@ use millstream_txn::{Guard, Marker, Partition, Unverified, Version};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex};
 
 #[async_trait]
-impl OffsetsLog for PartitionHandle {
+impl CoordinatorLog for PartitionHandle {
     async fn append(&self, batches: Vec<Batch>) -> Result<(), LogError> {
         let appended = Self::append(self, batches, AppendOptions::new(Origin::Coordinator)).await;
-        appended.map(|_| ()).map_err(|error| not_appended(&error))
+        appended.map(|_| ()).map_err(|error| append_error(&error))
     }
 
     async fn append_transactional(&self, batch: Batch, guard: Option<Guard>, version: Version) -> Result<(), LogError> {
         let options = AppendOptions { guard, version, ..AppendOptions::new(Origin::Coordinator) };
         let appended = Self::append(self, vec![batch], options).await;
-        appended.map(|_| ()).map_err(|error| not_appended(&error))
+        appended.map(|_| ()).map_err(|error| append_error(&error))
     }
 
-    fn verify(&self, asked: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
-        Self::verify(self, asked)
+    fn verify(&self, request: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
+        Self::verify(self, request)
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -40,7 +40,7 @@ impl OffsetsLog for PartitionHandle {
     }
 
     async fn delete_before(&self, offset: Offset) -> Result<(), LogError> {
-        self.delete_records(offset).await.map(|_| ()).map_err(|error| not_read(&error))
+        self.delete_records(offset).await.map(|_| ()).map_err(|error| read_error(&error))
     }
 
     async fn read(&self, from: Offset, max_bytes: usize) -> Result<Vec<Batch>, LogError> {
@@ -50,34 +50,34 @@ impl OffsetsLog for PartitionHandle {
         let from = from.max(bounds.log_start);
         if from >= bounds.log_end {
             // A new leader must not serve state that the other replicas may not have yet.
-            self.committed(from).await.map_err(|error| not_read(&error))?;
+            self.committed(from).await.map_err(|error| read_error(&error))?;
             return Ok(Vec::new());
         }
         let (leader_epoch, isolation) = (LeaderEpoch::NONE, Isolation::LogEnd);
         let request = ReadRequest { from, max_bytes, at_least_one: true, leader_epoch, isolation };
-        let (batches, _) = self.read_batches(request).await.map_err(|error| not_read(&error))?;
+        let (batches, _) = self.read_batches(request).await.map_err(|error| read_error(&error))?;
         Ok(batches)
     }
 }
 
 #[async_trait]
 impl Participants for Partitions {
-    async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkError> {
+    async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkerError> {
         let Partition { topic, index } = partition;
-        let retry = |error: Error| MarkError::Retry(error.to_string());
+        let retry = |error: Error| MarkerError::Retry(error.to_string());
         let Some(handle) = self.named(topic, PartitionIndex(*index)).map_err(retry)? else { return Ok(()) };
         match handle.end_transaction(marker, version).await {
             Ok(_) => Ok(()),
             Err(Error::Producer { source: source @ millstream_txn::Error::CoordinatorFenced { .. }, .. }) => {
-                Err(MarkError::Superseded(source.to_string()))
+                Err(MarkerError::Superseded(source.to_string()))
             }
-            Err(Error::Producer { source, .. }) => Err(MarkError::Refused(source.to_string())),
+            Err(Error::Producer { source, .. }) => Err(MarkerError::Refused(source.to_string())),
             Err(error) => Err(retry(error)),
         }
     }
 }
 
-fn not_appended(error: &Error) -> LogError {
+fn append_error(error: &Error) -> LogError {
     match error {
         Error::Replica { source: ReplicaError::NotEnoughReplicas { .. }, .. } | Error::Busy { .. } => {
             LogError::Refused(error.to_string())
@@ -93,7 +93,7 @@ fn not_appended(error: &Error) -> LogError {
     }
 }
 
-fn not_read(error: &Error) -> LogError {
+fn read_error(error: &Error) -> LogError {
     match error.kind() {
         ErrorKind::NotLeader => LogError::NotLeader,
         ErrorKind::Corrupt => LogError::Corrupt(error.to_string()),

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 /// Log of an internal topic's partition that this node leads.
 #[async_trait]
-pub trait OffsetsLog: Send + Sync + 'static {
+pub trait CoordinatorLog: Send + Sync + 'static {
     /// Appends the batches together. Returns after they are committed, which means that they are below the high
     /// watermark.
     ///
@@ -17,7 +17,7 @@ pub trait OffsetsLog: Send + Sync + 'static {
     async fn append(&self, batches: Vec<Batch>) -> Result<(), LogError>;
 
     /// Appends a batch of a transactional producer, or the marker that ends its transaction. Returns after it is
-    /// committed. A batch that may begin a transaction needs the `guard` from [`OffsetsLog::verify`].
+    /// committed. A batch that may begin a transaction needs the `guard` from [`CoordinatorLog::verify`].
     ///
     /// # Errors
     /// As [`Self::append`], or `Producer`.
@@ -28,7 +28,7 @@ pub trait OffsetsLog: Send + Sync + 'static {
     ///
     /// # Errors
     /// `InvalidProducerEpoch`.
-    fn verify(&self, asked: &Unverified) -> Result<Option<Guard>, millstream_txn::Error>;
+    fn verify(&self, request: &Unverified) -> Result<Option<Guard>, millstream_txn::Error>;
 
     /// Epoch in which this node leads the partition.
     fn leader_epoch(&self) -> LeaderEpoch;
@@ -81,7 +81,7 @@ pub enum LogError {
 
 /// Reason why a partition did not accept a marker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MarkError {
+pub enum MarkerError {
     /// A temporary error.
     #[error("{0}")]
     Retry(String),
@@ -100,7 +100,7 @@ pub trait Participants: Send + Sync + 'static {
     ///
     /// # Errors
     /// The variant tells whether to retry.
-    async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkError>;
+    async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkerError>;
 }
 
 /// Failure of a request to the controller.

@@ -21,18 +21,18 @@ impl Service {
     #[must_use]
     pub fn start(runtime: Runtime, config: Config, ports: Ports, metrics: &Metrics) -> Handle {
         let Ports { controller, participants, cluster } = ports;
-        let around = ShardPorts {
+        let shard_ports = ShardPorts {
             runtime: runtime.clone(),
             controller: controller.clone(),
             changes: Arc::new(watch::channel(0).0),
         };
         let rebalances = metrics.counter(&catalogue::GROUP_REBALANCES, &[]);
-        let shares = Arc::new(LedPartitions::new(around.clone(), config.shares, Arc::new(Pruner)));
+        let shares = Arc::new(LedPartitions::new(shard_ports.clone(), config.shares, Arc::new(Pruner)));
         let jobs = GroupJobRunner { rebalances, cluster: cluster.clone(), shares: shares.clone() };
         let decided_by = GroupContext { config: config.group, cluster };
-        let groups = Arc::new(LedPartitions::new(around.clone(), decided_by, Arc::new(jobs)));
+        let groups = Arc::new(LedPartitions::new(shard_ports.clone(), decided_by, Arc::new(jobs)));
         let markers = Markers { groups: groups.clone(), participants };
-        let transactions = LedPartitions::new(around, config.transactions, Arc::new(markers.clone()));
+        let transactions = LedPartitions::new(shard_ports, config.transactions, Arc::new(markers.clone()));
         Handle::new(Arc::new(Inner {
             groups,
             transactions,

@@ -12,7 +12,7 @@ pub(crate) use groups::{GroupContext, GroupJobRunner, TransactionalWrite};
 pub(crate) use shares::Pruner;
 
 use crate::error::Error;
-use crate::port::{LogError, OffsetsLog};
+use crate::port::{CoordinatorLog, LogError};
 use crate::slot::Slot;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -63,12 +63,12 @@ pub(crate) struct ShardEffects<S: Shard> {
 }
 
 /// A queued write.
-pub(crate) trait Stored: Send + Sync + 'static {
+pub(crate) trait QueuedWrite: Send + Sync + 'static {
     fn ticket(&self) -> Ticket;
     fn records(&self) -> &[StoredRecord];
     /// Returns whether this write needs its own append, because it belongs to a transactional producer
     /// ([`Shard::Alone`]).
-    fn is_alone(&self) -> bool;
+    fn is_transactional(&self) -> bool;
 }
 
 /// State machine of a partition: see the module documentation.
@@ -77,13 +77,13 @@ pub(crate) trait Shard: Sized + Send + 'static {
     /// Internal topic that stores the state.
     const TOPIC: &'static str;
     /// Name of the state for log messages, in the plural.
-    const HOLDS: &'static str;
+    const ENTRY_NAME: &'static str;
 
     type Config: Clone + Send + Sync + 'static;
     /// Decoded record.
     type Change: Send;
     type Effects;
-    type Write: Stored;
+    type Write: QueuedWrite;
     type Reply: Send + 'static;
     type WriteError: Copy + From<Refusal> + Send + Sync + 'static;
     /// Transactional producer of a write that needs its own append.
@@ -107,22 +107,22 @@ pub(crate) trait Shard: Sized + Send + 'static {
     fn next_deadline(&self) -> u64;
     fn written(&mut self, ticket: Ticket, outcome: Result<(), Self::WriteError>, now: Now) -> Self::Effects;
     /// Handles the outcome of a write that needed its own append.
-    fn written_alone(
+    fn transactional_written(
         &mut self,
-        alone: Self::TransactionalWrite,
+        transactional: Self::TransactionalWrite,
         ticket: Ticket,
         outcome: Result<(), Self::WriteError>,
         now: Now,
     ) -> Self::Effects;
 
-    fn asked(effects: Self::Effects) -> ShardEffects<Self>;
+    fn split_effects(effects: Self::Effects) -> ShardEffects<Self>;
     fn unavailable(name: &str, why: Unavailable) -> Error;
 
     /// Appends a write that needs its own append.
-    async fn append_alone(
-        log: &dyn OffsetsLog,
+    async fn append_transactional(
+        log: &dyn CoordinatorLog,
         write: &Self::Write,
-        alone: Self::TransactionalWrite,
+        transactional: Self::TransactionalWrite,
         now: TimestampMs,
     ) -> Result<(), LogError>;
     /// Converts an error after which the log is unchanged. Returns the error itself if the outcome is unknown.
@@ -137,7 +137,7 @@ pub(crate) trait JobRunner<S: Shard>: Send + Sync + 'static {
         &self,
         job: S::Job,
         slot: &Arc<Slot<S>>,
-        log: &Arc<dyn OffsetsLog>,
+        log: &Arc<dyn CoordinatorLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()>;
 }

@@ -1,7 +1,7 @@
 //! Requests to share groups (KIP-932) from members and administrators, and the resulting changes of share partition
 //! state.
 
-use crate::config::{SHARE_WORK_MAX, SHARE_WORKERS};
+use crate::config::{PERSISTER_CONCURRENCY, PERSISTER_TIMEOUT};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::led_partitions::LedPartitions;
@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use millstream_group::share::{ShareKey, StateEffects, StateReply, StateShard};
 use millstream_group::{
     AlterShares, AlteredTopic, ConsumerDescription, DeletedTopic, Error as GroupError, HeartbeatResponse, Partitions,
-    Reply, Shard as Groups, ShareHeartbeatRequest, ShareWork, ShareWorkResult,
+    PersisterRequest, PersisterResponse, Reply, Shard as Groups, ShareHeartbeatRequest,
 };
 use millstream_runtime::Clock;
 use millstream_types::{Now, Waiter};
@@ -27,9 +27,9 @@ impl Handle {
         reserved::check_group(&request.group)?;
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
-        let begun = slot.begin(&group, |shard, waiter, now| shard.share_heartbeat(request, waiter, now))?;
-        match self.answer(&group, begun).await? {
-            Reply::Beat(answer) => Ok(answer?),
+        let receiver = slot.begin(&group, |shard, waiter, now| shard.share_heartbeat(request, waiter, now))?;
+        match self.await_reply(&group, receiver).await? {
+            Reply::Heartbeat(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "a heartbeat" }),
         }
     }
@@ -39,7 +39,7 @@ impl Handle {
     /// # Errors
     /// `GroupIdNotFound`, also for a consumer group, or an error that the group is not served here.
     pub fn describe_share(&self, group: &str) -> Result<ConsumerDescription, Error> {
-        Ok(self.inner.groups.slot_of(group)?.ask(group, |shard, _| shard.describe_share(group))??)
+        Ok(self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.describe_share(group))??)
     }
 
     /// Partitions of a share group with initialized state. Empty if the group does not exist.
@@ -47,7 +47,7 @@ impl Handle {
     /// # Errors
     /// The group is not served here.
     pub fn shared_partitions(&self, group: &str) -> Result<Partitions, Error> {
-        self.inner.groups.slot_of(group)?.ask(group, |shard, _| shard.shared_partitions(group))
+        self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.shared_partitions(group))
     }
 
     /// AlterShareGroupOffsets: sets the start offsets of partitions in a group without members. Returns after they are
@@ -59,8 +59,8 @@ impl Handle {
         reserved::check_group(&request.group)?;
         let group = request.group.clone();
         let slot = self.inner.groups.slot_of(&group)?;
-        let begun = slot.begin(&group, |shard, waiter, now| shard.alter_shares(request, waiter, now))?;
-        match self.answer(&group, begun).await? {
+        let receiver = slot.begin(&group, |shard, waiter, now| shard.alter_shares(request, waiter, now))?;
+        match self.await_reply(&group, receiver).await? {
             Reply::SharesAltered(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "a change of share offsets" }),
         }
@@ -77,8 +77,8 @@ impl Handle {
         topics: Option<Vec<String>>,
     ) -> Result<Vec<DeletedTopic>, Error> {
         let slot = self.inner.groups.slot_of(group)?;
-        let begun = slot.begin(group, |shard, waiter, now| shard.delete_shares(group, topics, waiter, now))?;
-        match self.answer(group, begun).await? {
+        let receiver = slot.begin(group, |shard, waiter, now| shard.delete_shares(group, topics, waiter, now))?;
+        match self.await_reply(group, receiver).await? {
             Reply::SharesDeleted(answer) => Ok(answer?),
             _ => Err(Error::WrongReply { expected: "a deletion of share offsets" }),
         }
@@ -87,7 +87,7 @@ impl Handle {
     /// Deletes the share partition state of a group that is about to be deleted. Does nothing for other kinds of
     /// groups.
     pub(crate) async fn delete_shares_of(&self, group: &str) -> Result<(), Error> {
-        if !self.inner.groups.slot_of(group)?.ask(group, |shard, _| shard.is_share(group))? {
+        if !self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.is_share(group))? {
             return Ok(());
         }
         let deleted = self.delete_share_offsets(group, None).await?;
@@ -96,14 +96,14 @@ impl Handle {
 }
 
 /// Changes the share partition state as a group requests, and reports the result to the group.
-pub(crate) async fn work(
-    work: ShareWork,
+pub(crate) async fn run_persister_request(
+    request: PersisterRequest,
     shares: Arc<LedPartitions<StateShard>>,
     slot: Arc<Slot<Groups>>,
     clock: Arc<dyn Clock>,
 ) {
-    let (group, worked) = match work {
-        ShareWork::Initialize { group, state_epoch, starts } => {
+    let (group, response) = match request {
+        PersisterRequest::Initialize { group, state_epoch, starts } => {
             let all = starts.into_iter().map(|one| (key(&group, one.topic, one.partition), one.start));
             let initialize = |(key, start): (ShareKey, i64)| {
                 let shares = shares.clone();
@@ -115,23 +115,28 @@ pub(crate) async fn work(
                     (key, stored)
                 }
             };
-            let asked: Vec<(ShareKey, i64)> = all.collect();
-            let keys = asked.iter().map(|(key, _)| key.clone()).collect();
+            let keyed_starts: Vec<(ShareKey, i64)> = all.collect();
+            let keys = keyed_starts.iter().map(|(key, _)| key.clone()).collect();
             (
                 group,
-                within_time(keys, stream::iter(asked).map(initialize).buffer_unordered(SHARE_WORKERS), &clock).await,
+                collect_with_timeout(
+                    keys,
+                    stream::iter(keyed_starts).map(initialize).buffer_unordered(PERSISTER_CONCURRENCY),
+                    &clock,
+                )
+                .await,
             )
         }
-        ShareWork::Delete { group, partitions } => {
-            let worked = delete(&group, &partitions, &shares, &clock).await;
-            (group, worked)
+        PersisterRequest::Delete { group, partitions } => {
+            let response = delete(&group, &partitions, &shares, &clock).await;
+            (group, response)
         }
-        ShareWork::Forget { group, partitions } => {
+        PersisterRequest::Forget { group, partitions } => {
             delete(&group, &partitions, &shares, &clock).await;
             return;
         }
     };
-    slot.decide(|shard, now| shard.shares_worked(&group, worked, now));
+    slot.decide(|shard, now| shard.persister_completed(&group, response, now));
     slot.wake.notify_one();
 }
 
@@ -140,7 +145,7 @@ async fn delete(
     partitions: &Partitions,
     shares: &Arc<LedPartitions<StateShard>>,
     clock: &Arc<dyn Clock>,
-) -> ShareWorkResult {
+) -> PersisterResponse {
     let all = partitions.iter().flat_map(|(topic, of)| of.iter().map(|partition| key(group, *topic, *partition)));
     let keys: Vec<ShareKey> = all.collect();
     let delete = |key: ShareKey| {
@@ -150,8 +155,8 @@ async fn delete(
             (key, stored)
         }
     };
-    let asked = stream::iter(keys.clone()).map(delete).buffer_unordered(SHARE_WORKERS);
-    within_time(keys, asked, clock).await
+    let outcomes = stream::iter(keys.clone()).map(delete).buffer_unordered(PERSISTER_CONCURRENCY);
+    collect_with_timeout(keys, outcomes, clock).await
 }
 
 fn key(group: &Arc<str>, topic: millstream_types::TopicId, partition: i32) -> ShareKey {
@@ -160,13 +165,13 @@ fn key(group: &Arc<str>, topic: millstream_types::TopicId, partition: i32) -> Sh
 
 /// Collects the outcomes until the time limit. Unfinished partitions count as failed. Errors of the share coordinator
 /// are passed on.
-async fn within_time(
+async fn collect_with_timeout(
     keys: Vec<ShareKey>,
     outcomes: impl futures::Stream<Item = (ShareKey, Result<(), Error>)>,
     clock: &Arc<dyn Clock>,
-) -> ShareWorkResult {
-    let mut worked = ShareWorkResult::default();
-    let ShareWorkResult { done, failed } = &mut worked;
+) -> PersisterResponse {
+    let mut response = PersisterResponse::default();
+    let PersisterResponse { done, failed } = &mut response;
     let all = outcomes.for_each(|(key, outcome)| {
         match outcome {
             Ok(()) => {
@@ -184,15 +189,15 @@ async fn within_time(
     tokio::select! {
         biased;
         () = all => {}
-        () = clock.sleep(SHARE_WORK_MAX) => tracing::warn!("changing the state of share partitions timed out"),
+        () = clock.sleep(PERSISTER_TIMEOUT) => tracing::warn!("changing the state of share partitions timed out"),
     }
     for key in keys {
-        if !worked.done.get(&key.topic).is_some_and(|done| done.contains(&key.partition)) {
-            let failed = worked.failed.entry(key.topic).or_default().entry(key.partition);
+        if !response.done.get(&key.topic).is_some_and(|done| done.contains(&key.partition)) {
+            let failed = response.failed.entry(key.topic).or_default().entry(key.partition);
             failed.or_insert_with(|| GroupError::CoordinatorNotAvailable { group: key.group.to_string() });
         }
     }
-    worked
+    response
 }
 
 async fn store(
@@ -202,8 +207,8 @@ async fn store(
 ) -> Result<(), Error> {
     let name = key.to_string();
     shares.wait_until_loaded(&name).await?;
-    let begun = shares.slot_of(&name)?.begin(&name, decide)?;
-    match begun.await {
+    let receiver = shares.slot_of(&name)?.begin(&name, decide)?;
+    match receiver.await {
         Ok(StateReply::Stored(stored)) => Ok(stored?),
         Ok(StateReply::Read(_)) => Err(Error::WrongReply { expected: "a stored share partition" }),
         // The slot was unloaded while the request was waiting.

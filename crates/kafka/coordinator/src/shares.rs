@@ -3,7 +3,7 @@
 
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::port::OffsetsLog;
+use crate::port::CoordinatorLog;
 use millstream_group::Error as GroupError;
 use millstream_group::share::{ShareKey, ShareState, StateEffects, StateReply, StateShard, Summary, WriteState};
 use millstream_types::{Now, PartitionIndex, Waiter};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 impl Handle {
     /// Starts to lead partition `index` of `__share_group_state`. Its share partitions are available after `log` is
     /// loaded.
-    pub fn share_elected(&self, index: PartitionIndex, log: Arc<dyn OffsetsLog>) {
+    pub fn share_elected(&self, index: PartitionIndex, log: Arc<dyn CoordinatorLog>) {
         self.inner.shares.elected(index, log);
     }
 
@@ -60,7 +60,7 @@ impl Handle {
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`, or an error that the state is not served here.
     pub async fn read_share(&self, key: &ShareKey, leader_epoch: i32) -> Result<ShareState, Error> {
-        match self.ask_shares(key, |shard, waiter, now| shard.read(key, leader_epoch, waiter, now)).await? {
+        match self.share_request(key, |shard, waiter, now| shard.read(key, leader_epoch, waiter, now)).await? {
             StateReply::Read(read) => Ok(*read?),
             StateReply::Stored(_) => Err(Error::WrongReply { expected: "a share partition's state" }),
         }
@@ -89,7 +89,7 @@ impl Handle {
     /// The state is not served here.
     pub fn share_summary(&self, key: &ShareKey) -> Result<Summary, Error> {
         let name = key.to_string();
-        self.inner.shares.slot_of(&name)?.ask(&name, |shard, _| shard.summary(key))
+        self.inner.shares.slot_of(&name)?.query(&name, |shard, _| shard.summary(key))
     }
 
     async fn store(
@@ -97,20 +97,20 @@ impl Handle {
         key: &ShareKey,
         decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
     ) -> Result<(), Error> {
-        match self.ask_shares(key, decide).await? {
+        match self.share_request(key, decide).await? {
             StateReply::Stored(stored) => Ok(stored?),
             StateReply::Read(_) => Err(Error::WrongReply { expected: "a stored share partition" }),
         }
     }
 
-    async fn ask_shares(
+    async fn share_request(
         &self,
         key: &ShareKey,
         decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
     ) -> Result<StateReply, Error> {
         let name = key.to_string();
-        let begun = self.inner.shares.slot_of(&name)?.begin(&name, decide)?;
+        let receiver = self.inner.shares.slot_of(&name)?.begin(&name, decide)?;
         // The slot was unloaded while the request was waiting.
-        begun.await.map_err(|_| GroupError::NotCoordinator { group: key.group.to_string() }.into())
+        receiver.await.map_err(|_| GroupError::NotCoordinator { group: key.group.to_string() }.into())
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::config::QUEUED_BYTES_MAX;
 use crate::error::Error;
-use crate::shard::{Shard, ShardEffects, Stored, Unavailable};
+use crate::shard::{QueuedWrite, Shard, ShardEffects, Unavailable};
 use millstream_record::StoredRecord;
 use millstream_runtime::Clock;
 use millstream_types::{Now, PartitionIndex, Ticket, Waiter};
@@ -19,13 +19,13 @@ pub(crate) struct Slot<S: Shard> {
     /// Wakes the driver after a write or job was queued or a timer may have become earlier.
     pub(crate) wake: Notify,
     /// Wakes requests that wait for the shard's state to change.
-    pub(crate) moved: Notify,
+    pub(crate) state_changed: Notify,
 }
 
 pub(crate) struct Queued<S: Shard> {
     pub(crate) write: S::Write,
     /// Transactional producer of a write that needs its own append.
-    pub(crate) alone: Option<S::TransactionalWrite>,
+    pub(crate) transactional: Option<S::TransactionalWrite>,
 }
 
 impl<S: Shard> Queued<S> {
@@ -51,11 +51,11 @@ struct State<S: Shard> {
 
 impl<S: Shard> State<S> {
     /// Queues writes and jobs, and sends replies. A reply without a receiver is discarded.
-    fn absorb(&mut self, effects: S::Effects, alone: Option<S::TransactionalWrite>) {
-        let ShardEffects { writes, replies, jobs } = S::asked(effects);
+    fn queue_effects(&mut self, effects: S::Effects, transactional: Option<S::TransactionalWrite>) {
+        let ShardEffects { writes, replies, jobs } = S::split_effects(effects);
         for write in writes {
-            let alone = alone.filter(|_| write.is_alone());
-            let queued = Queued { write, alone };
+            let transactional = transactional.filter(|_| write.is_transactional());
+            let queued = Queued { write, transactional };
             self.queued_bytes += queued.bytes();
             self.queue.push_back(queued);
         }
@@ -81,7 +81,7 @@ impl<S: Shard> Slot<S> {
             queued_bytes: 0,
             jobs: Vec::new(),
         };
-        Self { index, clock, state: Mutex::new(state), wake: Notify::new(), moved: Notify::new() }
+        Self { index, clock, state: Mutex::new(state), wake: Notify::new(), state_changed: Notify::new() }
     }
 
     pub(crate) const fn index(&self) -> PartitionIndex {
@@ -89,7 +89,7 @@ impl<S: Shard> Slot<S> {
     }
 
     /// Returns whether the log is loaded, or cannot be loaded because it is damaged.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn has_finished_loading(&self) -> bool {
         let state = self.state.lock();
         state.shard.is_some() || state.damage.is_some()
     }
@@ -101,14 +101,14 @@ impl<S: Shard> Slot<S> {
         name: &str,
         decide: impl FnOnce(&mut S, Waiter, Now) -> S::Effects,
     ) -> Result<oneshot::Receiver<S::Reply>, Error> {
-        self.begin_for(name, None, decide)
+        self.begin_transactional(name, None, decide)
     }
 
     /// Like [`Self::begin`], for a request whose writes belong to a transactional producer.
-    pub(crate) fn begin_for(
+    pub(crate) fn begin_transactional(
         &self,
         name: &str,
-        alone: Option<S::TransactionalWrite>,
+        transactional: Option<S::TransactionalWrite>,
         decide: impl FnOnce(&mut S, Waiter, Now) -> S::Effects,
     ) -> Result<oneshot::Receiver<S::Reply>, Error> {
         let now = self.now();
@@ -123,13 +123,13 @@ impl<S: Shard> Slot<S> {
         let (answer, receiver) = oneshot::channel();
         state.waiters.insert(waiter, answer);
         let effects = decide(shard, waiter, now);
-        state.absorb(effects, alone);
+        state.queue_effects(effects, transactional);
         self.wake.notify_one();
         Ok(receiver)
     }
 
     /// Runs a request that can be answered immediately.
-    pub(crate) fn ask<T>(&self, name: &str, answer: impl FnOnce(&mut S, Now) -> T) -> Result<T, Error> {
+    pub(crate) fn query<T>(&self, name: &str, answer: impl FnOnce(&mut S, Now) -> T) -> Result<T, Error> {
         let now = self.now();
         let mut state = self.state.lock();
         match &mut state.shard {
@@ -138,10 +138,10 @@ impl<S: Shard> Slot<S> {
         }
     }
 
-    /// As [`Self::ask`], for requests about all partitions. Returns `None` if the log is damaged, so that the other
+    /// As [`Self::query`], for requests about all partitions. Returns `None` if the log is damaged, so that the other
     /// partitions stay available.
-    pub(crate) fn ask_unless_damaged<T>(&self, answer: impl FnOnce(&mut S, Now) -> T) -> Result<Option<T>, Error> {
-        match self.ask("", answer) {
+    pub(crate) fn query_unless_damaged<T>(&self, answer: impl FnOnce(&mut S, Now) -> T) -> Result<Option<T>, Error> {
+        match self.query("", answer) {
             Err(Error::Damaged { .. }) => Ok(None),
             answer => answer.map(Some),
         }
@@ -156,7 +156,7 @@ impl<S: Shard> Slot<S> {
     }
 
     /// Records why the log cannot be loaded. Requests fail with [`Error::Damaged`] until it is loaded.
-    pub(crate) fn note_damage(&self, cause: String) {
+    pub(crate) fn set_damaged(&self, cause: String) {
         self.state.lock().damage = Some(cause);
     }
 
@@ -173,7 +173,7 @@ impl<S: Shard> Slot<S> {
         }
         state.shard = Some(shard);
         state.damage = None;
-        state.absorb(effects, None);
+        state.queue_effects(effects, None);
     }
 
     /// Stops serving the partition because this node no longer leads it.
@@ -187,7 +187,7 @@ impl<S: Shard> Slot<S> {
         let mut state = self.state.lock();
         if let Some(mut shard) = state.shard.take() {
             let effects = shard.unload(self.now());
-            state.absorb(effects, None);
+            state.queue_effects(effects, None);
         }
         state.queue.clear();
         state.queued_bytes = 0;
@@ -195,7 +195,7 @@ impl<S: Shard> Slot<S> {
         // The shard has answered the requests that it knows. All other waiting requests notice that their sender was dropped.
         state.waiters.clear();
         drop(state);
-        self.moved.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 
     /// Fires expired timers.
@@ -204,14 +204,14 @@ impl<S: Shard> Slot<S> {
     }
 
     /// Handles the outcome of the writes up to `ticket`.
-    pub(crate) fn settle(
+    pub(crate) fn complete_writes(
         &self,
         ticket: Ticket,
-        alone: Option<S::TransactionalWrite>,
+        transactional: Option<S::TransactionalWrite>,
         outcome: Result<(), S::WriteError>,
     ) {
-        self.decide(|shard, now| match alone {
-            Some(alone) => shard.written_alone(alone, ticket, outcome, now),
+        self.decide(|shard, now| match transactional {
+            Some(transactional) => shard.transactional_written(transactional, ticket, outcome, now),
             None => shard.written(ticket, outcome, now),
         });
     }
@@ -222,10 +222,10 @@ impl<S: Shard> Slot<S> {
         let mut state = self.state.lock();
         if let Some(shard) = &mut state.shard {
             let effects = decide(shard, now);
-            state.absorb(effects, None);
+            state.queue_effects(effects, None);
         }
         drop(state);
-        self.moved.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 
     /// Time until the next timer.
@@ -241,13 +241,13 @@ impl<S: Shard> Slot<S> {
         let mut state = self.state.lock();
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while let Some(front) = state.queue.front() {
-            let (next, is_alone) = (front.bytes(), front.alone.is_some());
-            if !taken.is_empty() && (is_alone || bytes + next > bytes_max) {
+            let (next, is_transactional) = (front.bytes(), front.transactional.is_some());
+            if !taken.is_empty() && (is_transactional || bytes + next > bytes_max) {
                 break;
             }
             bytes += next;
             taken.extend(state.queue.pop_front());
-            if is_alone {
+            if is_transactional {
                 break;
             }
         }
@@ -255,7 +255,7 @@ impl<S: Shard> Slot<S> {
         taken
     }
 
-    pub(crate) fn take_errands(&self) -> Vec<S::Job> {
+    pub(crate) fn take_jobs(&self) -> Vec<S::Job> {
         std::mem::take(&mut self.state.lock().jobs)
     }
 }

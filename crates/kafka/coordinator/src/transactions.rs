@@ -4,8 +4,8 @@
 use crate::config::ADD_RETRY_MAX;
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::owner::OFFSETS_TOPIC;
-use crate::port::{MarkError, OffsetsLog};
+use crate::partitioner::OFFSETS_TOPIC;
+use crate::port::{CoordinatorLog, MarkerError};
 use crate::reserved;
 use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Transactional producer of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transactor {
+pub struct TransactionalProducer {
     /// Transactional id.
     pub id: String,
     /// Producer id and epoch, according to the request.
@@ -30,7 +30,7 @@ pub struct Transactor {
 
 impl Handle {
     /// Starts to lead partition `index` of `__transaction_state`. Its transactions are available after `log` is loaded.
-    pub fn txn_elected(&self, index: PartitionIndex, log: Arc<dyn OffsetsLog>) {
+    pub fn txn_elected(&self, index: PartitionIndex, log: Arc<dyn CoordinatorLog>) {
         self.inner.transactions.elected(index, log);
     }
 
@@ -68,10 +68,10 @@ impl Handle {
         expected: Option<Identity>,
     ) -> Result<Identity, Error> {
         reserved::check_transactional_id(id)?;
-        self.init_any(id, timeout_ms, expected).await
+        self.init_unchecked(id, timeout_ms, expected).await
     }
 
-    pub(crate) async fn init_any(
+    pub(crate) async fn init_unchecked(
         &self,
         id: &str,
         timeout_ms: i32,
@@ -101,10 +101,14 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka.
-    pub async fn add_partitions(&self, transactor: &Transactor, partitions: BTreeSet<Partition>) -> Result<(), Error> {
-        let Transactor { id, identity, version } = transactor.clone();
+    pub async fn add_partitions(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        partitions: BTreeSet<Partition>,
+    ) -> Result<(), Error> {
+        let TransactionalProducer { id, identity, version } = transactional_producer.clone();
         let request = AddRequest { id, identity, partitions, version };
-        self.decide(&transactor.id, |shard, waiter, now| shard.add(&request, waiter, now)).await.map(|_| ())
+        self.decide(&transactional_producer.id, |shard, waiter, now| shard.add(&request, waiter, now)).await.map(|_| ())
     }
 
     /// Subset of `partitions` that belongs to the open transaction.
@@ -113,12 +117,12 @@ impl Handle {
     /// The same as in Kafka.
     pub fn added_partitions(
         &self,
-        transactor: &Transactor,
+        transactional_producer: &TransactionalProducer,
         partitions: &BTreeSet<Partition>,
     ) -> Result<BTreeSet<Partition>, Error> {
-        let Transactor { id, identity, .. } = transactor;
+        let TransactionalProducer { id, identity, .. } = transactional_producer;
         check_id(id)?;
-        Ok(self.inner.transactions.slot_of(id)?.ask(id, |shard, _| shard.verify(id, *identity, partitions))??)
+        Ok(self.inner.transactions.slot_of(id)?.query(id, |shard, _| shard.verify(id, *identity, partitions))??)
     }
 
     /// Verifies partitions before their first write in a transaction. Adds the partitions if the client relies on
@@ -129,28 +133,35 @@ impl Handle {
     /// The same as in Kafka, and `NotAdded`.
     pub async fn join_transaction(
         &self,
-        transactor: &Transactor,
+        transactional_producer: &TransactionalProducer,
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
-        check_id(&transactor.id)?;
-        self.patiently(&transactor.id, ADD_RETRY_MAX, || self.try_join(transactor, partitions)).await
+        check_id(&transactional_producer.id)?;
+        self.retry_while_concurrent(&transactional_producer.id, ADD_RETRY_MAX, || {
+            self.try_join(transactional_producer, partitions)
+        })
+        .await
     }
 
     pub(crate) async fn try_join(
         &self,
-        transactor: &Transactor,
+        transactional_producer: &TransactionalProducer,
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
-        match transactor.version {
-            Version::Bumping => self.add_partitions(transactor, partitions.clone()).await,
-            Version::Classic => self.check_added(transactor, partitions),
+        match transactional_producer.version {
+            Version::Bumping => self.add_partitions(transactional_producer, partitions.clone()).await,
+            Version::Classic => self.check_added(transactional_producer, partitions),
         }
     }
 
-    fn check_added(&self, transactor: &Transactor, partitions: &BTreeSet<Partition>) -> Result<(), Error> {
-        let added = self.added_partitions(transactor, partitions)?;
+    fn check_added(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        partitions: &BTreeSet<Partition>,
+    ) -> Result<(), Error> {
+        let added = self.added_partitions(transactional_producer, partitions)?;
         partitions.iter().find(|partition| !added.contains(partition)).map_or(Ok(()), |Partition { topic, index }| {
-            let id = transactor.id.clone();
+            let id = transactional_producer.id.clone();
             Err(TxnError::NotAdded { id, topic: topic.clone(), partition: *index }.into())
         })
     }
@@ -160,11 +171,15 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka.
-    pub async fn end_transaction(&self, transactor: &Transactor, outcome: Outcome) -> Result<Identity, Error> {
-        let Transactor { id, identity, version } = transactor.clone();
+    pub async fn end_transaction(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        outcome: Outcome,
+    ) -> Result<Identity, Error> {
+        let TransactionalProducer { id, identity, version } = transactional_producer.clone();
         let mut request = EndRequest { id, identity, outcome, version, fresh: None };
         loop {
-            match self.decide(&transactor.id, |shard, waiter, now| shard.end(&request, waiter, now)).await {
+            match self.decide(&transactional_producer.id, |shard, waiter, now| shard.end(&request, waiter, now)).await {
                 Err(Error::Transaction(TxnError::IdsUsedUp)) if request.fresh.is_none() => {
                     request.fresh = Some(self.inner.producer_ids.next().await?);
                 }
@@ -179,33 +194,33 @@ impl Handle {
     /// Those of Kafka for groups and for transactions. `GroupIdNotFound` becomes ILLEGAL_GENERATION.
     pub async fn commit_in_transaction(
         &self,
-        transactor: &Transactor,
+        transactional_producer: &TransactionalProducer,
         request: CommitRequest,
     ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         reserved::check_group(&request.group)?;
-        self.commit_to_any_in_transaction(transactor, request).await
+        self.commit_in_transaction_unchecked(transactional_producer, request).await
     }
 
-    pub(crate) async fn commit_to_any_in_transaction(
+    pub(crate) async fn commit_in_transaction_unchecked(
         &self,
-        transactor: &Transactor,
+        transactional_producer: &TransactionalProducer,
         request: CommitRequest,
     ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         let group = request.group.clone();
-        let (slot, log) = self.inner.groups.led_of(&group)?;
-        let Identity { producer, epoch } = transactor.identity;
-        let bumps = transactor.version.bumps();
+        let (slot, log) = self.inner.groups.slot_and_log_of(&group)?;
+        let Identity { producer, epoch } = transactional_producer.identity;
+        let bumps = transactional_producer.version.bumps();
         let guard = log.verify(&Unverified { producer, epoch, first_sequence: NO_SEQUENCE, bumps })?;
         if guard.is_some() {
             let partition = Partition { topic: OFFSETS_TOPIC.to_owned(), index: slot.index().0 };
-            self.join_transaction(transactor, &[partition].into_iter().collect()).await?;
+            self.join_transaction(transactional_producer, &[partition].into_iter().collect()).await?;
         }
         let producer = Producer { id: producer, epoch };
-        let alone = Some(TransactionalWrite::Offsets(producer, guard));
-        let begun = slot.begin_for(&group, alone, |shard, waiter, now| {
+        let transactional = Some(TransactionalWrite::Offsets(producer, guard));
+        let receiver = slot.begin_transactional(&group, transactional, |shard, waiter, now| {
             shard.commit_in_transaction(request, producer, waiter, now)
         })?;
-        self.offsets_answer(&group, begun).await
+        self.offsets_reply(&group, receiver).await
     }
 
     /// WriteTxnMarkers, for one partition: from a coordinator, or from an operator who ends a hanging transaction.
@@ -217,7 +232,7 @@ impl Handle {
         partition: &Partition,
         marker: &Marker,
         version: Version,
-    ) -> Result<(), MarkError> {
+    ) -> Result<(), MarkerError> {
         self.inner.markers.mark(partition, marker, version).await
     }
 
@@ -227,7 +242,7 @@ impl Handle {
     /// `TransactionalIdNotFound`, or an error that the id is not served here.
     pub fn describe_transaction(&self, id: &str) -> Result<Transaction, Error> {
         check_id(id)?;
-        Ok(self.inner.transactions.slot_of(id)?.ask(id, |shard, _| shard.describe(id).cloned())??)
+        Ok(self.inner.transactions.slot_of(id)?.query(id, |shard, _| shard.describe(id).cloned())??)
     }
 
     /// ListTransactions: transactions that this node coordinates, by id. Those in damaged partitions are left out.
@@ -238,7 +253,7 @@ impl Handle {
     pub fn list_transactions(&self, filter: &ListFilter) -> Result<Vec<(Arc<str>, Transaction)>, Error> {
         let mut listed = Vec::new();
         for slot in self.inner.transactions.slots() {
-            let found = slot.ask_unless_damaged(|shard, now| {
+            let found = slot.query_unless_damaged(|shard, now| {
                 let found = shard.list(filter, now.wall);
                 found.into_iter().map(|(id, transaction)| (id, transaction.clone())).collect::<Vec<_>>()
             })?;
@@ -254,9 +269,9 @@ impl Handle {
         decide: impl FnOnce(&mut Shard, Waiter, Now) -> Effects,
     ) -> Result<Identity, Error> {
         check_id(id)?;
-        let begun = self.inner.transactions.slot_of(id)?.begin(id, decide)?;
+        let receiver = self.inner.transactions.slot_of(id)?.begin(id, decide)?;
         // The slot was unloaded while the request was waiting.
-        let answer = begun.await.map_err(|_| TxnError::NotCoordinator { id: id.to_owned() })?;
+        let answer = receiver.await.map_err(|_| TxnError::NotCoordinator { id: id.to_owned() })?;
         Ok(answer?)
     }
 }

@@ -4,7 +4,7 @@
 use crate::config::{ADD_RETRY_BACKOFF, INTERNAL_WAIT};
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::transactions::Transactor;
+use crate::transactions::TransactionalProducer;
 use millstream_group::CommitRequest;
 use millstream_txn::{Error as TxnError, Identity, Outcome, Partition, TransactionState};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ impl Handle {
     /// As [`Handle::init_transactional`].
     pub async fn init_as_admin(&self, id: &str, timeout_ms: i32) -> Result<Identity, Error> {
         self.inner.transactions.wait_until_loaded(id).await?;
-        self.patiently(id, INTERNAL_WAIT, || self.init_any(id, timeout_ms, None)).await
+        self.retry_while_concurrent(id, INTERNAL_WAIT, || self.init_unchecked(id, timeout_ms, None)).await
     }
 
     /// Aborts the open transaction of an id and fences its producer. Does nothing for an unknown id.
@@ -42,8 +42,15 @@ impl Handle {
     ///
     /// # Errors
     /// As [`Handle::join_transaction`].
-    pub async fn join_as_admin(&self, transactor: &Transactor, partitions: &BTreeSet<Partition>) -> Result<(), Error> {
-        self.patiently(&transactor.id, INTERNAL_WAIT, || self.try_join(transactor, partitions)).await
+    pub async fn join_as_admin(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        partitions: &BTreeSet<Partition>,
+    ) -> Result<(), Error> {
+        self.retry_while_concurrent(&transactional_producer.id, INTERNAL_WAIT, || {
+            self.try_join(transactional_producer, partitions)
+        })
+        .await
     }
 
     /// TxnOffsetCommit and EndTxn: commits the open transaction together with these offsets. Returns the identity for
@@ -54,16 +61,18 @@ impl Handle {
     /// As [`Handle::commit_in_transaction`], including the error of any partition, and as [`Handle::end_transaction`].
     pub async fn commit_transaction_as_admin(
         &self,
-        transactor: &Transactor,
+        transactional_producer: &TransactionalProducer,
         offsets: CommitRequest,
     ) -> Result<Identity, Error> {
-        let id = &transactor.id;
+        let id = &transactional_producer.id;
         self.inner.groups.wait_until_loaded(&offsets.group).await?;
-        let commit = || self.commit_to_any_in_transaction(transactor, offsets.clone());
-        let answers = self.patiently(id, INTERNAL_WAIT, commit).await?;
+        let commit = || self.commit_in_transaction_unchecked(transactional_producer, offsets.clone());
+        let answers = self.retry_while_concurrent(id, INTERNAL_WAIT, commit).await?;
         answers.into_iter().flat_map(|topic| topic.partitions).try_for_each(|partition| partition.result)?;
-        let identity = self.patiently(id, INTERNAL_WAIT, || self.end_transaction(transactor, Outcome::Commit)).await?;
-        if let Err(error) = self.patiently(id, INTERNAL_WAIT, || async { self.check_ended(id) }).await {
+        let identity = self
+            .retry_while_concurrent(id, INTERNAL_WAIT, || self.end_transaction(transactional_producer, Outcome::Commit))
+            .await?;
+        if let Err(error) = self.retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) }).await {
             tracing::warn!(transactional_id = %id, %error, "a transaction is committed, but some partitions do not have its marker yet");
         }
         Ok(identity)
@@ -80,31 +89,31 @@ impl Handle {
     }
 
     /// Retries for up to `limit` while the previous transaction is completing.
-    pub(crate) async fn patiently<T, F>(
+    pub(crate) async fn retry_while_concurrent<T, F>(
         &self,
         id: &str,
         limit: Duration,
-        mut ask: impl FnMut() -> F,
+        mut attempt: impl FnMut() -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         let clock = &self.inner.runtime.clock;
-        let begun = clock.elapsed();
+        let started = clock.elapsed();
         loop {
             let slot = self.inner.transactions.slot_of(id)?;
             // Subscribe before the request, so that a change in between is not missed.
-            let moved = slot.moved.notified();
-            tokio::pin!(moved);
-            moved.as_mut().enable();
-            let answer = ask().await;
+            let state_changed = slot.state_changed.notified();
+            tokio::pin!(state_changed);
+            state_changed.as_mut().enable();
+            let answer = attempt().await;
             let is_busy = matches!(answer, Err(Error::Transaction(TxnError::ConcurrentTransactions { .. })));
-            if !is_busy || clock.elapsed().saturating_sub(begun) >= limit {
+            if !is_busy || clock.elapsed().saturating_sub(started) >= limit {
                 return answer;
             }
             tokio::select! {
                 biased;
-                () = moved => {}
+                () = state_changed => {}
                 () = clock.sleep(ADD_RETRY_BACKOFF) => {}
             }
         }

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use millstream_coordinator::group::{
-    ByTopic, Cluster, CommitRequest, ConsumerHeartbeatRequest, Error as GroupError, FetchRequest, GroupState,
-    GroupTimes, HeartbeatRequest, JoinRequest, Joined, LeaveRequest, Leaving, ListFilter, OffsetCommit,
+    ByTopic, Cluster, CommitRequest, ConsumerHeartbeatRequest, Error as GroupError, FetchRequest, GroupOverrides,
+    GroupState, HeartbeatRequest, JoinRequest, JoinResponse, LeaveRequest, LeavingMember, ListFilter, OffsetCommit,
     OffsetDeleteRequest, Protocol, SyncRequest, Topic,
 };
 use millstream_coordinator::memory::{Fault, MemoryController, MemoryLog, MemoryParticipants};
@@ -77,7 +77,7 @@ impl Node {
     }
 
     /// Creates a stable group with one member.
-    async fn stable(&self) -> Joined {
+    async fn stable(&self) -> JoinResponse {
         let joined = self.handle.join(join("")).await.unwrap();
         let assignment = vec![(joined.member.clone(), Bytes::from_static(b"all"))];
         let synced = self.handle.sync(sync(&joined, assignment)).await.unwrap();
@@ -107,8 +107,8 @@ impl Cluster for OneTopic {
         vec!["t".to_owned()]
     }
 
-    fn times_of(&self, _: &str) -> GroupTimes {
-        GroupTimes::default()
+    fn overrides_of(&self, _: &str) -> GroupOverrides {
+        GroupOverrides::default()
     }
 }
 
@@ -148,7 +148,7 @@ fn join(member: &str) -> JoinRequest {
     }
 }
 
-fn sync(joined: &Joined, assignments: Vec<(String, Bytes)>) -> SyncRequest {
+fn sync(joined: &JoinResponse, assignments: Vec<(String, Bytes)>) -> SyncRequest {
     SyncRequest {
         group: GROUP.into(),
         member: joined.member.clone(),
@@ -160,7 +160,7 @@ fn sync(joined: &Joined, assignments: Vec<(String, Bytes)>) -> SyncRequest {
     }
 }
 
-fn heartbeat(joined: &Joined) -> HeartbeatRequest {
+fn heartbeat(joined: &JoinResponse) -> HeartbeatRequest {
     HeartbeatRequest {
         group: GROUP.into(),
         member: joined.member.clone(),
@@ -183,7 +183,7 @@ async fn members_join_sync_and_leave() {
         tokio::join!(node.handle.sync(sync(&follower, Vec::new())), node.handle.sync(sync(&leader, plan)));
     assert_eq!(one.unwrap().assignment, follower.member);
     assert_eq!(other.unwrap().assignment, leader.member);
-    let members = vec![Leaving { member: follower.member.clone(), instance: None }];
+    let members = vec![LeavingMember { member: follower.member.clone(), instance: None }];
     node.handle.leave(LeaveRequest { group: GROUP.into(), members }).await.unwrap();
     let rebalance = Error::Group(GroupError::RebalanceInProgress { group: GROUP.into() });
     assert_eq!(node.handle.heartbeat(&heartbeat(&leader)), Err(rebalance));
@@ -254,7 +254,7 @@ async fn a_refused_write_fails_its_commits_and_nothing_else() {
             member: joined.member.clone(),
             instance: None,
             generation: joined.generation,
-            speaks_epochs: true,
+            has_member_epoch: true,
             retention_ms: None,
             topics: one_offset("t", 5),
         };
@@ -350,7 +350,7 @@ async fn a_damaged_log_is_said_and_not_served() {
     builder.push(millstream_types::TimestampMs(0), Some(&[0, 1, 0]), Some(b"x"), []);
     let damaged = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
     let log = node.log().await.clone();
-    millstream_coordinator::OffsetsLog::append(&log, vec![damaged]).await.unwrap();
+    millstream_coordinator::CoordinatorLog::append(&log, vec![damaged]).await.unwrap();
     let index = node.handle.partition_of(GROUP).await.unwrap();
     let mut other = String::from("other");
     while node.handle.partition_of(&other).await.unwrap() == index {
@@ -448,7 +448,7 @@ async fn a_member_by_pattern_has_its_partitions_once_the_pattern_is_matched_and_
         owned: Some(std::collections::BTreeMap::new()),
         client_id: "c".into(),
         client_host: "/127.0.0.1".into(),
-        makes_ids: true,
+        client_generates_id: true,
         ..ConsumerHeartbeatRequest::default()
     };
     let mut told = node.handle.consumer_heartbeat(beat(0)).await.unwrap();

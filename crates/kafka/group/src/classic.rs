@@ -8,13 +8,13 @@ mod static_member;
 mod sync;
 
 use crate::Error;
+use crate::context::Context;
 use crate::layout::StoredGroup;
 use crate::member::Member;
 use crate::request::{JoinedMember, Protocol};
 use crate::state::ClassicState;
 use crate::subscription::{self, CONSUMER};
 use crate::timers::Timer;
-use crate::turn::Turn;
 use bytes::Bytes;
 use millstream_types::{Now, TimestampMs, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +97,7 @@ impl Classic {
         let protocol_type = Some(stored.protocol_type).filter(|text| !text.is_empty());
         let protocol = group.protocol.clone();
         for member in stored.members {
-            group.add(Member::stored(member, protocol.as_deref()), protocol_type.as_deref().unwrap_or_default());
+            group.add(Member::from_stored(member, protocol.as_deref()), protocol_type.as_deref().unwrap_or_default());
         }
         group.protocol_type = protocol_type;
         group.leader = stored.leader.map(Arc::from);
@@ -138,7 +138,7 @@ impl Classic {
     }
 
     /// Returns whether the group has no stored record, no committed offset and no assigned member id.
-    pub(crate) fn is_unborn(&self) -> bool {
+    pub(crate) fn has_no_state(&self) -> bool {
         let is_known = self.is_stored || self.had_commits;
         !is_known && self.state == ClassicState::Empty && self.generation == 0 && self.pending.is_empty()
     }
@@ -170,21 +170,21 @@ impl Classic {
     }
 
     /// Restarts the session timer of `id`.
-    pub(crate) fn renew_session(&self, id: &str, turn: &mut Turn<'_>) {
+    pub(crate) fn renew_session(&self, id: &str, context: &mut Context<'_>) {
         if let Some(member) = self.members.get(id) {
-            let deadline = turn.now.elapsed_ms.saturating_add(member.session_ms());
-            turn.timers.set(&self.id, Timer::Session(member.id.clone()), deadline);
+            let deadline = context.now.elapsed_ms.saturating_add(member.session_ms());
+            context.timers.set(&self.id, Timer::Session(member.id.clone()), deadline);
         }
     }
 
     /// Starts the session timers after loading. A group above the size limit rebalances.
-    pub(crate) fn begin_sessions(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn start_sessions(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.renew_session(id, turn);
+            self.renew_session(id, context);
         }
-        if ids.len() > turn.config.members_max {
-            self.prepare_rebalance(turn);
+        if ids.len() > context.config.members_max {
+            self.prepare_rebalance(context);
         }
     }
 
@@ -256,8 +256,8 @@ impl Classic {
     }
 
     /// Removes a member or an assigned id together with its timer.
-    fn remove(&mut self, id: &str, turn: &mut Turn<'_>) -> Option<Member> {
-        turn.timers.cancel(&self.id, Timer::Session(Arc::from(id)));
+    fn remove(&mut self, id: &str, context: &mut Context<'_>) -> Option<Member> {
+        context.timers.cancel(&self.id, Timer::Session(Arc::from(id)));
         self.pending.remove(id);
         self.pending_sync.remove(id);
         let member = self.members.remove(id)?;

@@ -12,7 +12,7 @@ pub struct Topic {
 
 /// Group configs, where they differ from the broker's defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct GroupTimes {
+pub struct GroupOverrides {
     /// `consumer.session.timeout.ms`.
     pub session_timeout_ms: Option<i32>,
     /// `consumer.heartbeat.interval.ms`.
@@ -49,7 +49,7 @@ pub trait Cluster: Send + Sync + 'static {
     /// Names of all topics.
     fn names(&self) -> Vec<String>;
     /// Group configs of one group.
-    fn times_of(&self, group: &str) -> GroupTimes;
+    fn overrides_of(&self, group: &str) -> GroupOverrides;
 }
 
 /// A cluster without topics and group configs.
@@ -73,7 +73,7 @@ impl Cluster for NoTopics {
         Vec::new()
     }
 
-    fn times_of(&self, _: &str) -> GroupTimes {
-        GroupTimes::default()
+    fn overrides_of(&self, _: &str) -> GroupOverrides {
+        GroupOverrides::default()
     }
 }

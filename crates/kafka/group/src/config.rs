@@ -1,6 +1,6 @@
 //! Settings of groups, under Kafka's names.
 
-use crate::cluster::GroupTimes;
+use crate::cluster::GroupOverrides;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -87,31 +87,34 @@ impl Migration {
 /// Error for an unknown migration policy name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a migration policy: expected bidirectional, upgrade, downgrade or disabled")]
-pub struct NoPolicy(pub String);
+pub struct UnknownMigrationPolicy(pub String);
 
 impl FromStr for Migration {
-    type Err = NoPolicy;
+    type Err = UnknownMigrationPolicy;
 
-    fn from_str(name: &str) -> Result<Self, NoPolicy> {
+    fn from_str(name: &str) -> Result<Self, UnknownMigrationPolicy> {
         let found = Self::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| NoPolicy(name.to_owned()))
+        found.ok_or_else(|| UnknownMigrationPolicy(name.to_owned()))
     }
 }
 
 impl ConsumerConfig {
-    /// Session timeout of a group with the configs `times`, clamped to the broker's limits.
-    pub(crate) fn session_ms(&self, times: GroupTimes) -> i32 {
-        within(times.session_timeout_ms.unwrap_or(self.session_timeout_ms), &self.session_timeout_ms_range)
+    /// Session timeout of a group with the configs `overrides`, clamped to the broker's limits.
+    pub(crate) fn session_ms(&self, overrides: GroupOverrides) -> i32 {
+        clamp(overrides.session_timeout_ms.unwrap_or(self.session_timeout_ms), &self.session_timeout_ms_range)
     }
 
     /// Heartbeat interval of a group, clamped to the broker's limits.
-    pub(crate) fn heartbeat_ms(&self, times: GroupTimes) -> i32 {
-        within(times.heartbeat_interval_ms.unwrap_or(self.heartbeat_interval_ms), &self.heartbeat_interval_ms_range)
+    pub(crate) fn heartbeat_ms(&self, overrides: GroupOverrides) -> i32 {
+        clamp(overrides.heartbeat_interval_ms.unwrap_or(self.heartbeat_interval_ms), &self.heartbeat_interval_ms_range)
     }
 
     /// Assignment interval of a group, clamped to the broker's limits.
-    pub(crate) fn assignment_ms(&self, times: GroupTimes) -> i32 {
-        within(times.assignment_interval_ms.unwrap_or(self.assignment_interval_ms), &self.assignment_interval_ms_range)
+    pub(crate) fn assignment_ms(&self, overrides: GroupOverrides) -> i32 {
+        clamp(
+            overrides.assignment_interval_ms.unwrap_or(self.assignment_interval_ms),
+            &self.assignment_interval_ms_range,
+        )
     }
 }
 
@@ -135,21 +138,21 @@ pub struct ShareConfig {
 }
 
 impl ShareConfig {
-    /// Session timeout of a group with the configs `times`, clamped to the broker's limits.
-    pub(crate) fn session_ms(&self, times: GroupTimes) -> i32 {
-        within(times.share_session_timeout_ms.unwrap_or(self.session_timeout_ms), &self.session_timeout_ms_range)
+    /// Session timeout of a group with the configs `overrides`, clamped to the broker's limits.
+    pub(crate) fn session_ms(&self, overrides: GroupOverrides) -> i32 {
+        clamp(overrides.share_session_timeout_ms.unwrap_or(self.session_timeout_ms), &self.session_timeout_ms_range)
     }
 
     /// Heartbeat interval of a group, clamped to the broker's limits.
-    pub(crate) fn heartbeat_ms(&self, times: GroupTimes) -> i32 {
-        let ms = times.share_heartbeat_interval_ms.unwrap_or(self.heartbeat_interval_ms);
-        within(ms, &self.heartbeat_interval_ms_range)
+    pub(crate) fn heartbeat_ms(&self, overrides: GroupOverrides) -> i32 {
+        let ms = overrides.share_heartbeat_interval_ms.unwrap_or(self.heartbeat_interval_ms);
+        clamp(ms, &self.heartbeat_interval_ms_range)
     }
 
     /// Assignment interval of a group, clamped to the broker's limits.
-    pub(crate) fn assignment_ms(&self, times: GroupTimes) -> i32 {
-        let ms = times.share_assignment_interval_ms.unwrap_or(self.assignment_interval_ms);
-        within(ms, &self.assignment_interval_ms_range)
+    pub(crate) fn assignment_ms(&self, overrides: GroupOverrides) -> i32 {
+        let ms = overrides.share_assignment_interval_ms.unwrap_or(self.assignment_interval_ms);
+        clamp(ms, &self.assignment_interval_ms_range)
     }
 }
 
@@ -167,7 +170,7 @@ impl Default for ShareConfig {
     }
 }
 
-fn within(ms: i32, range: &RangeInclusive<i32>) -> i32 {
+fn clamp(ms: i32, range: &RangeInclusive<i32>) -> i32 {
     ms.max(*range.start()).min(*range.end())
 }
 

@@ -17,17 +17,17 @@ pub(crate) mod share;
 mod share_state;
 pub mod stored;
 
-pub(crate) use classic_member::Joining;
+pub(crate) use classic_member::JoinOutcome;
 pub(crate) use describe::Committer;
 
 use crate::Error;
+use crate::context::{Context, Continuation, write_error};
 use crate::effects::{Reply, WriteError};
 use crate::layout::{Change, StoredGroup};
 use crate::request::GroupType;
 use crate::timers::Timer;
-use crate::turn::{Continuation, Turn, not_written};
 use millstream_types::{TimestampMs, Waiter};
-use share_state::Work;
+use share_state::PersisterCall;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use stored::{ConsumerChange, GroupEpoch, Stored};
@@ -74,7 +74,7 @@ pub(crate) struct Consumer {
     /// Time and cluster version of the last pattern match, if it changed nothing and was therefore not stored.
     resolved: Option<(TimestampMs, u64)>,
     /// Pending work on the state of a share group's partitions.
-    work: Work,
+    persister: PersisterCall,
 }
 
 impl Consumer {
@@ -95,13 +95,13 @@ impl Consumer {
             resolving: false,
             visible: None,
             resolved: None,
-            work: Work::default(),
+            persister: PersisterCall::default(),
         }
     }
 
     /// Returns whether the group has no state worth keeping.
     pub(crate) fn is_blank(&self) -> bool {
-        self.stored.is_blank() && self.changes.is_empty() && !self.is_closed() && self.work.is_none()
+        self.stored.is_blank() && self.changes.is_empty() && !self.awaits_write() && self.persister.is_none()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -109,7 +109,7 @@ impl Consumer {
     }
 
     /// Returns whether the group must wait for its records before the next decision.
-    pub(crate) const fn is_closed(&self) -> bool {
+    pub(crate) const fn awaits_write(&self) -> bool {
         self.in_flight || self.next.is_some()
     }
 
@@ -148,7 +148,7 @@ impl Consumer {
     }
 
     /// Requests the write of the current changes. Without changes, waiters are answered immediately.
-    pub(crate) fn flush(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn flush(&mut self, context: &mut Context<'_>) {
         let mut changes: Vec<Change> = Vec::new();
         if std::mem::take(&mut self.removes_classic) {
             changes.push(Change::Group { group: self.id.to_string(), stored: None });
@@ -161,21 +161,21 @@ impl Consumer {
         });
         let held = std::mem::take(&mut self.held);
         if changes.is_empty() {
-            held.into_iter().for_each(|(waiter, reply)| turn.reply(waiter, reply));
-            self.begin_work(turn);
+            held.into_iter().for_each(|(waiter, reply)| context.reply(waiter, reply));
+            self.send_persister_request(context);
             return;
         }
-        match turn.write(changes, Continuation::Consumer { group: self.id.clone(), next }) {
+        match context.write(changes, Continuation::Consumer { group: self.id.clone(), next }) {
             Ok(()) => {
                 self.in_flight = true;
-                held.into_iter().for_each(|(waiter, reply)| turn.reply_when_written(waiter, reply));
+                held.into_iter().for_each(|(waiter, reply)| context.reply_when_written(waiter, reply));
             }
             Err(_) => {
                 self.undo_to(0);
-                self.time_again(turn);
-                self.give_up_work(turn);
-                let error = not_written(&self.id, WriteError::TooLarge);
-                held.into_iter().for_each(|(waiter, reply)| turn.reply(waiter, reply.failed(&error)));
+                self.restart_timers(context);
+                self.drop_persister_request(context);
+                let error = write_error(&self.id, WriteError::TooLarge);
+                held.into_iter().for_each(|(waiter, reply)| context.reply(waiter, reply.failed(&error)));
             }
         }
     }
@@ -190,29 +190,29 @@ impl Consumer {
     }
 
     /// Handles the outcome of a write. A failure undoes the changes.
-    pub(crate) fn settled(&mut self, outcome: Result<(), WriteError>, turn: &mut Turn<'_>) {
+    pub(crate) fn write_completed(&mut self, outcome: Result<(), WriteError>, context: &mut Context<'_>) {
         self.in_flight = false;
         match outcome {
             Ok(()) => {
                 self.undo.clear();
-                self.begin_work(turn);
+                self.send_persister_request(context);
             }
             Err(_) => {
                 self.undo_to(0);
-                self.time_again(turn);
-                self.give_up_work(turn);
+                self.restart_timers(context);
+                self.drop_persister_request(context);
             }
         }
     }
 
     /// Restarts the timers of a member whose removal could not be written.
-    fn time_again(&self, turn: &mut Turn<'_>) {
+    fn restart_timers(&self, context: &mut Context<'_>) {
         for (id, _) in self.stored.members() {
-            if !turn.timers.is_set(&self.id, &Timer::Session(id.clone())) {
-                self.renew_session(id, turn);
+            if !context.timers.is_set(&self.id, &Timer::Session(id.clone())) {
+                self.renew_session(id, context);
             }
-            if !turn.timers.is_set(&self.id, &Timer::Revocation(id.clone())) {
-                self.time_revocation(id, turn);
+            if !context.timers.is_set(&self.id, &Timer::Revocation(id.clone())) {
+                self.start_revocation_timer(id, context);
             }
         }
     }
@@ -225,74 +225,74 @@ impl Consumer {
     }
 
     /// Starts the session and revocation timers after loading.
-    pub(crate) fn loaded(&self, turn: &mut Turn<'_>) {
+    pub(crate) fn loaded(&self, context: &mut Context<'_>) {
         for (id, _) in self.stored.members() {
-            self.renew_session(id, turn);
-            self.time_revocation(id, turn);
+            self.renew_session(id, context);
+            self.start_revocation_timer(id, context);
         }
     }
 
     /// Restarts the session timer of a member.
-    fn renew_session(&self, id: &Arc<str>, turn: &mut Turn<'_>) {
+    fn renew_session(&self, id: &Arc<str>, context: &mut Context<'_>) {
         let Some((_, metadata)) = self.stored.member(id) else { return };
         let session_ms = metadata.classic.as_ref().map_or_else(
             || {
-                let times = turn.cluster.times_of(&self.id);
+                let overrides = context.cluster.overrides_of(&self.id);
                 match self.kind {
-                    GroupType::Share => turn.config.share.session_ms(times),
-                    GroupType::Classic | GroupType::Consumer => turn.config.consumer.session_ms(times),
+                    GroupType::Share => context.config.share.session_ms(overrides),
+                    GroupType::Classic | GroupType::Consumer => context.config.consumer.session_ms(overrides),
                 }
             },
             |classic| classic.session_timeout_ms,
         );
-        self.time(Timer::Session(id.clone()), session_ms, turn);
+        self.start_timer(Timer::Session(id.clone()), session_ms, context);
     }
 
     /// Epoch that members can reach now: the group epoch if a new target assignment is allowed, otherwise the target's
     /// epoch (KIP-1263).
-    fn epoch_within_reach(&self, turn: &Turn<'_>) -> i32 {
-        let times = turn.cluster.times_of(&self.id);
+    fn reachable_epoch(&self, context: &Context<'_>) -> i32 {
+        let overrides = context.cluster.overrides_of(&self.id);
         let interval_ms = match self.kind {
-            GroupType::Share => turn.config.share.assignment_ms(times),
-            GroupType::Classic | GroupType::Consumer => turn.config.consumer.assignment_ms(times),
+            GroupType::Share => context.config.share.assignment_ms(overrides),
+            GroupType::Classic | GroupType::Consumer => context.config.consumer.assignment_ms(overrides),
         };
-        let elapsed_ms = turn.now.wall.0.saturating_sub(self.stored.assigned_at().0);
+        let elapsed_ms = context.now.wall.0.saturating_sub(self.stored.assigned_at().0);
         // A clock that was set back must not block new assignments.
         if (0..i64::from(interval_ms)).contains(&elapsed_ms) { self.stored.target_epoch() } else { self.stored.epoch() }
     }
 
     /// Starts the rebalance timeout of a member that must revoke partitions.
-    fn time_revocation(&self, id: &Arc<str>, turn: &mut Turn<'_>) {
+    fn start_revocation_timer(&self, id: &Arc<str>, context: &mut Context<'_>) {
         let Some((_, metadata)) = self.stored.member(id) else { return };
         let timer = Timer::Revocation(id.clone());
         if metadata.classic.is_none() && self.stored.current(id).state == member::MemberState::Unrevoked {
-            self.time(timer, metadata.rebalance_timeout_ms, turn);
+            self.start_timer(timer, metadata.rebalance_timeout_ms, context);
         } else {
-            turn.timers.cancel(&self.id, timer);
+            context.timers.cancel(&self.id, timer);
         }
     }
 
-    fn time(&self, timer: Timer, ms: i32, turn: &mut Turn<'_>) {
-        let deadline = turn.now.elapsed_ms.saturating_add(u64::try_from(ms).unwrap_or(0));
-        turn.timers.set(&self.id, timer, deadline);
+    fn start_timer(&self, timer: Timer, ms: i32, context: &mut Context<'_>) {
+        let deadline = context.now.elapsed_ms.saturating_add(u64::try_from(ms).unwrap_or(0));
+        context.timers.set(&self.id, timer, deadline);
     }
 
-    fn cancel_timers(&self, id: &Arc<str>, turn: &mut Turn<'_>) {
+    fn cancel_timers(&self, id: &Arc<str>, context: &mut Context<'_>) {
         let of = [Timer::Session, Timer::Revocation, Timer::Rejoin, Timer::MemberSync];
-        of.into_iter().for_each(|timer| turn.timers.cancel(&self.id, timer(id.clone())));
+        of.into_iter().for_each(|timer| context.timers.cancel(&self.id, timer(id.clone())));
     }
 
     /// Processes the current cluster state, and increments the group epoch if the subscribed topics or the members changed.
-    fn take_account(&mut self, members_changed: bool, turn: &mut Turn<'_>) {
-        let version = turn.cluster.version();
+    fn update_group_epoch(&mut self, members_changed: bool, context: &mut Context<'_>) {
+        let version = context.cluster.version();
         if !members_changed && self.seen_version == Some(version) {
             return;
         }
         self.seen_version = Some(version);
-        let metadata_hash = self.stored.hash_of_topics(turn.cluster);
+        let metadata_hash = self.stored.hash_of_topics(context.cluster);
         if members_changed || metadata_hash != self.stored.metadata_hash() {
             self.change(ConsumerChange::Group(Some(GroupEpoch { epoch: self.stored.epoch() + 1, metadata_hash })));
-            turn.effects.rebalances_completed += 1;
+            context.effects.rebalances_completed += 1;
         }
         if self.stored.has_topics_record() {
             self.change(ConsumerChange::Topics(false));

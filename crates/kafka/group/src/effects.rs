@@ -3,8 +3,8 @@
 use crate::Error;
 use crate::consumer::regex::Resolve;
 use crate::request::{
-    AlteredTopic, ByTopic, DeletedTopic, HeartbeatResponse, JoinRefused, Joined, LeaveResult, PartitionResult,
-    ShareWork, Synced,
+    AlteredTopic, ByTopic, DeletedTopic, HeartbeatResponse, JoinRefused, JoinResponse, LeaveResult, PartitionResult,
+    PersisterRequest, SyncResponse,
 };
 use millstream_record::StoredRecord;
 use millstream_types::{ProducerEpoch, ProducerId, Ticket, Waiter};
@@ -46,10 +46,10 @@ pub enum WriteError {
 /// Response to a waiting request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    Join(Result<Joined, JoinRefused>),
-    Sync(Result<Synced, Error>),
+    Join(Result<JoinResponse, JoinRefused>),
+    Sync(Result<SyncResponse, Error>),
     /// Heartbeat of the consumer protocol or of a share group.
-    Beat(Result<HeartbeatResponse, Error>),
+    Heartbeat(Result<HeartbeatResponse, Error>),
     Leave(Result<Vec<LeaveResult>, Error>),
     /// Offset commit or offset deletion.
     Offsets(Result<Vec<ByTopic<PartitionResult>>, Error>),
@@ -70,7 +70,7 @@ impl Reply {
                 Self::Join(Err(JoinRefused { member, error: error.clone() }))
             }
             Self::Sync(_) => Self::Sync(Err(error.clone())),
-            Self::Beat(_) => Self::Beat(Err(error.clone())),
+            Self::Heartbeat(_) => Self::Heartbeat(Err(error.clone())),
             Self::Leave(_) => Self::Leave(Err(error.clone())),
             Self::Offsets(_) => Self::Offsets(Err(error.clone())),
             Self::Deleted(answers) => {
@@ -96,7 +96,7 @@ pub struct Effects {
     /// Patterns to match against all topic names.
     pub resolve: Vec<Resolve>,
     /// Requests to the share coordinator.
-    pub shares: Vec<ShareWork>,
+    pub shares: Vec<PersisterRequest>,
 }
 
 impl Effects {

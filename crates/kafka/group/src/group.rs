@@ -7,18 +7,18 @@ use crate::Error;
 use crate::classic::Classic;
 use crate::config::PARKED_MAX;
 use crate::consumer::member::JOIN_EPOCH;
-use crate::consumer::regex::Matched;
-use crate::consumer::{Consumer, Joining, Next};
+use crate::consumer::regex::RegexMatches;
+use crate::consumer::{Consumer, JoinOutcome, Next};
+use crate::context::{Context, write_error};
 use crate::effects::{Reply, WriteError};
 use crate::layout::Committed;
 use crate::offsets::Offsets;
 use crate::request::{
-    AlterShares, ConsumerHeartbeatRequest, GroupType, HeartbeatResponse, JoinRequest, LeaveRequest,
-    ShareHeartbeatRequest, ShareWorkResult, SyncRequest, UNKNOWN_MEMBER,
+    AlterShares, ConsumerHeartbeatRequest, GroupType, HeartbeatResponse, JoinRequest, LeaveRequest, PersisterResponse,
+    ShareHeartbeatRequest, SyncRequest, UNKNOWN_MEMBER,
 };
 use crate::state::ClassicState;
 use crate::timers::Timer;
-use crate::turn::{Turn, not_written};
 use crate::{GroupState, JoinRefused};
 use millstream_types::{ProducerId, Waiter};
 use std::collections::{BTreeSet, VecDeque};
@@ -35,18 +35,18 @@ pub(crate) enum Membership {
 /// Request, timer or result that changes a group's membership.
 #[derive(Debug)]
 pub(crate) enum MembershipEvent {
-    Beat(ConsumerHeartbeatRequest, Waiter),
+    Heartbeat(ConsumerHeartbeatRequest, Waiter),
     Join(JoinRequest, Waiter),
     Sync(SyncRequest, Waiter),
     Leave(LeaveRequest, Waiter),
-    Due(Timer),
-    Resolved(Matched),
+    Timeout(Timer),
+    Resolved(RegexMatches),
     Share(ShareHeartbeatRequest, Waiter),
     AlterShares(AlterShares, Waiter),
     /// Delete the offsets of these topics. `None` deletes the whole group.
     DeleteShares(Option<Vec<String>>, Waiter),
     /// The share coordinator has finished a request.
-    SharesWorked(ShareWorkResult),
+    PersisterCompleted(PersisterResponse),
     /// Topics with these names were deleted.
     TopicsDeleted(Arc<BTreeSet<Arc<str>>>),
 }
@@ -55,31 +55,31 @@ impl MembershipEvent {
     /// Returns whether a client waits for a response.
     const fn is_awaited(&self) -> bool {
         match self {
-            Self::Beat(..)
+            Self::Heartbeat(..)
             | Self::Join(..)
             | Self::Sync(..)
             | Self::Leave(..)
             | Self::Share(..)
             | Self::AlterShares(..)
             | Self::DeleteShares(..) => true,
-            Self::Due(_) | Self::Resolved(_) | Self::SharesWorked(_) | Self::TopicsDeleted(_) => false,
+            Self::Timeout(_) | Self::Resolved(_) | Self::PersisterCompleted(_) | Self::TopicsDeleted(_) => false,
         }
     }
 
     /// Response that refuses the request, or `None` if no client waits.
     fn refused(self, error: &Error) -> Option<(Waiter, Reply)> {
         match self {
-            Self::Beat(_, waiter) => Some((waiter, Reply::Beat(Err(error.clone())))),
+            Self::Heartbeat(_, waiter) => Some((waiter, Reply::Heartbeat(Err(error.clone())))),
             Self::Join(request, waiter) => {
                 let refused = JoinRefused { member: request.member, error: error.clone() };
                 Some((waiter, Reply::Join(Err(refused))))
             }
             Self::Sync(_, waiter) => Some((waiter, Reply::Sync(Err(error.clone())))),
             Self::Leave(_, waiter) => Some((waiter, Reply::Leave(Err(error.clone())))),
-            Self::Share(_, waiter) => Some((waiter, Reply::Beat(Err(error.clone())))),
+            Self::Share(_, waiter) => Some((waiter, Reply::Heartbeat(Err(error.clone())))),
             Self::AlterShares(_, waiter) => Some((waiter, Reply::SharesAltered(Err(error.clone())))),
             Self::DeleteShares(_, waiter) => Some((waiter, Reply::SharesDeleted(Err(error.clone())))),
-            Self::Due(_) | Self::Resolved(_) | Self::SharesWorked(_) | Self::TopicsDeleted(_) => None,
+            Self::Timeout(_) | Self::Resolved(_) | Self::PersisterCompleted(_) | Self::TopicsDeleted(_) => None,
         }
     }
 }
@@ -117,7 +117,7 @@ impl Group {
     }
 
     /// Membership under the consumer protocol or as a share group.
-    fn modern_mut(&mut self) -> Option<&mut Consumer> {
+    fn consumer_or_share_mut(&mut self) -> Option<&mut Consumer> {
         match &mut self.membership {
             Membership::Classic(_) => None,
             Membership::Consumer(consumer) | Membership::Share(consumer) => Some(consumer),
@@ -149,12 +149,12 @@ impl Group {
     }
 
     pub(crate) fn is_unused(&self) -> bool {
-        let is_nobody = match &self.membership {
-            Membership::Classic(classic) => classic.is_unborn(),
+        let is_blank = match &self.membership {
+            Membership::Classic(classic) => classic.has_no_state(),
             Membership::Consumer(_) => false,
             Membership::Share(share) => share.is_blank(),
         };
-        is_nobody && self.offsets.is_empty() && self.parked.is_empty()
+        is_blank && self.offsets.is_empty() && self.parked.is_empty()
     }
 
     /// Applies a stored offset: immediately, or when the producer's transaction commits.
@@ -182,17 +182,17 @@ impl Group {
     }
 
     /// Handles a request, or parks it while records of the group are being written.
-    pub(crate) fn ask(&mut self, ask: MembershipEvent, turn: &mut Turn<'_>) {
-        if self.is_closed() {
-            if self.parked.len() < PARKED_MAX || !ask.is_awaited() {
-                self.parked.push_back(ask);
-            } else if let Some((waiter, reply)) = ask.refused(&self.not_available()) {
-                turn.reply(waiter, reply);
+    pub(crate) fn handle_event(&mut self, event: MembershipEvent, context: &mut Context<'_>) {
+        if self.awaits_write() {
+            if self.parked.len() < PARKED_MAX || !event.is_awaited() {
+                self.parked.push_back(event);
+            } else if let Some((waiter, reply)) = event.refused(&self.not_available()) {
+                context.reply(waiter, reply);
             }
             return;
         }
-        self.decide(ask, turn);
-        self.flush(turn);
+        self.decide(event, context);
+        self.flush(context);
     }
 
     fn not_available(&self) -> Error {
@@ -200,85 +200,87 @@ impl Group {
     }
 
     /// Returns whether the last decision must be written before the next one.
-    pub(crate) fn is_closed(&self) -> bool {
+    pub(crate) fn awaits_write(&self) -> bool {
         match &self.membership {
             Membership::Classic(_) => false,
-            Membership::Consumer(consumer) | Membership::Share(consumer) => consumer.is_closed(),
+            Membership::Consumer(consumer) | Membership::Share(consumer) => consumer.awaits_write(),
         }
     }
 
-    fn flush(&mut self, turn: &mut Turn<'_>) {
-        if let Some(modern) = self.modern_mut() {
-            modern.flush(turn);
+    fn flush(&mut self, context: &mut Context<'_>) {
+        if let Some(consumer) = self.consumer_or_share_mut() {
+            consumer.flush(context);
         }
-        if self.is_closed() {
+        if self.awaits_write() {
             return;
         }
         // The write could not start: undo the conversion and answer the parked requests.
-        self.take_back(turn);
-        let error = not_written(&self.id, WriteError::TooLarge);
-        for (waiter, reply) in std::mem::take(&mut self.parked).into_iter().filter_map(|ask| ask.refused(&error)) {
-            turn.reply(waiter, reply);
+        self.undo_upgrade(context);
+        let error = write_error(&self.id, WriteError::TooLarge);
+        for (waiter, reply) in std::mem::take(&mut self.parked).into_iter().filter_map(|event| event.refused(&error)) {
+            context.reply(waiter, reply);
         }
     }
 
-    fn decide(&mut self, ask: MembershipEvent, turn: &mut Turn<'_>) {
-        match ask {
-            MembershipEvent::Beat(request, waiter) => self.beat(&request, waiter, turn),
-            MembershipEvent::Join(request, waiter) => self.join(request, waiter, turn),
+    fn decide(&mut self, event: MembershipEvent, context: &mut Context<'_>) {
+        match event {
+            MembershipEvent::Heartbeat(request, waiter) => self.heartbeat(&request, waiter, context),
+            MembershipEvent::Join(request, waiter) => self.join(request, waiter, context),
             MembershipEvent::Sync(request, waiter) => match &mut self.membership {
-                Membership::Classic(classic) => classic.sync(request, waiter, turn),
+                Membership::Classic(classic) => classic.sync(request, waiter, context),
                 Membership::Share(_) => {
                     let error = Error::UnknownMemberId { group: request.group, member: request.member };
-                    turn.reply(waiter, Reply::Sync(Err(error)));
+                    context.reply(waiter, Reply::Sync(Err(error)));
                 }
                 Membership::Consumer(consumer) => {
-                    let answer = consumer.sync(&request, turn);
+                    let answer = consumer.sync(&request, context);
                     consumer.answer(waiter, Reply::Sync(answer));
                 }
             },
             MembershipEvent::Leave(request, waiter) => match &mut self.membership {
                 Membership::Classic(classic) => {
-                    let answer = classic.leave(&request, turn);
-                    turn.reply_when_written(waiter, Reply::Leave(answer));
+                    let answer = classic.leave(&request, context);
+                    context.reply_when_written(waiter, Reply::Leave(answer));
                 }
                 Membership::Share(_) => {
                     let member = request.members.into_iter().next().map_or_else(String::new, |leaving| leaving.member);
                     let error = Error::UnknownMemberId { group: request.group, member };
-                    turn.reply(waiter, Reply::Leave(Err(error)));
+                    context.reply(waiter, Reply::Leave(Err(error)));
                 }
                 Membership::Consumer(consumer) => {
-                    let answer = consumer.classic_leave(&request, turn);
+                    let answer = consumer.classic_leave(&request, context);
                     consumer.answer(waiter, Reply::Leave(Ok(answer)));
                 }
             },
-            MembershipEvent::Due(timer) => self.due(timer, turn),
+            MembershipEvent::Timeout(timer) => self.on_timer(timer, context),
             MembershipEvent::Resolved(matched) => {
                 if let Membership::Consumer(consumer) = &mut self.membership {
-                    consumer.resolved(&matched, turn);
+                    consumer.resolved(&matched, context);
                 }
             }
             MembershipEvent::Share(..)
             | MembershipEvent::AlterShares(..)
             | MembershipEvent::DeleteShares(..)
-            | MembershipEvent::SharesWorked(_)
-            | MembershipEvent::TopicsDeleted(_) => self.decide_share(ask, turn),
+            | MembershipEvent::PersisterCompleted(_)
+            | MembershipEvent::TopicsDeleted(_) => self.decide_share(event, context),
         }
     }
 
-    fn due(&mut self, timer: Timer, turn: &mut Turn<'_>) {
+    fn on_timer(&mut self, timer: Timer, context: &mut Context<'_>) {
         match (&mut self.membership, timer) {
-            (Membership::Classic(classic), Timer::Join) => classic.join_expired(turn),
-            (Membership::Classic(classic), Timer::Sync) => classic.sync_expired(turn),
-            (Membership::Classic(classic), Timer::Session(member)) => classic.session_expired(&member, turn),
-            (Membership::Consumer(consumer), Timer::Revocation(member)) => consumer.revocation_expired(&member, turn),
+            (Membership::Classic(classic), Timer::Join) => classic.join_expired(context),
+            (Membership::Classic(classic), Timer::Sync) => classic.sync_expired(context),
+            (Membership::Classic(classic), Timer::Session(member)) => classic.session_expired(&member, context),
+            (Membership::Consumer(consumer), Timer::Revocation(member)) => {
+                consumer.revocation_expired(&member, context)
+            }
             (
                 Membership::Consumer(consumer),
                 Timer::Session(member) | Timer::Rejoin(member) | Timer::MemberSync(member),
             ) => {
-                consumer.expired(&member, turn);
+                consumer.expired(&member, context);
             }
-            (Membership::Share(share), Timer::Session(member)) => share.share_expired(&member, turn),
+            (Membership::Share(share), Timer::Session(member)) => share.share_expired(&member, context),
             // Timer of the group's previous protocol.
             (Membership::Classic(_), Timer::Revocation(_) | Timer::Rejoin(_) | Timer::MemberSync(_))
             | (Membership::Consumer(_), Timer::Join | Timer::Sync)
@@ -289,24 +291,27 @@ impl Group {
         }
     }
 
-    fn beat(&mut self, request: &ConsumerHeartbeatRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    fn heartbeat(&mut self, request: &ConsumerHeartbeatRequest, waiter: Waiter, context: &mut Context<'_>) {
         let classic = match &mut self.membership {
             Membership::Classic(classic) => classic,
             Membership::Share(_) => {
                 let error = Error::OtherProtocol { group: request.group.clone(), wanted: GroupType::Consumer.name() };
-                return turn.reply(waiter, Reply::Beat(Err(error)));
+                return context.reply(waiter, Reply::Heartbeat(Err(error)));
             }
             Membership::Consumer(consumer) => {
-                let answer =
-                    if request.leaves() { consumer.leave(request, turn) } else { consumer.beat(request, turn) };
-                return consumer.answer(waiter, Reply::Beat(answer));
+                let answer = if request.leaves() {
+                    consumer.leave(request, context)
+                } else {
+                    consumer.heartbeat(request, context)
+                };
+                return consumer.answer(waiter, Reply::Heartbeat(answer));
             }
         };
-        match upgraded(classic, request, turn) {
-            Err(error) => turn.reply(waiter, Reply::Beat(Err(error))),
+        match upgraded(classic, request, context) {
+            Err(error) => context.reply(waiter, Reply::Heartbeat(Err(error))),
             Ok((mut consumer, answer)) => {
-                classic.hand_over(turn);
-                consumer.answer(waiter, Reply::Beat(Ok(answer)));
+                classic.prepare_upgrade(context);
+                consumer.answer(waiter, Reply::Heartbeat(Ok(answer)));
                 let before = std::mem::replace(&mut self.membership, Membership::Consumer(Box::new(consumer)));
                 if let Membership::Classic(classic) = before {
                     self.before = Some(classic);
@@ -315,46 +320,46 @@ impl Group {
         }
     }
 
-    fn join(&mut self, request: JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    fn join(&mut self, request: JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
         match &mut self.membership {
-            Membership::Classic(classic) => classic.join(&request, waiter, turn),
-            Membership::Share(_) => turn.refuse_join(waiter, UNKNOWN_MEMBER, of_another_protocol(request)),
+            Membership::Classic(classic) => classic.join(&request, waiter, context),
+            Membership::Share(_) => context.refuse_join(waiter, UNKNOWN_MEMBER, inconsistent_protocol(request)),
             Membership::Consumer(consumer) if consumer.is_empty() => {
                 // A group without members is deleted first, so that the join recreates it with the new member's protocol.
                 consumer.delete(Vec::new());
                 self.parked.push_front(MembershipEvent::Join(request, waiter));
             }
-            Membership::Consumer(consumer) => match consumer.join(&request, turn) {
-                Joining::Answered(answer) => consumer.answer(waiter, Reply::Join(answer)),
-                Joining::Downgrading => self.parked.push_front(MembershipEvent::Join(request, waiter)),
+            Membership::Consumer(consumer) => match consumer.join(&request, context) {
+                JoinOutcome::Answered(answer) => consumer.answer(waiter, Reply::Join(answer)),
+                JoinOutcome::Downgrading => self.parked.push_front(MembershipEvent::Join(request, waiter)),
             },
         }
     }
 
     /// Handles the outcome of a write: completes or undoes the conversion, then handles the parked requests together.
-    pub(crate) fn written(&mut self, next: Next, outcome: Result<(), WriteError>, turn: &mut Turn<'_>) {
-        if let Some(modern) = self.modern_mut() {
-            modern.settled(outcome, turn);
+    pub(crate) fn written(&mut self, next: Next, outcome: Result<(), WriteError>, context: &mut Context<'_>) {
+        if let Some(consumer) = self.consumer_or_share_mut() {
+            consumer.write_completed(outcome, context);
         }
         match (next, outcome) {
-            (_, Err(_)) => self.take_back(turn),
+            (_, Err(_)) => self.undo_upgrade(context),
             (Next::Stay, Ok(())) => self.before = None,
             (Next::Gone, Ok(())) => self.become_classic(Classic::new(self.id.clone(), None)),
             (Next::Classic { stored, is_settled }, Ok(())) => {
                 let mut classic = Classic::loaded(self.id.clone(), *stored);
                 if is_settled {
-                    classic.begin_sessions(turn)
+                    classic.start_sessions(context)
                 } else {
-                    classic.resume(turn)
+                    classic.resume_after_downgrade(context)
                 }
                 self.become_classic(classic);
             }
         }
-        while !self.is_closed() {
-            let Some(ask) = self.parked.pop_front() else { break };
-            self.decide(ask, turn);
+        while !self.awaits_write() {
+            let Some(event) = self.parked.pop_front() else { break };
+            self.decide(event, context);
         }
-        self.flush(turn);
+        self.flush(context);
     }
 
     fn become_classic(&mut self, classic: Classic) {
@@ -363,28 +368,28 @@ impl Group {
     }
 
     /// Undoes a conversion to the consumer protocol that could not be written.
-    fn take_back(&mut self, turn: &mut Turn<'_>) {
+    fn undo_upgrade(&mut self, context: &mut Context<'_>) {
         if let Some(mut classic) = self.before.take() {
-            classic.resume(turn);
+            classic.resume_after_downgrade(context);
             self.membership = Membership::Classic(classic);
         }
     }
 
     /// Stops coordinating the group. Waiting requests get NOT_COORDINATOR.
-    pub(crate) fn unload(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn unload(&mut self, context: &mut Context<'_>) {
         let error = Error::NotCoordinator { group: self.id.to_string() };
-        for ask in std::mem::take(&mut self.parked) {
-            if let Some((waiter, reply)) = ask.refused(&error) {
-                turn.reply(waiter, reply);
+        for event in std::mem::take(&mut self.parked) {
+            if let Some((waiter, reply)) = event.refused(&error) {
+                context.reply(waiter, reply);
             }
         }
         if let Some(classic) = self.classic_mut() {
-            classic.unload(turn);
+            classic.unload(context);
         }
     }
 }
 
-fn of_another_protocol(request: JoinRequest) -> Error {
+fn inconsistent_protocol(request: JoinRequest) -> Error {
     Error::InconsistentGroupProtocol {
         group: request.group,
         protocol_type: request.protocol_type,
@@ -397,7 +402,7 @@ fn of_another_protocol(request: JoinRequest) -> Error {
 fn upgraded(
     classic: &Classic,
     request: &ConsumerHeartbeatRequest,
-    turn: &mut Turn<'_>,
+    context: &mut Context<'_>,
 ) -> Result<(Consumer, HeartbeatResponse), Error> {
     let group = || classic.id.to_string();
     if classic.state() == ClassicState::Dead {
@@ -406,7 +411,7 @@ fn upgraded(
     if request.epoch != JOIN_EPOCH {
         return Err(Error::OtherProtocol { group: group(), wanted: GroupType::Consumer.name() });
     }
-    let mut consumer = Consumer::from_classic(classic, turn)?;
-    let answer = consumer.beat(request, turn)?;
+    let mut consumer = Consumer::from_classic(classic, context)?;
+    let answer = consumer.heartbeat(request, context)?;
     Ok((consumer, answer))
 }

@@ -8,6 +8,7 @@ mod classic;
 mod cluster;
 mod config;
 mod consumer;
+mod context;
 mod effects;
 mod error;
 mod group;
@@ -21,15 +22,14 @@ pub mod share;
 mod state;
 pub mod subscription;
 mod timers;
-mod turn;
 
-pub use cluster::{Cluster, ClusterWatch, GroupTimes, NoTopics, Topic};
-pub use config::{Config, ConsumerConfig, Migration, NoPolicy, ShareConfig};
-pub use consumer::assignor::{Assignor, Question, Subscriber};
+pub use cluster::{Cluster, ClusterWatch, GroupOverrides, NoTopics, Topic};
+pub use config::{Config, ConsumerConfig, Migration, ShareConfig, UnknownMigrationPolicy};
+pub use consumer::assignor::{Assignor, GroupSpec, Subscriber};
 pub use consumer::member::{
     ClassicMember, Current, JOIN_EPOCH, LEAVE_EPOCH, MemberMetadata, MemberState, Owned, Partitions, STATIC_LEAVE_EPOCH,
 };
-pub use consumer::regex::{Matched, Resolve, TopicFilter, resolve};
+pub use consumer::regex::{RegexMatches, Resolve, TopicFilter, resolve};
 pub use consumer::stored::{ConsumerChange, GroupEpoch, Resolved, ShareTopics, SharedTopic, TargetEpoch};
 pub use effects::{Effects, Producer, Reply, Write, WriteError};
 pub use error::Error;
@@ -39,9 +39,9 @@ pub use millstream_types::{Now, Ticket, Waiter};
 pub use request::{
     AlterShares, AlteredTopic, ByTopic, CommitRequest, ConsumerDescription, ConsumerHeartbeatRequest, DeletedTopic,
     DescribedConsumer, DescribedMember, Description, FetchRequest, FetchedOffset, GroupType, HeartbeatRequest,
-    HeartbeatResponse, JoinRefused, JoinRequest, Joined, JoinedMember, LeaveRequest, LeaveResult, Leaving, ListFilter,
-    Listed, OffsetCommit, OffsetDeleteRequest, PartitionResult, Protocol, ShareHeartbeatRequest, ShareStart, ShareWork,
-    ShareWorkResult, SyncRequest, Synced, UNKNOWN_MEMBER,
+    HeartbeatResponse, JoinRefused, JoinRequest, JoinResponse, JoinedMember, LeaveRequest, LeaveResult, LeavingMember,
+    ListFilter, Listed, OffsetCommit, OffsetDeleteRequest, PartitionResult, PersisterRequest, PersisterResponse,
+    Protocol, ShareHeartbeatRequest, ShareStart, SyncRequest, SyncResponse, UNKNOWN_MEMBER,
 };
 pub use reserved::deployment_of;
 pub use shard::Shard;

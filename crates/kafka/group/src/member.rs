@@ -28,7 +28,7 @@ pub(crate) struct Member {
 
 impl Member {
     /// Creates a member from its first join request.
-    pub(crate) fn joined(id: Arc<str>, request: &JoinRequest) -> Self {
+    pub(crate) fn from_join(id: Arc<str>, request: &JoinRequest) -> Self {
         Self {
             id,
             instance: request.instance.clone(),
@@ -45,7 +45,7 @@ impl Member {
     }
 
     /// Restores a member that was stored in a generation of `protocol`.
-    pub(crate) fn stored(stored: StoredMember, protocol: Option<&str>) -> Self {
+    pub(crate) fn from_stored(stored: StoredMember, protocol: Option<&str>) -> Self {
         Self {
             id: stored.member.into(),
             instance: stored.instance,

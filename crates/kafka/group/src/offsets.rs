@@ -10,7 +10,7 @@ use std::sync::Arc;
 struct Slot {
     committed: Option<Committed>,
     /// Sequence number of the last stored commit among all writes of this offset.
-    place: u64,
+    sequence: u64,
     /// Number of writes in progress that commit or remove the offset.
     pending: u32,
     /// Commits of open transactions by producer, each with its sequence number.
@@ -19,8 +19,8 @@ struct Slot {
 
 impl Slot {
     /// Sequence number of the next write.
-    fn next_place(&self) -> u64 {
-        self.open.values().map(|(place, _)| *place).fold(self.place, u64::max) + 1
+    fn next_sequence(&self) -> u64 {
+        self.open.values().map(|(sequence, _)| *sequence).fold(self.sequence, u64::max) + 1
     }
 
     fn is_unused(&self) -> bool {
@@ -63,7 +63,7 @@ impl Offsets {
         }
         if let Some(partitions) = self.0.get_mut(topic) {
             let slot = partitions.entry(partition).or_default();
-            slot.place = slot.next_place();
+            slot.sequence = slot.next_sequence();
             if committed.is_none() {
                 slot.open.clear();
             }
@@ -76,18 +76,18 @@ impl Offsets {
     pub(crate) fn hold(&mut self, producer: ProducerId, topic: &str, partition: i32, committed: Committed) {
         let partitions = self.0.entry(topic.to_owned()).or_default();
         let slot = partitions.entry(partition).or_default();
-        slot.open.insert(producer, (slot.next_place(), committed));
+        slot.open.insert(producer, (slot.next_sequence(), committed));
     }
 
     /// Ends the producer's transaction for this offset. The transaction's offset does not overwrite an offset that was
     /// written after it.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, topic: &str, partition: i32, commits: bool) {
         if let Some(slot) = self.0.get_mut(topic).and_then(|partitions| partitions.get_mut(&partition))
-            && let Some((place, held)) = slot.open.remove(&producer)
+            && let Some((sequence, held)) = slot.open.remove(&producer)
             && commits
-            && place > slot.place
+            && sequence > slot.sequence
         {
-            (slot.place, slot.committed) = (place, Some(held));
+            (slot.sequence, slot.committed) = (sequence, Some(held));
         }
         self.prune(topic, partition);
     }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_last_counts_whoever_ends_first() {
+    fn last_written_offset_wins() {
         let (one, other) = (ProducerId(1), ProducerId(2));
         let mut offsets = Offsets::default();
         offsets.hold(one, "t", 0, offset(1));

@@ -5,7 +5,7 @@ mod share;
 
 pub use consumer::{ConsumerDescription, ConsumerHeartbeatRequest, DescribedConsumer, HeartbeatResponse};
 pub use share::{
-    AlterShares, AlteredTopic, DeletedTopic, ShareHeartbeatRequest, ShareStart, ShareWork, ShareWorkResult,
+    AlterShares, AlteredTopic, DeletedTopic, PersisterRequest, PersisterResponse, ShareHeartbeatRequest, ShareStart,
 };
 
 use crate::GroupState;
@@ -63,7 +63,7 @@ pub struct JoinedMember {
 
 /// Response to a successful join.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResponse {
     pub generation: i32,
     pub protocol_type: Option<String>,
     /// Selected protocol.
@@ -105,7 +105,7 @@ pub struct SyncRequest {
 
 /// Response to a successful sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResponse {
     pub protocol_type: Option<String>,
     pub protocol: Option<String>,
     /// Assignment of this member.
@@ -124,7 +124,7 @@ pub struct HeartbeatRequest {
 
 /// One member in a LeaveGroup request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaving {
+pub struct LeavingMember {
     /// Member id, or empty when an administrator removes a static member by its instance id.
     pub member: String,
     /// Instance id of a static member.
@@ -135,7 +135,7 @@ pub struct Leaving {
 #[derive(Debug, Clone)]
 pub struct LeaveRequest {
     pub group: String,
-    pub members: Vec<Leaving>,
+    pub members: Vec<LeavingMember>,
 }
 
 /// Result for one leaving member.
@@ -181,7 +181,7 @@ pub struct CommitRequest {
     /// Generation or member epoch, negative for commits without membership.
     pub generation: i32,
     /// Set if the request version has member epochs (version 9 and later).
-    pub speaks_epochs: bool,
+    pub has_member_epoch: bool,
     /// Retention time of the offsets, in versions 2 to 4.
     pub retention_ms: Option<i64>,
     pub topics: Vec<ByTopic<OffsetCommit>>,
@@ -196,7 +196,7 @@ impl CommitRequest {
             member: UNKNOWN_MEMBER.to_owned(),
             instance: None,
             generation: -1,
-            speaks_epochs: true,
+            has_member_epoch: true,
             retention_ms: None,
             topics,
         }

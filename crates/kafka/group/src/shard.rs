@@ -16,13 +16,13 @@ use crate::cluster::ClusterWatch;
 use crate::config::Config;
 use crate::consumer::Consumer;
 use crate::consumer::stored::ConsumerChange;
+use crate::context::{Context, Continuation, Pending, PendingWrite, write_error};
 use crate::effects::{Effects, Reply, WriteError};
 use crate::group::{Group, Membership, MembershipEvent};
 use crate::layout::Change;
 use crate::offsets::Offsets;
 use crate::request::{GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, SyncRequest, UNKNOWN_MEMBER};
 use crate::timers::Timers;
-use crate::turn::{Continuation, Outstanding, Pending, Turn, not_written};
 use millstream_types::{Now, ProducerId, Ticket, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,13 +75,13 @@ impl Shard {
                     *classic = Classic::new(classic.id.clone(), None);
                 }
             }
-            Change::Consumer { group, change } => self.replay_modern(&group, GroupType::Consumer, change),
-            Change::Share { group, change } => self.replay_modern(&group, GroupType::Share, change),
+            Change::Consumer { group, change } => self.replay_consumer_or_share(&group, GroupType::Consumer, change),
+            Change::Share { group, change } => self.replay_consumer_or_share(&group, GroupType::Share, change),
             Change::Other(_) => {}
         }
     }
 
-    fn replay_modern(&mut self, id: &str, kind: GroupType, change: ConsumerChange) {
+    fn replay_consumer_or_share(&mut self, id: &str, kind: GroupType, change: ConsumerChange) {
         let is_end = change == ConsumerChange::Group(None);
         // A tombstone for an unknown group belongs to a group that was deleted or converted to the classic protocol.
         if change.is_removal() && self.groups.get(id).is_none_or(|group| group.group_type() != kind) {
@@ -89,12 +89,12 @@ impl Shard {
         }
         let group = self.group_or_new(id, None);
         if group.group_type() != kind {
-            let modern = Box::new(Consumer::new(group.id.clone(), kind));
+            let consumer = Box::new(Consumer::new(group.id.clone(), kind));
             group.membership =
-                if kind == GroupType::Share { Membership::Share(modern) } else { Membership::Consumer(modern) };
+                if kind == GroupType::Share { Membership::Share(consumer) } else { Membership::Consumer(consumer) };
         }
-        if let Membership::Consumer(modern) | Membership::Share(modern) = &mut group.membership {
-            modern.stored.apply(change);
+        if let Membership::Consumer(consumer) | Membership::Share(consumer) = &mut group.membership {
+            consumer.stored.apply(change);
         }
         if is_end {
             group.membership = Membership::Classic(Box::new(Classic::new(group.id.clone(), None)));
@@ -105,11 +105,11 @@ impl Shard {
     pub fn loaded(&mut self, now: Now) -> Effects {
         self.groups.retain(|_, group| !group.is_unused());
         self.cleanup_at = now.elapsed_ms.saturating_add(self.config.offsets_retention_check_interval_ms);
-        self.turn(now, |groups, turn| {
+        self.with_context(now, |groups, context| {
             for group in groups.values_mut() {
                 match &mut group.membership {
-                    Membership::Classic(classic) => classic.begin_sessions(turn),
-                    Membership::Consumer(modern) | Membership::Share(modern) => modern.loaded(turn),
+                    Membership::Classic(classic) => classic.start_sessions(context),
+                    Membership::Consumer(consumer) | Membership::Share(consumer) => consumer.loaded(context),
                 }
             }
         })
@@ -117,14 +117,14 @@ impl Shard {
 
     /// Stops coordinating these groups. All waiting requests get NOT_COORDINATOR.
     pub fn unload(&mut self, now: Now) -> Effects {
-        let mut effects = self.turn(now, |groups, turn| {
+        let mut effects = self.with_context(now, |groups, context| {
             for group in groups.values_mut() {
-                group.unload(turn);
+                group.unload(context);
             }
         });
-        for outstanding in std::mem::take(&mut self.pending.queue) {
-            let name = outstanding.changes.first().and_then(Change::group).unwrap_or_default();
-            fail_held(name, outstanding.held, WriteError::NotLeader, &mut effects);
+        for pending_write in std::mem::take(&mut self.pending.queue) {
+            let name = pending_write.changes.first().and_then(Change::group).unwrap_or_default();
+            fail_held(name, pending_write.held, WriteError::NotLeader, &mut effects);
         }
         self.groups.clear();
         self.held.clear();
@@ -139,7 +139,9 @@ impl Shard {
             return Effects::answer(waiter, Reply::Join(Err(refused)));
         }
         let group = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&group, now, |group, turn| group.ask(MembershipEvent::Join(request.clone(), waiter), turn))
+        self.with_group(&group, now, |group, context| {
+            group.handle_event(MembershipEvent::Join(request.clone(), waiter), context)
+        })
     }
 
     fn check_join(&self, request: &JoinRequest) -> Result<(), Error> {
@@ -164,7 +166,9 @@ impl Shard {
             None => unknown(&request.group, &request.member),
             Some((id, _)) => {
                 let id = id.clone();
-                return self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Sync(request, waiter), turn));
+                return self.with_group(&id, now, |group, context| {
+                    group.handle_event(MembershipEvent::Sync(request, waiter), context)
+                });
             }
         };
         Effects::answer(waiter, Reply::Sync(Err(error)))
@@ -182,10 +186,10 @@ impl Shard {
         let Self { config, cluster, groups, timers, pending, .. } = self;
         let group = groups.get(request.group.as_str()).ok_or_else(|| unknown(&request.group, &request.member))?;
         let cluster = &*cluster.latest();
-        let turn = &mut Turn { now, config, cluster, timers, pending, effects: &mut effects };
+        let context = &mut Context { now, config, cluster, timers, pending, effects: &mut effects };
         match &group.membership {
-            Membership::Classic(classic) => classic.heartbeat(request, turn),
-            Membership::Consumer(consumer) => consumer.classic_beat(request, turn),
+            Membership::Classic(classic) => classic.heartbeat(request, context),
+            Membership::Consumer(consumer) => consumer.classic_heartbeat(request, context),
             Membership::Share(_) => Err(unknown(&request.group, &request.member)),
         }
     }
@@ -197,8 +201,9 @@ impl Shard {
             None => unknown(&request.group, request.members.first().map_or("", |member| member.member.as_str())),
             Some((id, _)) => {
                 let id = id.clone();
-                return self
-                    .turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Leave(request.clone(), waiter), turn));
+                return self.with_group(&id, now, |group, context| {
+                    group.handle_event(MembershipEvent::Leave(request.clone(), waiter), context)
+                });
             }
         };
         Effects::answer(waiter, Reply::Leave(Err(error)))
@@ -210,7 +215,8 @@ impl Shard {
         let mut effects = Effects::default();
         for _ in 0..TIMERS_MAX {
             let Some((id, timer)) = self.timers.pop_due(now.elapsed_ms) else { break };
-            let fired = self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Due(timer), turn));
+            let fired = self
+                .with_group(&id, now, |group, context| group.handle_event(MembershipEvent::Timeout(timer), context));
             effects.extend(fired);
         }
         if self.cleanup_at <= now.elapsed_ms {
@@ -230,7 +236,7 @@ impl Shard {
     pub fn written(&mut self, ticket: Ticket, outcome: Result<(), WriteError>, now: Now) -> Effects {
         let mut effects = Effects::default();
         while self.pending.queue.front().is_some_and(|first| first.ticket <= ticket) {
-            let Some(Outstanding { changes, then, held, .. }) = self.pending.queue.pop_front() else { break };
+            let Some(PendingWrite { changes, then, held, .. }) = self.pending.queue.pop_front() else { break };
             let name = changes.first().and_then(Change::group).unwrap_or_default().to_owned();
             let held_by = match &then {
                 Continuation::Hold(producer) => Some(*producer),
@@ -239,8 +245,8 @@ impl Shard {
                 | Continuation::Replaced(_)
                 | Continuation::Consumer { .. } => None,
             };
-            let touched = self.settle(changes, held_by, outcome);
-            effects.extend(self.after(then, outcome, now));
+            let touched = self.apply_write(changes, held_by, outcome);
+            effects.extend(self.run_continuation(then, outcome, now));
             match outcome {
                 Ok(()) => effects.replies.extend(held),
                 Err(cause) => fail_held(&name, held, cause, &mut effects),
@@ -251,7 +257,7 @@ impl Shard {
     }
 
     /// Applies or drops the changes of a write. Returns the groups concerned.
-    fn settle(
+    fn apply_write(
         &mut self,
         changes: Vec<Change>,
         held_by: Option<ProducerId>,
@@ -289,24 +295,26 @@ impl Shard {
         touched
     }
 
-    fn after(&mut self, then: Continuation, outcome: Result<(), WriteError>, now: Now) -> Effects {
+    fn run_continuation(&mut self, then: Continuation, outcome: Result<(), WriteError>, now: Now) -> Effects {
         match then {
             Continuation::Nothing | Continuation::Hold(_) => Effects::default(),
-            Continuation::Assign { group, generation, assignments } => self.turn_of(&group, now, |group, turn| {
-                if let Some(classic) = group.classic_mut() {
-                    classic.assignment_written(generation, &assignments, outcome, turn);
-                }
-            }),
+            Continuation::Assign { group, generation, assignments } => {
+                self.with_group(&group, now, |group, context| {
+                    if let Some(classic) = group.classic_mut() {
+                        classic.assignment_written(generation, &assignments, outcome, context);
+                    }
+                })
+            }
             Continuation::Replaced(replaced) => {
                 let id = replaced.group.clone();
-                self.turn_of(&id, now, |group, turn| {
+                self.with_group(&id, now, |group, context| {
                     if let Some(classic) = group.classic_mut() {
-                        classic.replacement_written(&replaced, outcome, turn);
+                        classic.replacement_written(&replaced, outcome, context);
                     }
                 })
             }
             Continuation::Consumer { group, next } => {
-                self.turn_of(&group, now, |group, turn| group.written(next, outcome, turn))
+                self.with_group(&group, now, |group, context| group.written(next, outcome, context))
             }
         }
     }
@@ -317,19 +325,23 @@ impl Shard {
         self.groups.entry(id.clone()).or_insert_with(|| Group::new(classic(), Offsets::default()))
     }
 
-    fn turn(&mut self, now: Now, act: impl FnOnce(&mut BTreeMap<Arc<str>, Group>, &mut Turn<'_>)) -> Effects {
+    fn with_context(
+        &mut self,
+        now: Now,
+        act: impl FnOnce(&mut BTreeMap<Arc<str>, Group>, &mut Context<'_>),
+    ) -> Effects {
         let mut effects = Effects::default();
         let Self { config, cluster, groups, timers, pending, .. } = self;
         let cluster = &*cluster.latest();
-        act(groups, &mut Turn { now, config, cluster, timers, pending, effects: &mut effects });
+        act(groups, &mut Context { now, config, cluster, timers, pending, effects: &mut effects });
         effects
     }
 
     /// Runs one decision for the group `id` and removes the group if nothing is left of it.
-    fn turn_of(&mut self, id: &Arc<str>, now: Now, act: impl FnOnce(&mut Group, &mut Turn<'_>)) -> Effects {
-        let effects = self.turn(now, |groups, turn| {
+    fn with_group(&mut self, id: &Arc<str>, now: Now, act: impl FnOnce(&mut Group, &mut Context<'_>)) -> Effects {
+        let effects = self.with_context(now, |groups, context| {
             if let Some(group) = groups.get_mut(id) {
-                act(group, turn);
+                act(group, context);
             }
         });
         self.forget_if_unused(id);
@@ -355,13 +367,13 @@ fn fail_held(group: &str, held: Vec<(Waiter, Reply)>, cause: WriteError, effects
                 answers
                     .into_iter()
                     .map(|(group, result)| {
-                        let result = result.and_then(|()| Err(not_written(&group, cause)));
+                        let result = result.and_then(|()| Err(write_error(&group, cause)));
                         (group, result)
                     })
                     .collect(),
             ),
             Reply::Ended(_) => Reply::Ended(Err(cause)),
-            reply => reply.failed(&not_written(group, cause)),
+            reply => reply.failed(&write_error(group, cause)),
         };
         effects.replies.push((waiter, failed));
     }

@@ -17,20 +17,20 @@ mod acknowledgement;
 mod acquire;
 mod assignor;
 mod batch;
-mod coordinate;
 mod delivery_ranges;
 mod partition;
 mod run;
 mod settle;
+mod shard;
 mod stored;
 
 pub use acknowledgement::{Acknowledgement, Kind};
 pub use acquire::{AcquireRequest, Acquired, Read};
-pub use assignor::{Sharing, assign};
+pub use assignor::{ShareGroupSpec, assign};
 pub use batch::{Delivery, StateBatch};
-pub use coordinate::{StateConfig, StateEffects, StateReply, StateShard};
 pub use partition::{Limits, SharePartition};
 pub use settle::{Cause, DeadLetterRange, StateWrite};
+pub use shard::{StateConfig, StateEffects, StateReply, StateShard};
 pub use stored::{
-    NoShareKey, ShareKey, ShareState, ShareStates, StateChange, StateUpdate, Summary, UNKNOWN, WriteState,
+    InvalidShareKey, ShareKey, ShareState, ShareStates, StateChange, StateUpdate, Summary, UNKNOWN, WriteState,
 };

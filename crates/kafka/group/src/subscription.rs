@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 /// Newest supported version of subscriptions and assignments.
-const NEWEST: i16 = 3;
+const VERSION_MAX: i16 = 3;
 
 /// Partitions by topic name.
-pub type Named = BTreeMap<String, BTreeSet<i32>>;
+pub type PartitionsByName = BTreeMap<String, BTreeSet<i32>>;
 
 /// Subscription of a consumer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Subscription {
     pub version: i16,
     pub topics: BTreeSet<String>,
     /// Owned partitions; empty in versions without them.
-    pub owned: Named,
+    pub owned: PartitionsByName,
     pub rack: Option<String>,
 }
 
@@ -35,9 +35,9 @@ impl Subscription {
     /// # Errors
     /// For truncated bytes, a negative count or version, or an invalid name.
     pub fn read(metadata: &[u8]) -> Result<Self, Malformed> {
-        let (mut reader, version, topics) = begin(metadata)?;
+        let (mut reader, version, topics) = read_header(metadata)?;
         skip_user_data(&mut reader)?;
-        let owned = if version >= 1 { named(&mut reader)? } else { Named::new() };
+        let owned = if version >= 1 { read_partitions(&mut reader)? } else { PartitionsByName::new() };
         if version >= 2 {
             reader.i32("generation")?;
         }
@@ -47,14 +47,14 @@ impl Subscription {
 }
 
 /// Decodes the version and the topics.
-fn begin(metadata: &[u8]) -> Result<(StoredReader<'_>, i16, BTreeSet<String>), Malformed> {
+fn read_header(metadata: &[u8]) -> Result<(StoredReader<'_>, i16, BTreeSet<String>), Malformed> {
     let mut reader = StoredReader::plain(metadata);
     let version = reader.i16("version")?;
     if version < 0 {
         return Err(Malformed { field: "version", why: "it is negative" });
     }
     let topics = reader.each("topics", |reader| reader.string("topic"))?;
-    Ok((reader, version.min(NEWEST), topics.into_iter().collect()))
+    Ok((reader, version.min(VERSION_MAX), topics.into_iter().collect()))
 }
 
 /// Skips the user data and returns whether there was any.
@@ -64,7 +64,7 @@ fn skip_user_data(reader: &mut StoredReader<'_>) -> Result<bool, Malformed> {
     Ok(size > 0)
 }
 
-fn named(reader: &mut StoredReader<'_>) -> Result<Named, Malformed> {
+fn read_partitions(reader: &mut StoredReader<'_>) -> Result<PartitionsByName, Malformed> {
     let topics = reader.each("partitions", |reader| {
         let topic = reader.string("topic")?;
         let partitions = reader.each("partitions of a topic", |reader| reader.i32("partition"))?;
@@ -75,7 +75,7 @@ fn named(reader: &mut StoredReader<'_>) -> Result<Named, Malformed> {
 
 /// Adds the topics of `metadata` to `topics`. Returns `None` if it is not a consumer's subscription.
 pub fn add_topics(metadata: &[u8], topics: &mut BTreeSet<String>) -> Option<()> {
-    let (_, _, read) = begin(metadata).ok()?;
+    let (_, _, read) = read_header(metadata).ok()?;
     topics.extend(read);
     Some(())
 }
@@ -84,13 +84,13 @@ pub fn add_topics(metadata: &[u8], topics: &mut BTreeSet<String>) -> Option<()> 
 ///
 /// # Errors
 /// See [`Subscription::read`].
-pub fn read_assignment(assignment: &[u8]) -> Result<(Named, bool), Malformed> {
+pub fn read_assignment(assignment: &[u8]) -> Result<(PartitionsByName, bool), Malformed> {
     if assignment.is_empty() {
-        return Ok((Named::new(), false));
+        return Ok((PartitionsByName::new(), false));
     }
     let mut reader = StoredReader::plain(assignment);
     reader.i16("version")?;
-    let partitions = named(&mut reader)?;
+    let partitions = read_partitions(&mut reader)?;
     let has_user_data = skip_user_data(&mut reader)?;
     Ok((partitions, has_user_data))
 }
@@ -98,7 +98,7 @@ pub fn read_assignment(assignment: &[u8]) -> Result<(Named, bool), Malformed> {
 /// Encodes an assignment in the version of the member's subscription. Returns `None` if a name is too long for the
 /// layout.
 #[must_use]
-pub fn write_assignment(version: i16, partitions: &Named) -> Option<Bytes> {
+pub fn write_assignment(version: i16, partitions: &PartitionsByName) -> Option<Bytes> {
     let mut out = StoredWriter::plain(version);
     out.each(partitions.iter(), |out, (topic, partitions)| {
         out.string(topic);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_read_and_what_follows_is_not() {
+    fn topics_are_read_without_the_later_fields() {
         let mut topics = BTreeSet::new();
         assert_eq!(add_topics(&subscription(&["a", "bc"]), &mut topics), Some(()));
         assert_eq!(topics.into_iter().collect::<Vec<_>>(), ["a", "bc"]);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_consumer_owns_is_read() {
+    fn owned_partitions_of_a_newer_version_are_read() {
         let mut bytes = subscription(&["a"]);
         bytes[1] = 3;
         // owned: "a" with partitions 0 and 2; generation 7; rack "r"
@@ -150,10 +150,10 @@ mod tests {
 
     #[test]
     fn an_assignment_is_read_back() {
-        let partitions: Named = [("a".to_owned(), [0, 5].into_iter().collect())].into_iter().collect();
+        let partitions: PartitionsByName = [("a".to_owned(), [0, 5].into_iter().collect())].into_iter().collect();
         let written = write_assignment(1, &partitions).unwrap();
         assert_eq!(read_assignment(&written).unwrap(), (partitions, false));
-        assert_eq!(read_assignment(&[]).unwrap(), (Named::new(), false));
+        assert_eq!(read_assignment(&[]).unwrap(), (PartitionsByName::new(), false));
     }
 
     proptest! {

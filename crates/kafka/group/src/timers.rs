@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_that_moves_later_fires_once_and_then() {
+    fn postponed_timer_fires_once() {
         let mut timers = Timers::default();
         timers.set(&group(), Timer::Join, 10);
         timers.set(&group(), Timer::Join, 30);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_that_moves_earlier_fires_then() {
+    fn advanced_timer_fires_early() {
         let mut timers = Timers::default();
         timers.set(&group(), Timer::Sync, 30);
         timers.set(&group(), Timer::Sync, 10);

@@ -1,6 +1,6 @@
 //! A cluster in which a test creates, extends and deletes topics.
 
-use millstream_group::{Cluster, ClusterWatch, GroupTimes, Topic};
+use millstream_group::{Cluster, ClusterWatch, GroupOverrides, Topic};
 use millstream_types::TopicId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ struct ClusterState {
     version: u64,
     made: u128,
     topics: BTreeMap<String, Topic>,
-    times: BTreeMap<String, GroupTimes>,
+    times: BTreeMap<String, GroupOverrides>,
 }
 
 /// A cluster for tests. Clones share their state.
@@ -41,7 +41,7 @@ impl TestCluster {
         known.topics.remove(name);
     }
 
-    pub fn set_times(&self, group: &str, times: GroupTimes) {
+    pub fn set_times(&self, group: &str, times: GroupOverrides) {
         self.0.lock().unwrap().times.insert(group.to_owned(), times);
     }
 }
@@ -69,7 +69,7 @@ impl Cluster for ClusterState {
         self.topics.keys().cloned().collect()
     }
 
-    fn times_of(&self, group: &str) -> GroupTimes {
+    fn overrides_of(&self, group: &str) -> GroupOverrides {
         self.times.get(group).copied().unwrap_or_default()
     }
 }

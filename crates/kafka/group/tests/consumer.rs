@@ -3,8 +3,8 @@
 
 use crate::harness::{GROUP, Harness};
 use millstream_group::{
-    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
-    GroupTimes, GroupType, HeartbeatResponse, ListFilter, OffsetCommit, Partitions, WriteError,
+    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupOverrides,
+    GroupState, GroupType, HeartbeatResponse, ListFilter, OffsetCommit, Partitions, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TopicId};
 
@@ -22,7 +22,7 @@ fn joins(member: &str, topics: &[&str]) -> ConsumerHeartbeatRequest {
         owned: Some(Partitions::new()),
         client_id: "c".into(),
         client_host: "/127.0.0.1".into(),
-        makes_ids: true,
+        client_generates_id: true,
         ..ConsumerHeartbeatRequest::default()
     }
 }
@@ -139,7 +139,11 @@ fn a_group_may_have_times_of_its_own_within_the_brokers() {
     let mut harness = harness();
     harness.test_cluster.set_times(
         GROUP,
-        GroupTimes { session_timeout_ms: Some(50_000), heartbeat_interval_ms: Some(1), ..GroupTimes::default() },
+        GroupOverrides {
+            session_timeout_ms: Some(50_000),
+            heartbeat_interval_ms: Some(1),
+            ..GroupOverrides::default()
+        },
     );
     assert_eq!(harness.beat(joins("a", &["t"])).unwrap().interval_ms, 5_000);
     harness.advance(46_000);
@@ -152,7 +156,9 @@ fn a_group_may_have_times_of_its_own_within_the_brokers() {
 fn who_comes_soon_after_an_assignment_waits_for_the_next_one() {
     let mut harness = harness();
     let topic = harness.test_cluster.make("t", 2);
-    harness.test_cluster.set_times(GROUP, GroupTimes { assignment_interval_ms: Some(1_000), ..GroupTimes::default() });
+    harness
+        .test_cluster
+        .set_times(GROUP, GroupOverrides { assignment_interval_ms: Some(1_000), ..GroupOverrides::default() });
     assert_eq!(
         has(&harness.beat(joins("a", &["t"])).unwrap()),
         &of(topic, &[0, 1]),
@@ -206,7 +212,7 @@ fn a_heartbeat_that_contradicts_itself_is_refused() {
         ConsumerHeartbeatRequest { owned: None, ..joins("a", &["t"]) },
         ConsumerHeartbeatRequest { owned: Some(of(TopicId::ZERO, &[1])), ..joins("a", &["t"]) },
         ConsumerHeartbeatRequest { topics: None, ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { makes_ids: false, topics: None, ..joins("a", &["t"]) },
+        ConsumerHeartbeatRequest { client_generates_id: false, topics: None, ..joins("a", &["t"]) },
         ConsumerHeartbeatRequest { epoch: -2, ..joins("a", &["t"]) },
         ConsumerHeartbeatRequest { epoch: -3, ..joins("a", &["t"]) },
     ];
@@ -222,8 +228,8 @@ fn a_heartbeat_that_contradicts_itself_is_refused() {
 #[test]
 fn a_member_may_have_an_empty_subscription() {
     let mut harness = harness();
-    for (member, makes_ids) in [("a", true), ("b", false)] {
-        let beaten = harness.beat(ConsumerHeartbeatRequest { makes_ids, ..joins(member, &[]) }).unwrap();
+    for (member, client_generates_id) in [("a", true), ("b", false)] {
+        let beaten = harness.beat(ConsumerHeartbeatRequest { client_generates_id, ..joins(member, &[]) }).unwrap();
         assert_eq!(beaten.assignment, Some(Partitions::new()));
     }
 }
@@ -232,7 +238,7 @@ fn a_member_may_have_an_empty_subscription() {
 fn a_member_of_version_0_is_given_an_id() {
     let mut harness = harness();
     harness.test_cluster.make("t", 1);
-    let beaten = harness.beat(ConsumerHeartbeatRequest { makes_ids: false, ..joins("", &["t"]) }).unwrap();
+    let beaten = harness.beat(ConsumerHeartbeatRequest { client_generates_id: false, ..joins("", &["t"]) }).unwrap();
     assert_eq!(beaten.member.len(), 36);
     assert_eq!(harness.beat(still(&beaten.member, 2)).unwrap().epoch, 2);
 }
@@ -419,7 +425,7 @@ fn commits(member: &str, epoch: i32, partition: i32) -> CommitRequest {
         member: member.into(),
         instance: None,
         generation: epoch,
-        speaks_epochs: true,
+        has_member_epoch: true,
         retention_ms: None,
         topics: vec![ByTopic { topic: "t".into(), partitions: vec![commit] }],
     }
@@ -444,7 +450,7 @@ fn only_members_commit_and_only_in_an_epoch_since_which_they_have_the_partition(
     let unknown = |member: &str| Error::UnknownMemberId { group: GROUP.into(), member: member.into() };
     assert_eq!(committed(&mut harness, commits("c", 3, 0)), Err(unknown("c")));
     assert_eq!(committed(&mut harness, commits("", -1, 0)), Err(unknown("")));
-    let old = CommitRequest { speaks_epochs: false, ..commits("a", 3, 0) };
+    let old = CommitRequest { has_member_epoch: false, ..commits("a", 3, 0) };
     assert_eq!(committed(&mut harness, old), Err(Error::UnsupportedVersion { group: GROUP.into() }));
     let fetch = |member: &str, epoch| FetchRequest {
         group: GROUP.into(),

@@ -172,7 +172,7 @@ impl Simulation {
             instance: client.instance.clone(),
             client_id: "c".into(),
             client_host: "/h".into(),
-            makes_ids: true,
+            client_generates_id: true,
             owned: Some(client.owned.clone()),
             ..ConsumerHeartbeatRequest::default()
         };
@@ -309,7 +309,7 @@ impl Simulation {
             member,
             instance: None,
             generation: epoch,
-            speaks_epochs: true,
+            has_member_epoch: true,
             retention_ms: None,
             topics: vec![ByTopic { topic: name, partitions: vec![commit] }],
         };

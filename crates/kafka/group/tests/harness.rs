@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use millstream_group::{
     ByTopic, Change, ClusterWatch, CommitRequest, Config, ConsumerHeartbeatRequest, Effects, Error, FetchRequest,
-    HeartbeatRequest, HeartbeatResponse, JoinRefused, JoinRequest, Joined, LeaveRequest, LeaveResult, Leaving, Matched,
-    Now, OffsetCommit, PartitionResult, Partitions, Protocol, Reply, Resolve, Shard, ShareHeartbeatRequest, ShareWork,
-    ShareWorkResult, StoredRecord, SyncRequest, Synced, Ticket, Waiter, WriteError,
+    HeartbeatRequest, HeartbeatResponse, JoinRefused, JoinRequest, JoinResponse, LeaveRequest, LeaveResult,
+    LeavingMember, Now, OffsetCommit, PartitionResult, Partitions, PersisterRequest, PersisterResponse, Protocol,
+    RegexMatches, Reply, Resolve, Shard, ShareHeartbeatRequest, StoredRecord, SyncRequest, SyncResponse, Ticket,
+    Waiter, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,7 +26,7 @@ pub struct Harness {
     /// Requested pattern matches.
     pub resolve: Vec<Resolve>,
     /// Requested changes of share partition state.
-    pub shares: Vec<ShareWork>,
+    pub shares: Vec<PersisterRequest>,
     pub now_ms: u64,
     pub log: Vec<StoredRecord>,
     pub replies: BTreeMap<Waiter, Reply>,
@@ -81,7 +82,7 @@ pub fn commit_of(topic: &str, offset: i64) -> CommitRequest {
         member: String::new(),
         instance: None,
         generation: -1,
-        speaks_epochs: true,
+        has_member_epoch: true,
         retention_ms: None,
         topics: vec![ByTopic { topic: topic.into(), partitions: vec![commit] }],
     }
@@ -216,7 +217,7 @@ impl Harness {
 
     pub fn beaten(&self, waiter: Waiter) -> Result<HeartbeatResponse, Error> {
         match self.replies.get(&waiter) {
-            Some(Reply::Beat(answer)) => answer.clone(),
+            Some(Reply::Heartbeat(answer)) => answer.clone(),
             other => panic!("no answer to a heartbeat: {other:?}"),
         }
     }
@@ -239,35 +240,36 @@ impl Harness {
     }
 
     /// Completes the last requested change of share partition state, with an error if `fails`.
-    pub fn share_work(&mut self, fails: bool) -> ShareWork {
+    pub fn share_work(&mut self, fails: bool) -> PersisterRequest {
         self.share_work_refused(fails.then(|| Error::CoordinatorNotAvailable { group: GROUP.into() }))
     }
 
     /// Completes the last requested change of share partition state, or rejects it with this error.
-    pub fn share_work_refused(&mut self, refused: Option<Error>) -> ShareWork {
+    pub fn share_work_refused(&mut self, refused: Option<Error>) -> PersisterRequest {
         let work = self.shares.pop().expect("the share coordinator is asked something");
         let mut partitions = Partitions::new();
         let group = match &work {
-            ShareWork::Initialize { group, starts, .. } => {
+            PersisterRequest::Initialize { group, starts, .. } => {
                 for one in starts {
                     partitions.entry(one.topic).or_default().insert(one.partition);
                 }
                 group.clone()
             }
-            ShareWork::Delete { group, partitions: all } | ShareWork::Forget { group, partitions: all } => {
+            PersisterRequest::Delete { group, partitions: all }
+            | PersisterRequest::Forget { group, partitions: all } => {
                 partitions.clone_from(all);
                 group.clone()
             }
         };
         let worked = match refused {
-            None => ShareWorkResult { done: partitions, ..ShareWorkResult::default() },
+            None => PersisterResponse { done: partitions, ..PersisterResponse::default() },
             Some(error) => {
                 let each = |of: BTreeSet<i32>| of.into_iter().map(|partition| (partition, error.clone())).collect();
                 let failed = partitions.into_iter().map(|(topic, of)| (topic, each(of))).collect();
-                ShareWorkResult { failed, ..ShareWorkResult::default() }
+                PersisterResponse { failed, ..PersisterResponse::default() }
             }
         };
-        let effects = self.shard.shares_worked(&group, worked, self.now());
+        let effects = self.shard.persister_completed(&group, worked, self.now());
         self.absorb(effects);
         work
     }
@@ -285,7 +287,7 @@ impl Harness {
         for Resolve { group, patterns, .. } in std::mem::take(&mut self.resolve) {
             let cluster = self.test_cluster.latest();
             let topics = millstream_group::resolve(&patterns, &cluster.names());
-            let matched = Matched { version: cluster.version(), topics };
+            let matched = RegexMatches { version: cluster.version(), topics };
             let effects = self.shard.resolved(&group, matched, self.now());
             self.absorb(effects);
         }
@@ -294,7 +296,7 @@ impl Harness {
     pub fn leave_later(&mut self, members: &[(&str, Option<&str>)]) -> Waiter {
         let members = members
             .iter()
-            .map(|(member, instance)| Leaving { member: (*member).into(), instance: instance.map(str::to_owned) })
+            .map(|(member, instance)| LeavingMember { member: (*member).into(), instance: instance.map(str::to_owned) })
             .collect();
         let waiter = self.waiter();
         let effects = self.shard.leave(&LeaveRequest { group: GROUP.into(), members }, waiter, self.now());
@@ -346,7 +348,7 @@ impl Harness {
         fetched.unwrap()[0].partitions[0].offset.0
     }
 
-    pub fn joined(&self, waiter: Waiter) -> Joined {
+    pub fn joined(&self, waiter: Waiter) -> JoinResponse {
         self.join_answer(waiter).expect("the join succeeds")
     }
 
@@ -354,14 +356,14 @@ impl Harness {
         self.join_answer(waiter).expect_err("the join fails")
     }
 
-    pub fn join_answer(&self, waiter: Waiter) -> Result<Joined, JoinRefused> {
+    pub fn join_answer(&self, waiter: Waiter) -> Result<JoinResponse, JoinRefused> {
         match self.replies.get(&waiter) {
             Some(Reply::Join(answer)) => answer.clone(),
             other => panic!("no answer to a join: {other:?}"),
         }
     }
 
-    pub fn synced(&self, waiter: Waiter) -> Result<Synced, Error> {
+    pub fn synced(&self, waiter: Waiter) -> Result<SyncResponse, Error> {
         match self.replies.get(&waiter) {
             Some(Reply::Sync(answer)) => answer.clone(),
             other => panic!("no answer to a sync: {other:?}"),
@@ -390,7 +392,7 @@ impl Harness {
     pub fn stable(&mut self, count: usize) -> (Vec<String>, i32) {
         let joins: Vec<Waiter> = (0..count).map(|_| self.join(join_of(""))).collect();
         self.advance(self.config.initial_rebalance_delay_ms * if count > 1 { 2 } else { 1 });
-        let joined: Vec<Joined> = joins.into_iter().map(|join| self.joined(join)).collect();
+        let joined: Vec<JoinResponse> = joins.into_iter().map(|join| self.joined(join)).collect();
         let leader = joined[0].leader.clone();
         let mut ids: Vec<String> = joined.iter().map(|one| one.member.clone()).collect();
         ids.sort_by_key(|id| *id != leader);

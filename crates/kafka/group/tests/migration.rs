@@ -18,7 +18,7 @@ fn joins(member: &str) -> ConsumerHeartbeatRequest {
         owned: Some(Partitions::new()),
         client_id: "c".into(),
         client_host: "/h".into(),
-        makes_ids: true,
+        client_generates_id: true,
         ..ConsumerHeartbeatRequest::default()
     }
 }

@@ -2,7 +2,7 @@
 //! members keep their partitions.
 
 use millstream_group::Partitions;
-use millstream_group::share::{Sharing, assign};
+use millstream_group::share::{ShareGroupSpec, assign};
 use millstream_types::TopicId;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ fn members(count: usize, of: &[usize]) -> Members {
 
 fn dealt(members: &Members, counts: &[i32], before: &Assigned) -> Assigned {
     let before = before.iter().map(|(member, had)| (member.clone(), Arc::new(had.clone()))).collect();
-    assign(&Sharing { members, topics: &topics(counts), before: &before })
+    assign(&ShareGroupSpec { members, topics: &topics(counts), before: &before })
 }
 
 fn sizes(assigned: &Assigned) -> Vec<usize> {

@@ -2,8 +2,8 @@
 
 use crate::harness::{GROUP, Harness, commit_of, join_of};
 use millstream_group::{
-    AlterShares, Config, ConsumerHeartbeatRequest, Error, GroupState, GroupTimes, GroupType, HeartbeatResponse,
-    ListFilter, Partitions, Reply, ShareConfig, ShareHeartbeatRequest, ShareStart, ShareWork, ShareWorkResult,
+    AlterShares, Config, ConsumerHeartbeatRequest, Error, GroupOverrides, GroupState, GroupType, HeartbeatResponse,
+    ListFilter, Partitions, PersisterRequest, PersisterResponse, Reply, ShareConfig, ShareHeartbeatRequest, ShareStart,
     WriteError,
 };
 use millstream_types::TopicId;
@@ -71,7 +71,7 @@ fn the_first_member_has_everything_once_it_has_a_state() {
     let waiter = harness.share_beat_later(joins("a", &["t"]));
     assert!(harness.is_waiting(waiter), "nothing can be assigned before");
     let starts = [0, 1].map(|partition| ShareStart { topic, partition, start: UNDECIDED }).to_vec();
-    let expected = ShareWork::Initialize { group: GROUP.into(), state_epoch: 2, starts };
+    let expected = PersisterRequest::Initialize { group: GROUP.into(), state_epoch: 2, starts };
     assert_eq!(harness.share_work(false), expected);
     let beaten = harness.beaten(waiter).unwrap();
     assert_eq!((beaten.epoch, beaten.interval_ms, beaten.assignment), (3, 5_000, Some(of(topic, &[0, 1]))));
@@ -180,7 +180,7 @@ fn new_partitions_and_new_topics_are_assigned_once_they_have_a_state() {
     let topic = group(&mut harness);
     harness.test_cluster.grow("t", 3);
     assert_eq!(beat(&mut harness, still("a", 3)).unwrap().assignment, None);
-    assert!(matches!(harness.share_work(false), ShareWork::Initialize { starts, .. } if starts.len() == 1));
+    assert!(matches!(harness.share_work(false), PersisterRequest::Initialize { starts, .. } if starts.len() == 1));
     assert_eq!(beat(&mut harness, still("a", 4)).unwrap().assignment, Some(of(topic, &[0, 1, 2])));
 }
 
@@ -218,7 +218,7 @@ fn who_comes_soon_after_an_assignment_waits_for_the_next_one() {
     let topic = group(&mut harness);
     harness
         .test_cluster
-        .set_times(GROUP, GroupTimes { share_assignment_interval_ms: Some(1_000), ..GroupTimes::default() });
+        .set_times(GROUP, GroupOverrides { share_assignment_interval_ms: Some(1_000), ..GroupOverrides::default() });
     let early = beat(&mut harness, joins("b", &["t"])).unwrap();
     assert_eq!((early.epoch, early.assignment), (3, Some(Partitions::new())));
     assert_eq!(harness.shard.describe_share(GROUP).unwrap().epoch, 4);
@@ -248,7 +248,7 @@ fn a_group_of_one_kind_is_none_of_another() {
         rebalance_timeout_ms: Some(1),
         topics: Some(["t".to_owned()].into()),
         owned: Some(Partitions::new()),
-        makes_ids: true,
+        client_generates_id: true,
         ..ConsumerHeartbeatRequest::default()
     };
     let other = |wanted| Error::OtherProtocol { group: GROUP.into(), wanted };
@@ -283,7 +283,7 @@ fn offsets_are_set_and_deleted_without_members_only() {
 
     let done = altered(&mut harness, 1, 5);
     let starts = vec![ShareStart { topic, partition: 1, start: 5 }];
-    assert_eq!(harness.share_work(false), ShareWork::Initialize { group: GROUP.into(), state_epoch: 4, starts });
+    assert_eq!(harness.share_work(false), PersisterRequest::Initialize { group: GROUP.into(), state_epoch: 4, starts });
     let Reply::SharesAltered(Ok(topics)) = &harness.replies[&done] else { panic!("it is done") };
     assert!(topics[0].partitions[0].result.is_ok());
     let unknown = altered(&mut harness, 2, 5);
@@ -292,7 +292,10 @@ fn offsets_are_set_and_deleted_without_members_only() {
 
     let done = deleted(&mut harness, Some(&["t", "u"]));
     assert_eq!(harness.shard.shared_partitions(GROUP), Partitions::new());
-    assert_eq!(harness.share_work(false), ShareWork::Delete { group: GROUP.into(), partitions: of(topic, &[0, 1]) });
+    assert_eq!(
+        harness.share_work(false),
+        PersisterRequest::Delete { group: GROUP.into(), partitions: of(topic, &[0, 1]) }
+    );
     let Reply::SharesDeleted(Ok(topics)) = &harness.replies[&done] else { panic!("it is done") };
     assert_eq!(topics.iter().map(|topic| topic.result.is_ok()).collect::<Vec<_>>(), [true, false]);
     let nothing = deleted(&mut harness, Some(&["t"]));
@@ -323,8 +326,8 @@ fn starts_that_are_set_together_are_known_only_where_none_is_refused() {
         let effects = harness.shard.alter_shares(AlterShares { group: GROUP.into(), topics }, waiter, harness.now());
         harness.absorb(effects);
         let failed = refused.map(|error| (first, BTreeMap::from([(0, error)])));
-        let worked = ShareWorkResult { done: of(second, &[0]), failed: failed.into_iter().collect() };
-        let effects = harness.shard.shares_worked(&GROUP.into(), worked, harness.now());
+        let worked = PersisterResponse { done: of(second, &[0]), failed: failed.into_iter().collect() };
+        let effects = harness.shard.persister_completed(&GROUP.into(), worked, harness.now());
         harness.absorb(effects);
         let Reply::SharesAltered(Ok(topics)) = &harness.replies[&waiter] else { panic!("it is answered") };
         topics.iter().map(|topic| topic.partitions[0].result.clone()).collect::<Vec<_>>()
@@ -348,7 +351,10 @@ fn a_group_is_deleted_after_its_states() {
         Err(Error::CoordinatorNotAvailable { group: GROUP.into() }),
         "a state may be left"
     );
-    assert_eq!(harness.share_work(false), ShareWork::Delete { group: GROUP.into(), partitions: of(topic, &[0, 1]) });
+    assert_eq!(
+        harness.share_work(false),
+        PersisterRequest::Delete { group: GROUP.into(), partitions: of(topic, &[0, 1]) }
+    );
     assert_eq!(harness.replies[&states], Reply::SharesDeleted(Ok(Vec::new())));
     assert_eq!(harness.delete_one(), Ok(()));
     assert_eq!(harness.shard.group_count(), 0);
@@ -362,7 +368,10 @@ fn what_a_deleted_topic_had_is_forgotten() {
     let topic = group(&mut harness);
     let again = harness.test_cluster.make("t", 1);
     harness.topics_deleted(&["t"]);
-    assert_eq!(harness.shares.pop(), Some(ShareWork::Forget { group: GROUP.into(), partitions: of(topic, &[0, 1]) }));
+    assert_eq!(
+        harness.shares.pop(),
+        Some(PersisterRequest::Forget { group: GROUP.into(), partitions: of(topic, &[0, 1]) })
+    );
     assert_eq!(harness.shard.shared_partitions(GROUP), Partitions::new());
     beat(&mut harness, still("a", 3)).unwrap();
     harness.share_work(false);

@@ -16,11 +16,11 @@ const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
 fn wish(member: &str, records_max: i64) -> AcquireRequest {
-    AcquireRequest { member: Arc::from(member), records_max, keeps_limit: false, batch_records: 1_000 }
+    AcquireRequest { member: Arc::from(member), records_max, is_limit_strict: false, batch_records: 1_000 }
 }
 
 fn limits() -> Limits {
-    Limits { in_flight_max: 200, deliveries_max: 3, lock_ms: 1_000, buries: false }
+    Limits { in_flight_max: 200, deliveries_max: 3, lock_ms: 1_000, has_dead_letter_queue: false }
 }
 
 /// Batches of ten records, from offset 0 to 1000.
@@ -63,7 +63,7 @@ fn members_are_given_different_records_whole_batches_of_them() {
 #[test]
 fn a_strict_record_limit_is_enforced() {
     let mut partition = SharePartition::new(0, limits());
-    let strict = AcquireRequest { keeps_limit: true, ..wish("a", 5) };
+    let strict = AcquireRequest { is_limit_strict: true, ..wish("a", 5) };
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 4, 1)]);
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(5, 9, 1)]);
 }
@@ -95,7 +95,7 @@ fn accepting_records_advances_the_start_offset() {
 fn released_records_are_redelivered_up_to_the_limit() {
     let mut partition = SharePartition::new(0, limits());
     for count in 1..=3 {
-        let strict = AcquireRequest { keeps_limit: true, ..wish("a", 1) };
+        let strict = AcquireRequest { is_limit_strict: true, ..wish("a", 1) };
         assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 0, count)]);
         let write = settle(&mut partition, "a", &say(0, 0, RELEASE));
         let delivery = if count < 3 { Delivery::Available } else { Delivery::Archived };
@@ -106,18 +106,21 @@ fn released_records_are_redelivered_up_to_the_limit() {
 
 #[test]
 fn records_are_dead_lettered_before_archiving() {
-    let mut partition = SharePartition::new(0, Limits { buries: true, deliveries_max: 1, ..limits() });
+    let mut partition = SharePartition::new(0, Limits { has_dead_letter_queue: true, deliveries_max: 1, ..limits() });
     acquire(&mut partition, &wish("a", 10), 0);
     let said = Acknowledgement::parse(&[(0, 1, vec![REJECT]), (2, 4, vec![RELEASE]), (5, 6, vec![0])], true).unwrap();
     let write = partition.acknowledge("a", &said, 0).unwrap().unwrap();
-    let buried = |first, last, cause| DeadLetterRange { first, last, count: 1, cause };
-    assert_eq!(write.buried, [buried(0, 1, Cause::Rejected), buried(2, 4, Cause::DeliveredTooOften)]);
+    let dead_letters = |first, last, cause| DeadLetterRange { first, last, count: 1, cause };
+    assert_eq!(
+        write.dead_letters,
+        [dead_letters(0, 1, Cause::Rejected), dead_letters(2, 4, Cause::DeliveryCountExceeded)]
+    );
     let expired = partition.expire(1_000).unwrap();
-    assert_eq!(expired.buried, [buried(7, 9, Cause::DeliveredTooOften)]);
+    assert_eq!(expired.dead_letters, [dead_letters(7, 9, Cause::DeliveryCountExceeded)]);
     partition.written(write.ticket, false, 1_000);
     assert_eq!(partition.in_flight(), [batch(0, 9, Delivery::Acquired, 1)], "archiving waits for the dead letter");
     let again = partition.expire(2_000).unwrap();
-    assert_eq!(again.buried, [buried(0, 6, Cause::DeliveredTooOften)]);
+    assert_eq!(again.dead_letters, [dead_letters(0, 6, Cause::DeliveryCountExceeded)]);
 }
 
 #[test]
@@ -339,7 +342,7 @@ fn what_comes_back_of_records_that_were_given_together_is_given_together_again()
 #[test]
 fn what_comes_back_often_takes_nothing_with_it_that_was_given_apart_at_first() {
     let mut partition = SharePartition::new(0, Limits { deliveries_max: 5, ..limits() });
-    let strict = AcquireRequest { keeps_limit: true, ..wish("a", 1) };
+    let strict = AcquireRequest { is_limit_strict: true, ..wish("a", 1) };
     // Offset 0 is delivered alone several times. Offsets 1 to 9 were read with it, but have a lower delivery count.
     for count in 1..=3 {
         assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 0, count)]);
@@ -352,7 +355,7 @@ fn what_comes_back_often_takes_nothing_with_it_that_was_given_apart_at_first() {
 #[test]
 fn what_is_above_a_limit_that_is_kept_is_in_flight_and_nobodys() {
     let mut partition = SharePartition::new(0, limits());
-    let strict = AcquireRequest { keeps_limit: true, ..wish("a", 5) };
+    let strict = AcquireRequest { is_limit_strict: true, ..wish("a", 5) };
     assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 4, 1)]);
     assert_eq!((partition.end(), partition.next_fetch_offset()), (10, 5));
     let refused = partition.acknowledge("a", &say(0, 5, ACCEPT), 0).unwrap_err();
@@ -364,12 +367,12 @@ fn what_the_log_has_not_any_more_is_nobodys() {
     let mut partition = SharePartition::new(0, limits());
     acquire(&mut partition, &wish("a", 30), 0);
     let write = partition.acknowledge("a", &say(10, 19, RELEASE), 0).unwrap().unwrap();
-    partition.log_starts_at(15);
+    partition.update_log_start(15);
     partition.written(write.ticket, true, 0);
     let left = [batch(15, 19, Delivery::Available, 1), batch(20, 29, Delivery::Acquired, 1)];
     assert_eq!((partition.start(), partition.in_flight()), (15, left.to_vec()));
     assert_eq!(partition.acknowledge("a", &say(0, 9, ACCEPT), 0), Ok(None), "that does not matter any more");
     settle(&mut partition, "a", &say(20, 29, ACCEPT));
-    partition.log_starts_at(500);
+    partition.update_log_start(500);
     assert_eq!((partition.start(), partition.end(), partition.next_fetch_offset()), (500, 500, 500));
 }

@@ -34,7 +34,7 @@ struct Coverage {
     again: usize,
     accepted: usize,
     released: usize,
-    buried: usize,
+    dead_letters: usize,
     refused: usize,
     expired: usize,
     deaths: usize,
@@ -55,7 +55,7 @@ struct Simulation {
     states: ShareStates,
     writes: VecDeque<StateWrite>,
     /// Offsets that were given up and written to the dead-letter queue.
-    buried: BTreeMap<i64, Cause>,
+    dead_letters: BTreeMap<i64, Cause>,
     seen: Coverage,
 }
 
@@ -64,7 +64,7 @@ fn key() -> ShareKey {
 }
 
 fn limits() -> Limits {
-    Limits { in_flight_max: 60, deliveries_max: DELIVERIES_MAX, lock_ms: LOCK_MS, buries: true }
+    Limits { in_flight_max: 60, deliveries_max: DELIVERIES_MAX, lock_ms: LOCK_MS, has_dead_letter_queue: true }
 }
 
 impl Simulation {
@@ -93,7 +93,7 @@ impl Simulation {
             stored: BTreeMap::new(),
             states,
             writes: VecDeque::new(),
-            buried: BTreeMap::new(),
+            dead_letters: BTreeMap::new(),
             seen: Coverage::default(),
         }
     }
@@ -124,7 +124,7 @@ impl Simulation {
         let wish = AcquireRequest {
             member: Arc::from(member),
             records_max: 1 + i64::try_from(self.rng.below(20)).unwrap(),
-            keeps_limit: self.rng.below(2) == 0,
+            is_limit_strict: self.rng.below(2) == 0,
             batch_records: 1 + i64::try_from(self.rng.below(9)).unwrap(),
         };
         let read = Read { from, batches: &batches, aborted: &self.aborted };
@@ -153,7 +153,7 @@ impl Simulation {
                 assert!(!self.aborted.iter().any(|range| range.contains(&offset)), "{offset} was aborted");
             }
         }
-        assert!(!wish.keeps_limit || count <= wish.records_max, "{count} records for {wish:?}");
+        assert!(!wish.is_limit_strict || count <= wish.records_max, "{count} records for {wish:?}");
         self.seen.acquired += given.len();
         // New records that were read but not delivered are beyond a limit that the partition enforces.
         for offset in end_before.max(self.partition.start())..self.partition.end() {
@@ -300,10 +300,10 @@ impl Simulation {
     }
 
     fn store(&mut self, write: &StateWrite) {
-        for one in &write.buried {
+        for one in &write.dead_letters {
             for offset in one.first..=one.last {
-                assert_eq!(self.buried.insert(offset, one.cause), None, "{offset}: two dead letters");
-                self.seen.buried += 1;
+                assert_eq!(self.dead_letters.insert(offset, one.cause), None, "{offset}: two dead letters");
+                self.seen.dead_letters += 1;
             }
         }
         let complete = i32::try_from(write.complete).unwrap();
@@ -321,7 +321,7 @@ impl Simulation {
         self.writes.clear();
         let state = self.states.get(&key()).unwrap();
         let mut partition = SharePartition::loaded(state.start, &state.batches, limits()).unwrap();
-        partition.log_starts_at(self.log_start);
+        partition.update_log_start(self.log_start);
         assert!(partition.start() <= self.partition.start(), "the start went ahead of what is settled");
         self.partition = partition;
         // Stored offsets that were available and compacted away since are finished, because the start offset has passed
@@ -351,7 +351,7 @@ impl Simulation {
         self.log_start += i64::try_from(self.rng.below(30)).unwrap();
         let start = self.log_start;
         self.batches.retain(|batch| batch.end > start);
-        self.partition.log_starts_at(start);
+        self.partition.update_log_start(start);
     }
 
     /// Checks that the partition and the model agree about every offset in flight.
@@ -397,7 +397,7 @@ impl Simulation {
         assert_eq!(self.partition.in_flight(), [], "everything is settled");
         for batch in self.batches.clone() {
             for offset in batch.filter(|offset| *offset >= self.log_start) {
-                let is_buried = self.buried.contains_key(&offset);
+                let is_buried = self.dead_letters.contains_key(&offset);
                 let is_aborted = self.aborted.iter().any(|range| range.contains(&offset));
                 let Some(known) = self.model.get(&offset) else {
                     assert!(is_aborted, "nobody was given {offset}");
@@ -445,7 +445,7 @@ fn promises_hold_for_many_seeds() {
         total.again += seen.again;
         total.accepted += seen.accepted;
         total.released += seen.released;
-        total.buried += seen.buried;
+        total.dead_letters += seen.dead_letters;
         total.refused += seen.refused;
         total.expired += seen.expired;
         total.deaths += seen.deaths;
@@ -455,7 +455,7 @@ fn promises_hold_for_many_seeds() {
     // A simulation in which little happens proves little, so each event has a minimum count.
     let by_seed = |count: usize, floor: usize| count >= floor * usize::try_from(seeds).unwrap();
     let deliveries = by_seed(total.acquired, 50) && by_seed(total.again, 20) && by_seed(total.accepted, 100);
-    let ends = by_seed(total.released, 10) && by_seed(total.buried, 5) && by_seed(total.expired, 10);
+    let ends = by_seed(total.released, 10) && by_seed(total.dead_letters, 5) && by_seed(total.expired, 10);
     let faults = by_seed(total.refused, 5) && by_seed(total.deaths, 5) && by_seed(total.crashes, 2);
     assert!(deliveries && ends && faults && by_seed(total.failed_writes, 5), "{total:?}");
 }

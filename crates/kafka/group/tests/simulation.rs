@@ -5,7 +5,8 @@ use crate::harness;
 use crate::harness::{GROUP, Harness, commit_of, join_of};
 use crate::rng::Rng;
 use millstream_group::{
-    CommitRequest, Config, Error, JoinRequest, Joined, Protocol, Reply, SyncRequest, Synced, Waiter, WriteError,
+    CommitRequest, Config, Error, JoinRequest, JoinResponse, Protocol, Reply, SyncRequest, SyncResponse, Waiter,
+    WriteError,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 enum ClientStep {
     Nothing,
     Joining(Waiter),
-    Joined(Joined),
-    Syncing(Joined, Waiter),
-    Working(Joined),
+    JoinResponse(JoinResponse),
+    Syncing(JoinResponse, Waiter),
+    Working(JoinResponse),
 }
 
 struct Client {
@@ -133,7 +134,7 @@ impl Simulation {
             ClientStep::Nothing => self.join(index),
             ClientStep::Joining(_) | ClientStep::Syncing(..) if self.rng.below(30) == 0 => self.crash(index),
             ClientStep::Joining(_) | ClientStep::Syncing(..) => {}
-            ClientStep::Joined(joined) => self.sync(index, joined),
+            ClientStep::JoinResponse(joined) => self.sync(index, joined),
             ClientStep::Working(joined) => self.work(index, &joined),
         }
     }
@@ -173,7 +174,7 @@ impl Simulation {
         names.map(|name| Protocol { name: name.into(), metadata: harness::subscription(&["t"]) }).to_vec()
     }
 
-    fn sync(&mut self, index: usize, joined: Joined) {
+    fn sync(&mut self, index: usize, joined: JoinResponse) {
         let mut assignments = Vec::new();
         if joined.leader == joined.member && !joined.skip_assignment {
             for member in &joined.members {
@@ -195,7 +196,7 @@ impl Simulation {
         self.clients[index].doing = ClientStep::Syncing(joined, waiter);
     }
 
-    fn work(&mut self, index: usize, joined: &Joined) {
+    fn work(&mut self, index: usize, joined: &JoinResponse) {
         match self.rng.below(20) {
             0 => self.crash(index),
             1 => {
@@ -269,7 +270,7 @@ impl Simulation {
         }
     }
 
-    fn saw_join(&mut self, index: usize, joined: Joined) {
+    fn saw_join(&mut self, index: usize, joined: JoinResponse) {
         self.seen.joins += 1;
         let protocol = joined.protocol.clone().unwrap_or_default();
         // A static leader that returned may learn its old or its new id. The protocol of the generation is the same.
@@ -277,10 +278,10 @@ impl Simulation {
         let first = self.seen.generations.entry(joined.generation).or_insert((protocol.clone(), joined.leader.clone()));
         assert_eq!(first.0, protocol, "one generation has one protocol");
         self.clients[index].member.clone_from(&joined.member);
-        self.clients[index].doing = ClientStep::Joined(joined);
+        self.clients[index].doing = ClientStep::JoinResponse(joined);
     }
 
-    fn saw_sync(&mut self, index: usize, joined: Joined, synced: &Synced) {
+    fn saw_sync(&mut self, index: usize, joined: JoinResponse, synced: &SyncResponse) {
         self.seen.syncs += 1;
         let plan = synced.assignment.to_vec();
         if !plan.is_empty() {

@@ -224,7 +224,7 @@ fn a_leave_that_empties_the_group_is_answered_once_it_is_stored() {
     let mut harness = harness();
     let (ids, _) = harness.stable(1);
     harness.writes_at_once = false;
-    let members = vec![millstream_group::Leaving { member: ids[0].clone(), instance: None }];
+    let members = vec![millstream_group::LeavingMember { member: ids[0].clone(), instance: None }];
     let request = LeaveRequest { group: GROUP.into(), members };
     let effects = harness.shard.leave(&request, Waiter(0), harness.now());
     assert!(effects.replies.is_empty() && effects.writes.len() == 1, "{effects:?}");

@@ -12,7 +12,7 @@ pub struct ListenerConfig {
     /// Host and port to listen on. With port 0, the operating system chooses the port.
     pub address: String,
     /// Connection limits of this listener and of the node.
-    pub places: ListenerQuota,
+    pub quota: ListenerQuota,
     /// Memory budget for large frames, shared with other listeners.
     pub budget: Arc<Budget>,
     /// Maximum size of a frame in bytes (`socket.request.max.bytes`). A larger frame closes its connection.
@@ -21,7 +21,7 @@ pub struct ListenerConfig {
     pub tls: Option<Arc<Tls>>,
     /// Maximum size of a frame in bytes before SASL authentication (`sasl.server.max.receive.size`), or `None` if the
     /// listener does not use SASL.
-    pub authenticates: Option<usize>,
+    pub unauthenticated_frame_bytes_max: Option<usize>,
     /// Time after which an idle connection is closed (`connections.max.idle.ms`), or `None` for no limit.
     pub idle: Option<Duration>,
     /// Maximum pause within a frame. It is short because a partial frame occupies memory.
@@ -35,11 +35,11 @@ impl ListenerConfig {
         Self {
             name: name.into(),
             address: address.into(),
-            places: ConnectionQuota::new(ConnectionLimits::default()).of_listener(usize::MAX, u32::MAX),
+            quota: ConnectionQuota::new(ConnectionLimits::default()).of_listener(usize::MAX, u32::MAX),
             budget: Budget::new(usize::MAX),
             frame_bytes_max: 100 << 20,
             tls: None,
-            authenticates: None,
+            unauthenticated_frame_bytes_max: None,
             idle: Some(Duration::from_secs(600)),
             frame_wait: Duration::from_secs(30),
         }

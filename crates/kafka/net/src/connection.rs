@@ -1,12 +1,12 @@
 //! One connection: reads frames and sends their responses in order. Frames that may overlap are handled together.
 
-use crate::counts::Counts;
-use crate::frames::{FrameReader, Waits};
+use crate::frames::{FrameReader, Timeouts};
 use crate::idle::Idle;
 use crate::memory::{Memory, SHARED_BYTES};
+use crate::metrics::ListenerMetrics;
 use crate::pipeline::Pipeline;
 use crate::tls;
-use crate::wire::{Chunks, Secured, Wire};
+use crate::wire::{Chunks, Encrypted, Wire};
 use crate::{Answer, ConnectionContext, Error, Frame, Handler, ListenerConfig, Tls};
 use bytes::Bytes;
 use millstream_runtime::Shutdown;
@@ -27,7 +27,7 @@ pub enum Incoming {
     /// Socket as accepted. A TLS handshake follows if the configuration has TLS.
     Socket(TcpStream),
     /// Stream after its TLS handshake.
-    Secured(Box<TlsStream<TcpStream>>),
+    Encrypted(Box<TlsStream<TcpStream>>),
 }
 
 /// A connection with its context. Dropping it updates the metrics and notifies the handler, even after a panic.
@@ -35,7 +35,7 @@ pub struct Connection {
     pub context: ConnectionContext,
     pub config: Arc<ListenerConfig>,
     pub handler: Arc<dyn Handler>,
-    pub counts: Arc<Counts>,
+    pub counts: Arc<ListenerMetrics>,
     pub memory: Arc<Memory>,
     pub chunks: Arc<Chunks>,
     pub shutdown: Shutdown,
@@ -54,9 +54,9 @@ impl Connection {
             // The futures are boxed so that connections without TLS do not reserve memory for them.
             (Incoming::Socket(stream), Some(tls)) => {
                 let _ = stream.set_nodelay(true);
-                Box::pin(self.agree_and_serve(stream, &tls)).await
+                Box::pin(self.handshake_and_serve(stream, &tls)).await
             }
-            (Incoming::Secured(stream), _) => Box::pin(self.serve_secured(stream)).await,
+            (Incoming::Encrypted(stream), _) => Box::pin(self.serve_tls(stream)).await,
         };
         let error = match ended {
             Ok(never) => match never {},
@@ -82,22 +82,22 @@ impl Connection {
         }
     }
 
-    async fn agree_and_serve(&mut self, stream: TcpStream, tls: &Tls) -> Result<Infallible, Error> {
-        let stream = self.agree(stream, tls).await?;
+    async fn handshake_and_serve(&mut self, stream: TcpStream, tls: &Tls) -> Result<Infallible, Error> {
+        let stream = self.handshake(stream, tls).await?;
         if let Some(principal) = tls::principal(stream.get_ref().1.peer_certificates()) {
             self.context.principal = principal.into();
         }
-        self.serve_secured(Box::new(stream)).await
+        self.serve_tls(Box::new(stream)).await
     }
 
-    async fn serve_secured(&mut self, stream: Box<TlsStream<TcpStream>>) -> Result<Infallible, Error> {
-        let mut stream = Secured { stream, chunks: self.chunks.clone() };
+    async fn serve_tls(&mut self, stream: Box<TlsStream<TcpStream>>) -> Result<Infallible, Error> {
+        let mut stream = Encrypted { stream, chunks: self.chunks.clone() };
         let ended = self.serve(&mut stream).await;
-        stream.say_goodbye();
+        stream.close_notify();
         ended
     }
 
-    async fn agree(&self, stream: TcpStream, tls: &Tls) -> Result<TlsStream<TcpStream>, Error> {
+    async fn handshake(&self, stream: TcpStream, tls: &Tls) -> Result<TlsStream<TcpStream>, Error> {
         let limit = self.config.idle.map_or(HANDSHAKE_MAX, |idle| idle.min(HANDSHAKE_MAX));
         let mut idle = Idle::new(Some(limit));
         tokio::select! {
@@ -110,7 +110,7 @@ impl Connection {
     }
 
     async fn serve<W: Wire>(&self, stream: &mut W) -> Result<Infallible, Error> {
-        let mut reader = FrameReader::new(self.config.frame_bytes_max, self.waits(), self.memory.clone());
+        let mut reader = FrameReader::new(self.config.frame_bytes_max, self.timeouts(), self.memory.clone());
         let mut sending = Idle::new(self.config.idle);
         let mut stop = pin!(self.shutdown.requested());
         loop {
@@ -121,49 +121,49 @@ impl Connection {
                 () = &mut stop => return Err(Error::Stopping),
                 frame = reader.next(stream) => frame?,
             };
-            let mut pipeline = self.begin(frame, &mut reader);
+            let mut pipeline = self.start_pipeline(frame, &mut reader);
             while let Some(answers) = pipeline.answers().await {
                 self.send(stream, &mut sending, answers).await?;
             }
-            if let Some(since) = pipeline.stalled_since.filter(|_| self.handler.overlaps(&pipeline.frames[0])) {
-                reader.stalled(since.elapsed());
+            if let Some(since) = pipeline.stalled_since.filter(|_| self.handler.may_overlap(&pipeline.frames[0])) {
+                reader.record_stall(since.elapsed());
             }
-            pipeline.frames.into_iter().for_each(|frame| self.memory.give_back(frame));
+            pipeline.frames.into_iter().for_each(|frame| self.memory.recycle(frame));
         }
     }
 
-    fn waits(&self) -> Waits {
-        Waits { idle: self.config.idle, frame: self.config.frame_wait }
+    fn timeouts(&self) -> Timeouts {
+        Timeouts { idle: self.config.idle, frame: self.config.frame_wait }
     }
 
     fn frame_bytes_max(&self) -> usize {
-        let unknown = self.config.authenticates.filter(|_| !self.context.authentication.is_done());
+        let unknown = self.config.unauthenticated_frame_bytes_max.filter(|_| !self.context.authentication.is_done());
         unknown.unwrap_or(usize::MAX).min(self.config.frame_bytes_max)
     }
 
     /// Starts handling a frame and the complete buffered frames after it that may overlap with it.
-    fn begin<'a>(&'a self, mut first: Bytes, reader: &mut FrameReader) -> Pipeline<'a> {
-        if first.len() <= SHARED_BYTES && self.handler.lingers(&first) {
+    fn start_pipeline<'a>(&'a self, mut first: Bytes, reader: &mut FrameReader) -> Pipeline<'a> {
+        if first.len() <= SHARED_BYTES && self.handler.may_wait(&first) {
             // Many connections spend most of their time in such a request. Copying the frame frees the read buffer for
             // other connections.
             first = Bytes::copy_from_slice(&first);
-            reader.rest();
+            reader.release_buffer();
         }
         let mut frames = vec![first];
-        if self.handler.overlaps(&frames[0]) {
+        if self.handler.may_overlap(&frames[0]) {
             while frames.len() < PIPELINED_MAX
-                && let Some(frame) = reader.next_here(|frame| self.handler.overlaps(frame))
+                && let Some(frame) = reader.next_buffered(|frame| self.handler.may_overlap(frame))
             {
                 frames.push(frame);
             }
         }
         let last = frames.len() - 1;
-        let begun = frames.iter().enumerate().map(|(at, bytes)| {
+        let futures = frames.iter().enumerate().map(|(at, bytes)| {
             self.counts.frames.inc();
             self.counts.bytes_in.add(bytes.len() as u64 + 4);
             self.handler.handle(&self.context, Frame { bytes: bytes.clone(), more: at < last })
         });
-        Pipeline::new(begun.collect(), frames)
+        Pipeline::new(futures.collect(), frames)
     }
 
     async fn send<W: Wire>(&self, stream: &mut W, idle: &mut Idle, answers: Vec<Answer>) -> Result<(), Error> {

@@ -78,18 +78,18 @@ pub enum Refused {
     /// The address has reached its limit of open connections. The value is that limit.
     TooMany(usize),
     /// The address exceeds its connection rate. The connection is closed after the given throttle time.
-    TooSoon(Duration),
+    Throttled(Duration),
 }
 
 /// Decision about a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Admission {
     /// Accepted and counted.
-    Taken,
+    Admitted,
     /// Must wait until another connection closes.
     Full,
     /// Must wait for the connection rate.
-    TooSoon(Duration),
+    Throttled(Duration),
     /// Must be closed.
     Refused(Refused),
 }
@@ -102,7 +102,7 @@ struct SlotUsage {
     /// Average time between two new connections, or `None` without a rate limit.
     interval: Option<Duration>,
     /// GCRA theoretical arrival time.
-    caught_up: Duration,
+    theoretical_arrival: Duration,
 }
 
 /// Maximum burst: as many connections as the rate allows in this time.
@@ -112,7 +112,7 @@ impl SlotUsage {
     fn new(max: usize, rate: u32) -> Self {
         // Higher rates count as unlimited, since no machine accepts so many connections.
         let interval = Some(rate).filter(|rate| *rate < 1_000_000).map(|rate| BURST / rate.max(1));
-        Self { max, open: 0, interval, caught_up: Duration::ZERO }
+        Self { max, open: 0, interval, theoretical_arrival: Duration::ZERO }
     }
 
     fn limit(&mut self, max: usize, rate: u32) {
@@ -124,14 +124,14 @@ impl SlotUsage {
     }
 
     /// Returns how long a new connection must wait for the rate limit.
-    fn too_soon(&self, now: Duration) -> Duration {
+    fn throttle_time(&self, now: Duration) -> Duration {
         let interval = self.interval.unwrap_or_default();
-        (self.caught_up + interval).saturating_sub(now + BURST)
+        (self.theoretical_arrival + interval).saturating_sub(now + BURST)
     }
 
     fn count(&mut self, now: Duration) {
         self.open += 1;
-        self.caught_up = self.caught_up.max(now) + self.interval.unwrap_or_default();
+        self.theoretical_arrival = self.theoretical_arrival.max(now) + self.interval.unwrap_or_default();
     }
 }
 
@@ -145,7 +145,7 @@ struct QuotaState {
     address_rates: AddressRates,
     addresses: HashMap<IpAddr, usize>,
     /// Recent connections of addresses with a rate limit.
-    came: HashMap<IpAddr, Rate>,
+    recent: HashMap<IpAddr, Rate>,
 }
 
 impl QuotaState {
@@ -158,7 +158,7 @@ impl QuotaState {
             overrides,
             address_rates,
             addresses: HashMap::new(),
-            came: HashMap::new(),
+            recent: HashMap::new(),
         }
     }
 
@@ -170,36 +170,36 @@ impl QuotaState {
 
     /// Returns the throttle time of a connection from `address`. A throttled connection does not count towards the
     /// rate.
-    fn throttled(&mut self, address: IpAddr, now: Duration) -> Duration {
+    fn address_throttle_time(&mut self, address: IpAddr, now: Duration) -> Duration {
         let rates = &self.address_rates;
         let Some(limit) = rates.own.get(&address).copied().or(rates.default) else { return Duration::ZERO };
-        if !self.came.contains_key(&address) && self.came.len() >= MEASURED_MAX {
-            self.came.retain(|_, came| !came.is_quiet(now));
-            if self.came.len() >= MEASURED_MAX {
+        if !self.recent.contains_key(&address) && self.recent.len() >= MEASURED_MAX {
+            self.recent.retain(|_, recent| !recent.is_idle(now));
+            if self.recent.len() >= MEASURED_MAX {
                 return Duration::ZERO;
             }
         }
-        let came = self.came.entry(address).or_default();
-        came.add(1.0, now);
-        let wait = came.throttle(limit, now);
+        let recent = self.recent.entry(address).or_default();
+        recent.add(1.0, now);
+        let wait = recent.throttle(limit, now);
         if !wait.is_zero() {
-            came.add(-1.0, now);
+            recent.add(-1.0, now);
         }
         wait.min(Rate::WINDOW)
     }
 
     fn admit(&mut self, listener: usize, address: IpAddr, now: Duration) -> Admission {
         let of_listener = &mut self.listeners[listener];
-        let early = self.all.too_soon(now).max(of_listener.too_soon(now));
-        if !early.is_zero() {
-            return Admission::TooSoon(early);
+        let throttle_time = self.all.throttle_time(now).max(of_listener.throttle_time(now));
+        if !throttle_time.is_zero() {
+            return Admission::Throttled(throttle_time);
         }
         if self.all.is_full() || of_listener.is_full() {
             return Admission::Full;
         }
-        let wait = self.throttled(address, now);
+        let wait = self.address_throttle_time(address, now);
         if !wait.is_zero() {
-            return Admission::Refused(Refused::TooSoon(wait));
+            return Admission::Refused(Refused::Throttled(wait));
         }
         let open = self.addresses.get(&address).copied().unwrap_or(0);
         if open >= self.overrides.get(&address).copied().unwrap_or(self.per_address) {
@@ -209,10 +209,10 @@ impl QuotaState {
         self.addresses.insert(address, open + 1);
         self.all.count(now);
         of_listener.count(now);
-        Admission::Taken
+        Admission::Admitted
     }
 
-    fn leave(&mut self, listener: usize, address: IpAddr) {
+    fn release(&mut self, listener: usize, address: IpAddr) {
         self.all.open -= 1;
         self.listeners[listener].open -= 1;
         if let Some(open) = self.addresses.get_mut(&address) {
@@ -227,52 +227,52 @@ impl QuotaState {
 /// Connection slots of a node, shared by its listeners.
 #[derive(Debug)]
 pub struct ConnectionQuota {
-    seats: Mutex<QuotaState>,
+    state: Mutex<QuotaState>,
     freed: Notify,
 }
 
 impl ConnectionQuota {
     #[must_use]
     pub fn new(limits: ConnectionLimits) -> Arc<Self> {
-        Arc::new(Self { seats: Mutex::new(QuotaState::new(limits)), freed: Notify::new() })
+        Arc::new(Self { state: Mutex::new(QuotaState::new(limits)), freed: Notify::new() })
     }
 
     /// Changes the limits. Open connections stay open and count.
     pub fn limit(&self, limits: ConnectionLimits) {
-        self.seats.lock().limit(limits);
+        self.state.lock().limit(limits);
         self.freed.notify_waiters();
     }
 
     /// Adds a listener with its own limits: `max` open connections and `rate` new connections per second.
     #[must_use]
     pub fn of_listener(self: &Arc<Self>, max: usize, rate: u32) -> ListenerQuota {
-        let mut seats = self.seats.lock();
-        seats.listeners.push(SlotUsage::new(max, rate));
-        ListenerQuota { places: self.clone(), listener: seats.listeners.len() - 1 }
+        let mut state = self.state.lock();
+        state.listeners.push(SlotUsage::new(max, rate));
+        ListenerQuota { quota: self.clone(), listener: state.listeners.len() - 1 }
     }
 }
 
 /// Connection slots of one listener.
 #[derive(Debug, Clone)]
 pub struct ListenerQuota {
-    places: Arc<ConnectionQuota>,
+    quota: Arc<ConnectionQuota>,
     listener: usize,
 }
 
 impl ListenerQuota {
     /// Changes the listener's own limits. Open connections stay open and count.
     pub fn limit(&self, max: usize, rate: u32) {
-        self.places.seats.lock().listeners[self.listener].limit(max, rate);
-        self.places.freed.notify_waiters();
+        self.quota.state.lock().listeners[self.listener].limit(max, rate);
+        self.quota.freed.notify_waiters();
     }
 
     /// Takes a slot for a connection from `address`. Returns `None` if the connection is refused or would have to wait.
     #[must_use]
     pub fn try_take(&self, address: IpAddr, clock: &dyn Clock) -> Option<ConnectionPermit> {
         let address = address.to_canonical();
-        let admission = self.places.seats.lock().admit(self.listener, address, clock.elapsed());
-        (admission == Admission::Taken).then(|| ConnectionPermit {
-            places: self.places.clone(),
+        let admission = self.quota.state.lock().admit(self.listener, address, clock.elapsed());
+        (admission == Admission::Admitted).then(|| ConnectionPermit {
+            quota: self.quota.clone(),
             listener: self.listener,
             address,
         })
@@ -289,23 +289,23 @@ impl ListenerQuota {
         // An IPv4 client has the same address on IPv4 and dual-stack sockets.
         let address = address.to_canonical();
         loop {
-            let mut freed = pin!(self.places.freed.notified());
+            let mut freed = pin!(self.quota.freed.notified());
             // Subscribe before the admission check, so that a connection that closes in between is not missed.
             freed.as_mut().enable();
-            let admission = self.places.seats.lock().admit(self.listener, address, clock.elapsed());
+            let admission = self.quota.state.lock().admit(self.listener, address, clock.elapsed());
             match admission {
-                Admission::Taken => {
-                    return Ok(ConnectionPermit { places: self.places.clone(), listener: self.listener, address });
+                Admission::Admitted => {
+                    return Ok(ConnectionPermit { quota: self.quota.clone(), listener: self.listener, address });
                 }
                 Admission::Refused(refused) => return Err(refused),
                 Admission::Full => {
                     waits("max.connections");
                     freed.await;
                 }
-                Admission::TooSoon(early) => {
+                Admission::Throttled(throttle_time) => {
                     waits("max.connection.creation.rate");
                     tokio::select! {
-                        () = clock.sleep(early) => {}
+                        () = clock.sleep(throttle_time) => {}
                         // The limits may have changed, so the decision is repeated.
                         () = freed => {}
                     }
@@ -318,22 +318,22 @@ impl ListenerQuota {
 /// Slot of one connection. Dropping it releases the slot.
 #[derive(Debug)]
 pub struct ConnectionPermit {
-    places: Arc<ConnectionQuota>,
+    quota: Arc<ConnectionQuota>,
     listener: usize,
     address: IpAddr,
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.seats.lock().leave(self.listener, self.address);
-        self.places.freed.notify_waiters();
+        self.quota.state.lock().release(self.listener, self.address);
+        self.quota.freed.notify_waiters();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Admission::{Full, Taken, TooSoon};
+    use Admission::{Admitted, Full, Throttled};
     use Refused::TooMany;
 
     const NOW: Duration = Duration::from_secs(100);
@@ -342,87 +342,88 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
-    fn seats(limits: ConnectionLimits, listeners: &[(usize, u32)]) -> QuotaState {
-        let mut seats = QuotaState::new(limits);
-        seats.listeners.extend(listeners.iter().map(|(max, rate)| SlotUsage::new(*max, *rate)));
-        seats
+    fn quota_state(limits: ConnectionLimits, listeners: &[(usize, u32)]) -> QuotaState {
+        let mut state = QuotaState::new(limits);
+        state.listeners.extend(listeners.iter().map(|(max, rate)| SlotUsage::new(*max, *rate)));
+        state
     }
 
     const ANY: (usize, u32) = (usize::MAX, u32::MAX);
 
     #[test]
-    fn the_node_is_full_for_all_listeners_and_a_listener_for_itself() {
-        let mut seats = seats(ConnectionLimits { max: 3, ..ConnectionLimits::default() }, &[(1, u32::MAX), ANY]);
-        assert_eq!(seats.admit(0, address(1), NOW), Taken);
-        assert_eq!(seats.admit(0, address(1), NOW), Full, "its listener is");
-        assert_eq!([(); 3].map(|()| seats.admit(1, address(1), NOW)), [Taken, Taken, Full]);
-        seats.leave(1, address(1));
-        assert_eq!(seats.admit(0, address(1), NOW), Full, "its listener still is");
-        assert_eq!(seats.admit(1, address(1), NOW), Taken);
+    fn node_and_listener_limits_both_apply() {
+        let mut state = quota_state(ConnectionLimits { max: 3, ..ConnectionLimits::default() }, &[(1, u32::MAX), ANY]);
+        assert_eq!(state.admit(0, address(1), NOW), Admitted);
+        assert_eq!(state.admit(0, address(1), NOW), Full, "its listener is");
+        assert_eq!([(); 3].map(|()| state.admit(1, address(1), NOW)), [Admitted, Admitted, Full]);
+        state.release(1, address(1));
+        assert_eq!(state.admit(0, address(1), NOW), Full, "its listener still is");
+        assert_eq!(state.admit(1, address(1), NOW), Admitted);
     }
 
     #[test]
-    fn an_address_has_its_own_limit_or_that_of_all() {
+    fn address_override_replaces_the_default_limit() {
         let overrides = HashMap::from([(address(9), 3), (address(8), 0)]);
         let limits = ConnectionLimits { per_address: 2, overrides, ..ConnectionLimits::default() };
-        let mut seats = seats(limits, &[ANY]);
-        let mut of = |last| [(); 4].map(|()| seats.admit(0, address(last), NOW));
-        assert_eq!(of(1), [Taken, Taken, Admission::Refused(TooMany(2)), Admission::Refused(TooMany(2))]);
-        assert_eq!(of(9), [Taken, Taken, Taken, Admission::Refused(TooMany(3))]);
+        let mut state = quota_state(limits, &[ANY]);
+        let mut of = |last| [(); 4].map(|()| state.admit(0, address(last), NOW));
+        assert_eq!(of(1), [Admitted, Admitted, Admission::Refused(TooMany(2)), Admission::Refused(TooMany(2))]);
+        assert_eq!(of(9), [Admitted, Admitted, Admitted, Admission::Refused(TooMany(3))]);
         assert_eq!(of(8), [Admission::Refused(TooMany(0)); 4]);
-        seats.leave(0, address(1));
-        assert_eq!(seats.admit(0, address(1), NOW), Taken);
+        state.release(0, address(1));
+        assert_eq!(state.admit(0, address(1), NOW), Admitted);
         for (last, open) in [(1, 2), (9, 3)] {
-            (0..open).for_each(|_| seats.leave(0, address(last)));
+            (0..open).for_each(|_| state.release(0, address(last)));
         }
-        assert!(seats.addresses.is_empty() && seats.all.open == 0, "closed connections leave no state");
+        assert!(state.addresses.is_empty() && state.all.open == 0, "closed connections leave no state");
     }
 
     #[test]
-    fn a_second_lets_as_many_in_as_the_rate_and_then_one_each_interval() {
-        let mut seats = seats(ConnectionLimits { rate: 10, ..ConnectionLimits::default() }, &[ANY, (usize::MAX, 2)]);
-        let mut admit = |listener, ms| seats.admit(listener, address(1), NOW + Duration::from_millis(ms));
-        assert_eq!([(); 3].map(|()| admit(1, 0)), [Taken, Taken, TooSoon(Duration::from_millis(500))]);
-        assert_eq!([(); 8].map(|()| admit(0, 0)), [Taken; 8]);
-        assert_eq!(admit(0, 0), TooSoon(Duration::from_millis(100)));
-        assert_eq!([admit(0, 100), admit(0, 150)], [Taken, TooSoon(Duration::from_millis(50))]);
-        assert_eq!(admit(1, 500), Taken);
-        let come = (0..20).filter(|_| admit(0, 60_000) == Taken).count();
+    fn connection_rate_allows_a_burst_of_one_second() {
+        let mut state =
+            quota_state(ConnectionLimits { rate: 10, ..ConnectionLimits::default() }, &[ANY, (usize::MAX, 2)]);
+        let mut admit = |listener, ms| state.admit(listener, address(1), NOW + Duration::from_millis(ms));
+        assert_eq!([(); 3].map(|()| admit(1, 0)), [Admitted, Admitted, Throttled(Duration::from_millis(500))]);
+        assert_eq!([(); 8].map(|()| admit(0, 0)), [Admitted; 8]);
+        assert_eq!(admit(0, 0), Throttled(Duration::from_millis(100)));
+        assert_eq!([admit(0, 100), admit(0, 150)], [Admitted, Throttled(Duration::from_millis(50))]);
+        assert_eq!(admit(1, 500), Admitted);
+        let come = (0..20).filter(|_| admit(0, 60_000) == Admitted).count();
         assert_eq!(come, 10, "a quiet minute lets no more come at once than a second does");
     }
 
     #[test]
-    fn an_address_has_a_rate_of_its_own_or_that_of_all_and_what_is_throttled_does_not_count() {
+    fn address_rate_ignores_throttled_connections() {
         let own = HashMap::from([(address(9), 5.0)]);
         let address_rates = AddressRates { default: Some(1.0), own };
-        let mut seats = seats(ConnectionLimits { address_rates, ..ConnectionLimits::default() }, &[ANY]);
+        let mut state = quota_state(ConnectionLimits { address_rates, ..ConnectionLimits::default() }, &[ANY]);
         let mut taken = |last, ms| {
-            let admitted = (0..100).map(|_| seats.admit(0, address(last), NOW + Duration::from_millis(ms)));
-            admitted.filter(|admission| *admission == Taken).count()
+            let admitted = (0..100).map(|_| state.admit(0, address(last), NOW + Duration::from_millis(ms)));
+            admitted.filter(|admission| *admission == Admitted).count()
         };
         // Like in Kafka, the burst is ten seconds' worth of connections.
         assert_eq!([taken(1, 0), taken(2, 0), taken(9, 0)], [10, 10, 50]);
         assert_eq!(taken(1, 10_500), 0, "not one for each second that it waits");
         assert_eq!(taken(1, 11_000), 10);
-        let told = seats.admit(0, address(1), NOW + Duration::from_millis(11_000));
-        assert_eq!(told, Admission::Refused(Refused::TooSoon(Duration::from_secs(1))));
-        seats.limit(ConnectionLimits::default());
-        assert_eq!(seats.admit(0, address(1), NOW + Duration::from_millis(11_000)), Taken, "there is no limit now");
+        let admission = state.admit(0, address(1), NOW + Duration::from_millis(11_000));
+        assert_eq!(admission, Admission::Refused(Refused::Throttled(Duration::from_secs(1))));
+        state.limit(ConnectionLimits::default());
+        assert_eq!(state.admit(0, address(1), NOW + Duration::from_millis(11_000)), Admitted, "there is no limit now");
     }
 
     #[test]
-    fn other_limits_hold_at_once_and_leave_what_is_open() {
-        let mut seats = seats(ConnectionLimits::default(), &[ANY]);
-        assert_eq!([(); 3].map(|()| seats.admit(0, address(1), NOW)), [Taken; 3]);
-        seats.limit(ConnectionLimits { max: 3, per_address: 1, rate: 4, ..ConnectionLimits::default() });
-        assert_eq!(seats.admit(0, address(2), NOW), Full);
-        seats.leave(0, address(1));
-        assert_eq!(seats.admit(0, address(1), NOW), Admission::Refused(TooMany(2)));
-        assert_eq!(seats.admit(0, address(2), NOW), Taken);
+    fn new_limits_keep_open_connections() {
+        let mut state = quota_state(ConnectionLimits::default(), &[ANY]);
+        assert_eq!([(); 3].map(|()| state.admit(0, address(1), NOW)), [Admitted; 3]);
+        state.limit(ConnectionLimits { max: 3, per_address: 1, rate: 4, ..ConnectionLimits::default() });
+        assert_eq!(state.admit(0, address(2), NOW), Full);
+        state.release(0, address(1));
+        assert_eq!(state.admit(0, address(1), NOW), Admission::Refused(TooMany(2)));
+        assert_eq!(state.admit(0, address(2), NOW), Admitted);
     }
 
     #[test]
-    fn counts_of_addresses_are_read_as_kafka_writes_them() {
+    fn address_overrides_parse_in_kafka_format() {
         let read = address_counts(" 10.0.0.1:5, [2001:db8::1]:7,localhost:9,").unwrap();
         assert_eq!(read, [("10.0.0.1", 5), ("2001:db8::1", 7), ("localhost", 9)]);
         for wrong in ["10.0.0.1", "10.0.0.1:x", "10.0.0.1:-1"] {
@@ -433,10 +434,10 @@ mod tests {
     #[test]
     fn refused_and_waiting_connections_are_not_counted() {
         let limits = ConnectionLimits { max: 1, rate: 2, per_address: 1, ..ConnectionLimits::default() };
-        let mut seats = seats(limits, &[ANY]);
-        assert_eq!(seats.admit(0, address(1), NOW), Taken);
-        assert_eq!(seats.admit(0, address(2), NOW), Full);
-        seats.leave(0, address(1));
-        assert_eq!(seats.admit(0, address(2), NOW), Taken, "the one that waited did not use up the rate");
+        let mut state = quota_state(limits, &[ANY]);
+        assert_eq!(state.admit(0, address(1), NOW), Admitted);
+        assert_eq!(state.admit(0, address(2), NOW), Full);
+        state.release(0, address(1));
+        assert_eq!(state.admit(0, address(2), NOW), Admitted, "the one that waited did not use up the rate");
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::connection::{Connection, Incoming};
 use crate::connection_quota::ConnectionPermit;
-use crate::counts::Counts;
 use crate::memory::Memory;
+use crate::metrics::ListenerMetrics;
 use crate::wire::Chunks;
 use crate::{Authentication, ConnectionContext, Handler, ListenerConfig};
 use millstream_runtime::{Runtime, Tasks};
@@ -20,7 +20,7 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 /// Serves each connection in its own task.
 pub struct Connections {
     pub name: Arc<str>,
-    pub counts: Arc<Counts>,
+    pub counts: Arc<ListenerMetrics>,
     pub tasks: Tasks,
     config: Arc<ListenerConfig>,
     memory: Arc<Memory>,
@@ -31,7 +31,7 @@ pub struct Connections {
 impl Connections {
     pub fn new(config: ListenerConfig, tasks: Tasks, metrics: &Metrics, handler: Arc<dyn Handler>) -> Self {
         let name: Arc<str> = config.name.as_str().into();
-        let counts = Arc::new(Counts::new(metrics, &name));
+        let counts = Arc::new(ListenerMetrics::new(metrics, &name));
         Self {
             memory: Arc::new(Memory::new(config.budget.clone(), counts.budget_waits.clone())),
             counts,
@@ -43,9 +43,9 @@ impl Connections {
         }
     }
 
-    pub fn serve(&self, incoming: Incoming, peer: SocketAddr, place: Option<ConnectionPermit>) {
+    pub fn serve(&self, incoming: Incoming, peer: SocketAddr, permit: Option<ConnectionPermit>) {
         let mut context = ConnectionContext::new(self.name.clone(), peer, NEXT_ID.fetch_add(1, Ordering::Relaxed));
-        if self.config.authenticates.is_some() {
+        if self.config.unauthenticated_frame_bytes_max.is_some() {
             context.authentication = Authentication::needed();
         }
         self.counts.accepted.inc();
@@ -61,19 +61,19 @@ impl Connections {
         };
         self.tasks.spawn("connection", async move {
             connection.run(incoming).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
 
 /// Serves connections that another crate has accepted and authenticated. The address, TLS and connection limits of the
 /// configuration are not used.
-pub struct Adopted(Connections);
+pub struct ExternalConnections(Connections);
 
-impl Adopted {
+impl ExternalConnections {
     #[must_use]
     pub fn new(config: ListenerConfig, runtime: &Runtime, metrics: &Metrics, handler: Arc<dyn Handler>) -> Self {
-        let config = ListenerConfig { tls: None, authenticates: None, ..config };
+        let config = ListenerConfig { tls: None, unauthenticated_frame_bytes_max: None, ..config };
         Self(Connections::new(config, runtime.tasks.child(), metrics, handler))
     }
 
@@ -83,7 +83,7 @@ impl Adopted {
     }
 
     /// Serves a connection after its TLS handshake.
-    pub fn serve_secured(&self, stream: TlsStream<TcpStream>, peer: SocketAddr) {
-        self.0.serve(Incoming::Secured(Box::new(stream)), peer, None);
+    pub fn serve_tls(&self, stream: TlsStream<TcpStream>, peer: SocketAddr) {
+        self.0.serve(Incoming::Encrypted(Box::new(stream)), peer, None);
     }
 }

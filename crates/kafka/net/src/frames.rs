@@ -8,8 +8,8 @@
 use crate::Error;
 use crate::budget::Charge;
 use crate::idle::{Arrival, Idle};
-use crate::memory::{self, LARGE_BYTES_HERE, Memory, SHARED_BYTES};
-use crate::read_coalescing::{CoalescingTimer, ROOM_BYTES, ReadCoalescer, STOP_MAX};
+use crate::memory::{self, LARGE_BYTES_RECEIVED_MIN, Memory, SHARED_BYTES};
+use crate::read_coalescing::{BATCH_BUFFER_BYTES, CoalescingTimer, PAUSE_MAX, ReadCoalescer};
 use crate::wire::Source;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::future::poll_fn;
@@ -22,11 +22,11 @@ use tokio::io::AsyncReadExt;
 const LENGTH_BYTES: usize = 4;
 /// Minimum free space of the shared buffer. Below it, the buffer is reclaimed or replaced, because a smaller read is
 /// not worth a system call.
-const ROOM_BYTES_MIN: usize = 4 << 10;
+const FREE_BYTES_MIN: usize = 4 << 10;
 
 /// Timeouts of a reader.
 #[derive(Debug, Clone, Copy)]
-pub struct Waits {
+pub struct Timeouts {
     /// Maximum wait for any bytes, or `None` for no limit.
     pub idle: Option<Duration>,
     /// Maximum pause within a frame, see [`Arrival`].
@@ -40,12 +40,12 @@ pub struct FrameReader {
     memory: Arc<Memory>,
     /// Memory charge of the last large frame returned.
     charge: Option<Charge>,
-    gather: ReadCoalescer,
-    together: CoalescingTimer,
+    coalescer: ReadCoalescer,
+    coalescing_timer: CoalescingTimer,
     /// Value last passed to [`Source::set_low_water`].
     low_water: usize,
     /// Memory charge of a shared buffer with room for large frames.
-    room: Option<Charge>,
+    batch_buffer: Option<Charge>,
     frame_bytes_max: usize,
     idle: Idle,
     frame_wait: Duration,
@@ -54,16 +54,16 @@ pub struct FrameReader {
 impl FrameReader {
     /// Creates a reader for frames of at most `frame_bytes_max` bytes.
     #[must_use]
-    pub fn new(frame_bytes_max: usize, waits: Waits, memory: Arc<Memory>) -> Self {
+    pub fn new(frame_bytes_max: usize, waits: Timeouts, memory: Arc<Memory>) -> Self {
         let idle = Idle::new(waits.idle);
         Self {
             shared: BytesMut::new(),
             memory,
             charge: None,
-            gather: ReadCoalescer::new(),
-            together: CoalescingTimer::default(),
+            coalescer: ReadCoalescer::new(),
+            coalescing_timer: CoalescingTimer::default(),
             low_water: 1,
-            room: None,
+            batch_buffer: None,
             frame_bytes_max,
             idle,
             frame_wait: waits.frame,
@@ -76,34 +76,34 @@ impl FrameReader {
     }
 
     /// Records that overlapping requests have waited this long for their responses.
-    pub fn stalled(&mut self, time: Duration) {
-        self.gather.stalled(time);
+    pub fn record_stall(&mut self, time: Duration) {
+        self.coalescer.record_stall(time);
     }
 
     /// Releases the buffer if it is empty. Called before a long pause between frames.
-    pub fn rest(&mut self) {
+    pub fn release_buffer(&mut self) {
         if self.shared.is_empty() {
-            self.put_back();
+            self.recycle_if_empty();
         }
     }
 
     /// Releases the empty shared buffer unless a frame in it is still in use.
-    fn put_back(&mut self) {
-        if self.room.take().is_some() {
-            self.memory.give_back(std::mem::take(&mut self.shared).freeze());
+    fn recycle_if_empty(&mut self) {
+        if self.batch_buffer.take().is_some() {
+            self.memory.recycle(std::mem::take(&mut self.shared).freeze());
         } else if self.shared.try_reclaim(SHARED_BYTES) {
-            memory::give_back_shared(std::mem::take(&mut self.shared));
+            memory::recycle_shared(std::mem::take(&mut self.shared));
         }
     }
 
     /// Switches between the small and the large shared buffer, depending on the traffic and the memory budget.
-    fn settle(&mut self) {
-        let wants_room = self.gather.wants_room(SHARED_BYTES);
-        if wants_room && self.room.is_none() {
-            self.room = self.memory.budget.spare(ROOM_BYTES);
-        } else if !wants_room && self.room.is_some() && self.shared.len() <= SHARED_BYTES {
+    fn choose_buffer(&mut self) {
+        let wants_batch_buffer = self.coalescer.wants_batch_buffer(SHARED_BYTES);
+        if wants_batch_buffer && self.batch_buffer.is_none() {
+            self.batch_buffer = self.memory.budget.try_charge_spare(BATCH_BUFFER_BYTES);
+        } else if !wants_batch_buffer && self.batch_buffer.is_some() && self.shared.len() <= SHARED_BYTES {
             let rest = self.shared.split();
-            self.put_back();
+            self.recycle_if_empty();
             if !rest.is_empty() {
                 self.shared = memory::take_shared();
                 self.shared.extend_from_slice(&rest);
@@ -114,7 +114,7 @@ impl FrameReader {
     /// Returns the maximum size of a frame that is read into the shared buffer. Half of the large buffer stays free for
     /// the frames that follow.
     const fn shared_frame_max(&self) -> usize {
-        if self.room.is_some() { ROOM_BYTES / 2 } else { SHARED_BYTES }
+        if self.batch_buffer.is_some() { BATCH_BUFFER_BYTES / 2 } else { SHARED_BYTES }
     }
 
     /// Returns the next frame without its length. The previous frame must no longer be in use. After an error, or when
@@ -125,18 +125,18 @@ impl FrameReader {
     /// [`Error::Idle`], [`Error::SlowFrame`] or the I/O error of the stream.
     pub async fn next<R: Source>(&mut self, stream: &mut R) -> Result<Bytes, Error> {
         self.charge = None;
-        self.settle();
+        self.choose_buffer();
         let mut arrival = Arrival::new(self.frame_wait);
         while self.shared.len() < LENGTH_BYTES {
-            let has_begun = !self.shared.is_empty();
-            self.fill(stream, LENGTH_BYTES, has_begun.then_some(&mut arrival)).await?;
+            let has_started = !self.shared.is_empty();
+            self.fill(stream, LENGTH_BYTES, has_started.then_some(&mut arrival)).await?;
         }
         let announced = self.shared.get_i32();
         let len = usize::try_from(announced).ok().filter(|len| *len <= self.frame_bytes_max);
         let len = len.ok_or_else(|| too_long(announced, self.frame_bytes_max))?;
-        self.gather.came(LENGTH_BYTES + len);
+        self.coalescer.record_frame(LENGTH_BYTES + len);
         if len > self.shared_frame_max() {
-            return self.large(stream, len, arrival).await;
+            return self.read_large_frame(stream, len, arrival).await;
         }
         while self.shared.len() < len {
             self.fill(stream, len, Some(&mut arrival)).await?;
@@ -146,13 +146,13 @@ impl FrameReader {
 
     /// Returns the next frame if it is already buffered completely and `wanted` accepts it. Does not read from the
     /// stream.
-    pub fn next_here(&mut self, wanted: impl FnOnce(&[u8]) -> bool) -> Option<Bytes> {
+    pub fn next_buffered(&mut self, wanted: impl FnOnce(&[u8]) -> bool) -> Option<Bytes> {
         let (len, rest) = self.shared.split_first_chunk::<LENGTH_BYTES>()?;
         let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= self.frame_bytes_max)?;
         if !wanted(rest.get(..len)?) {
             return None;
         }
-        self.gather.came(LENGTH_BYTES + len);
+        self.coalescer.record_frame(LENGTH_BYTES + len);
         self.shared.advance(LENGTH_BYTES);
         Some(self.shared.split_to(len).freeze())
     }
@@ -165,27 +165,27 @@ impl FrameReader {
         needed: usize,
         arrival: Option<&mut Arrival>,
     ) -> Result<(), Error> {
-        let fits = self.room.is_some() || !self.gather.wants_room(SHARED_BYTES);
-        self.tell(stream, if fits { self.gather.low_water() } else { 1 });
+        let fits = self.batch_buffer.is_some() || !self.coalescer.wants_batch_buffer(SHARED_BYTES);
+        self.update_low_water(stream, if fits { self.coalescer.low_water() } else { 1 });
         let mut read = None;
         if self.low_water > 1 {
-            read = self.fill_within(self.gather.wait_max(), stream, needed).await;
+            read = self.fill_within(self.coalescer.wait_max(), stream, needed).await;
             if read.is_none() {
                 let before = self.shared.len();
-                let here = self.buffer(needed).0.read_here(stream);
-                self.gather.late(here, before);
+                let here = self.buffer(needed).0.read_available(stream);
+                self.coalescer.on_timeout(here, before);
                 if here > 0 {
                     read = Some(Ok(here));
                 } else {
-                    self.tell(stream, 1);
+                    self.update_low_water(stream, 1);
                 }
             }
         }
-        if read.is_none() && self.room.is_some() && needed == LENGTH_BYTES {
-            read = self.fill_within(STOP_MAX, stream, needed).await;
+        if read.is_none() && self.batch_buffer.is_some() && needed == LENGTH_BYTES {
+            read = self.fill_within(PAUSE_MAX, stream, needed).await;
             if read.is_none() {
-                self.gather.stopped();
-                self.settle();
+                self.coalescer.on_pause();
+                self.choose_buffer();
             }
         }
         let read = match read {
@@ -209,31 +209,36 @@ impl FrameReader {
         stream: &mut R,
         needed: usize,
     ) -> Option<io::Result<usize>> {
-        let (buffer, _, together) = self.buffer(needed);
-        together.within(wait, buffer.read(stream)).await
+        let (buffer, _, coalescing_timer) = self.buffer(needed);
+        coalescing_timer.within(wait, buffer.read(stream)).await
     }
 
     /// Returns the shared buffer to read into and the timers that limit the read.
     fn buffer(&mut self, needed: usize) -> (Buffer<'_>, &mut Idle, &mut CoalescingTimer) {
-        let room = self.room.as_ref().map(|_| &*self.memory);
-        (Buffer { bytes: &mut self.shared, room, needed }, &mut self.idle, &mut self.together)
+        let batch_buffer = self.batch_buffer.as_ref().map(|_| &*self.memory);
+        (Buffer { bytes: &mut self.shared, batch_buffer, needed }, &mut self.idle, &mut self.coalescing_timer)
     }
 
     /// Sets the low-water mark of the stream if it has changed.
-    fn tell<R: Source>(&mut self, stream: &R, bytes: usize) {
+    fn update_low_water<R: Source>(&mut self, stream: &R, bytes: usize) {
         if bytes == self.low_water {
             return;
         }
         if stream.set_low_water(bytes) {
             self.low_water = bytes;
         } else {
-            self.gather.refuse();
+            self.coalescer.disable();
         }
     }
 
-    async fn large<R: Source>(&mut self, stream: &mut R, len: usize, mut arrival: Arrival) -> Result<Bytes, Error> {
-        while self.shared.len() < LARGE_BYTES_HERE {
-            self.fill(stream, LARGE_BYTES_HERE, Some(&mut arrival)).await?;
+    async fn read_large_frame<R: Source>(
+        &mut self,
+        stream: &mut R,
+        len: usize,
+        mut arrival: Arrival,
+    ) -> Result<Bytes, Error> {
+        while self.shared.len() < LARGE_BYTES_RECEIVED_MIN {
+            self.fill(stream, LARGE_BYTES_RECEIVED_MIN, Some(&mut arrival)).await?;
         }
         // The memory is charged before it is allocated, and released when the next frame is requested.
         let mut paid = self.memory.first_charge(len);
@@ -248,16 +253,16 @@ impl FrameReader {
                 waited |= charge.grow(grown - paid).await;
                 paid = grown;
             }
-            let room = paid - frame.len();
-            frame.reserve(room);
-            self.tell(stream, self.gather.low_water_of(room));
+            let batch_buffer = paid - frame.len();
+            frame.reserve(batch_buffer);
+            self.update_low_water(stream, self.coalescer.low_water_of(batch_buffer));
             let received = frame.len();
-            let mut buffer = (&mut frame).limit(room);
+            let mut buffer = (&mut frame).limit(batch_buffer);
             let mut read = None;
             if self.low_water > 1 {
-                read = self.together.within(self.gather.wait_max(), stream.read_buf(&mut buffer)).await;
+                read = self.coalescing_timer.within(self.coalescer.wait_max(), stream.read_buf(&mut buffer)).await;
                 if read.is_none() {
-                    self.tell(stream, 1);
+                    self.update_low_water(stream, 1);
                 }
             }
             let read = match read {
@@ -280,7 +285,7 @@ impl FrameReader {
 struct Buffer<'a> {
     bytes: &'a mut BytesMut,
     /// Source of a large buffer, if the connection uses one.
-    room: Option<&'a Memory>,
+    batch_buffer: Option<&'a Memory>,
     /// Required capacity in bytes.
     needed: usize,
 }
@@ -290,15 +295,15 @@ impl Buffer<'_> {
     async fn read<R: Source>(mut self, stream: &mut R) -> io::Result<usize> {
         poll_fn(move |context| {
             self.make_room();
-            let place = self.bytes.capacity() - self.bytes.len();
-            let polled = pin!(stream.read_buf(&mut (&mut *self.bytes).limit(place))).poll(context);
+            let permit = self.bytes.capacity() - self.bytes.len();
+            let polled = pin!(stream.read_buf(&mut (&mut *self.bytes).limit(permit))).poll(context);
             // Other connections can use the buffer until bytes arrive, unless a frame in it is still in use.
             if polled.is_pending()
-                && self.room.is_none()
+                && self.batch_buffer.is_none()
                 && self.bytes.is_empty()
                 && self.bytes.try_reclaim(SHARED_BYTES)
             {
-                memory::give_back_shared(std::mem::take(self.bytes));
+                memory::recycle_shared(std::mem::take(self.bytes));
             }
             polled
         })
@@ -306,21 +311,21 @@ impl Buffer<'_> {
     }
 
     /// Reads available bytes below the low-water mark.
-    fn read_here<R: Source>(mut self, stream: &R) -> usize {
+    fn read_available<R: Source>(mut self, stream: &R) -> usize {
         self.make_room();
-        stream.read_here(self.bytes)
+        stream.read_available(self.bytes)
     }
 
     /// Makes room for the required bytes, and for enough bytes to be worth a read.
     fn make_room(&mut self) {
         let bytes = &mut *self.bytes;
         if bytes.capacity() == 0 {
-            *bytes = self.room.map_or_else(memory::take_shared, |memory| memory.take_large(ROOM_BYTES));
+            *bytes = self.batch_buffer.map_or_else(memory::take_shared, |memory| memory.take_large(BATCH_BUFFER_BYTES));
         }
-        let (all, place_min) = match self.room {
+        let (all, place_min) = match self.batch_buffer {
             // The bytes that the low-water mark waited for must fit into one read.
-            Some(_) => (ROOM_BYTES, ROOM_BYTES - bytes.len()),
-            None => (SHARED_BYTES, ROOM_BYTES_MIN),
+            Some(_) => (BATCH_BUFFER_BYTES, BATCH_BUFFER_BYTES - bytes.len()),
+            None => (SHARED_BYTES, FREE_BYTES_MIN),
         };
         if bytes.capacity() < self.needed || bytes.capacity() - bytes.len() < place_min {
             // `reserve` reclaims the whole buffer if no frame in it is in use, and allocates a new one otherwise.

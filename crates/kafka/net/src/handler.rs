@@ -122,12 +122,12 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Returns whether the frame may start before the previous overlapping frames are answered. Its handler must do all
     /// order-dependent work before it first waits.
-    fn overlaps(&self, _frame: &[u8]) -> bool {
+    fn may_overlap(&self, _frame: &[u8]) -> bool {
         false
     }
 
     /// Returns whether the response may take long, as for a fetch that waits for records.
-    fn lingers(&self, _frame: &[u8]) -> bool {
+    fn may_wait(&self, _frame: &[u8]) -> bool {
         false
     }
 

@@ -92,12 +92,12 @@ impl Idle {
     /// Runs `future` with a timeout of `limit`. Returns its output and duration, or `None` after the timeout.
     async fn within<T>(&mut self, limit: Duration, future: impl Future<Output = T>) -> (Option<T>, Duration) {
         let mut future = pin!(future);
-        let mut begun = None;
+        let mut started = None;
         let output = std::future::poll_fn(|context| {
             if let Poll::Ready(output) = future.as_mut().poll(context) {
                 return Poll::Ready(Some(output));
             }
-            let end = *begun.get_or_insert_with(Instant::now) + limit;
+            let end = *started.get_or_insert_with(Instant::now) + limit;
             let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(end)));
             // The timer was set for an earlier wait, and this one may last longer.
             if timer.deadline() > end {
@@ -112,7 +112,7 @@ impl Idle {
             Poll::Pending
         });
         let output = output.await;
-        (output, begun.map_or(Duration::ZERO, |begun| begun.elapsed()))
+        (output, started.map_or(Duration::ZERO, |started| started.elapsed()))
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
     use futures::future::pending;
 
     #[tokio::test(start_paused = true)]
-    async fn each_wait_has_the_whole_limit_and_no_more() {
+    async fn idle_limit_restarts_with_each_wait() {
         let limit = Duration::from_secs(10);
         let mut idle = Idle::new(Some(limit));
         for waited in [9, 1, 9, 9] {
@@ -130,27 +130,27 @@ mod tests {
             assert!(waits.await.is_ok());
         }
         for _ in 0..2 {
-            let begun = Instant::now();
+            let started = Instant::now();
             let error = idle.limit(pending::<()>()).await.expect_err("nothing comes");
             assert!(matches!(error, Error::Idle { idle_ms: 10_000 }), "{error}");
-            assert!(begun.elapsed() >= limit && begun.elapsed() < limit + Duration::from_millis(5));
+            assert!(started.elapsed() >= limit && started.elapsed() < limit + Duration::from_millis(5));
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_wait_within_a_frame_ends_at_the_frames_limit_and_the_next_between_frames_at_its_own() {
+    async fn frame_and_idle_timeouts_are_separate() {
         let mut idle = Idle::new(Some(Duration::from_secs(600)));
         assert!(idle.limit(tokio::time::sleep(Duration::from_secs(500))).await.is_ok());
         let mut arrival = Arrival::new(Duration::from_secs(30));
-        let begun = Instant::now();
+        let started = Instant::now();
         let error = idle.limit_within_frame(&mut arrival, 7, pending::<()>()).await.expect_err("nothing comes");
         assert!(matches!(error, Error::SlowFrame { received: 7, .. }), "{error}");
-        assert_eq!(begun.elapsed().as_secs(), 30);
+        assert_eq!(started.elapsed().as_secs(), 30);
         assert!(idle.limit(tokio::time::sleep(Duration::from_secs(500))).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_frame_that_trickles_ends_and_one_that_goes_on_has_as_long_as_it_takes() {
+    async fn only_frames_below_the_minimum_rate_time_out() {
         let mut idle = Idle::new(None);
         let mut frame = async |bytes: usize, seconds: u64| {
             let mut arrival = Arrival::new(Duration::from_secs(30));
@@ -162,17 +162,17 @@ mod tests {
             }
             Ok::<_, Error>(received)
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         assert!(matches!(frame(1, 10).await, Err(Error::SlowFrame { received: 3, .. })));
-        assert_eq!(begun.elapsed().as_secs(), 30, "as long as one that sends nothing");
-        let begun = Instant::now();
+        assert_eq!(started.elapsed().as_secs(), 30, "as long as one that sends nothing");
+        let started = Instant::now();
         assert_eq!(frame(100_000, 20).await.expect("it goes on"), 1_100_000);
-        assert_eq!(begun.elapsed().as_secs(), 220);
+        assert_eq!(started.elapsed().as_secs(), 220);
         assert!(matches!(frame(100_000, 31).await, Err(Error::SlowFrame { received: 0, .. })), "too long a silence");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_limit_a_wait_ends_when_it_ends() {
+    async fn no_limit_means_no_timeout() {
         let mut idle = Idle::new(None);
         assert!(idle.limit(tokio::time::sleep(Duration::from_secs(100_000))).await.is_ok());
     }

@@ -10,7 +10,6 @@ mod config;
 mod connection;
 mod connection_quota;
 mod connections;
-mod counts;
 mod error;
 mod frames;
 mod handler;
@@ -18,6 +17,7 @@ mod idle;
 mod listener;
 mod low_water;
 mod memory;
+mod metrics;
 mod pacing;
 mod pipeline;
 mod rate;
@@ -32,7 +32,7 @@ pub use config::ListenerConfig;
 pub use connection_quota::{
     AddressRates, ConnectionLimits, ConnectionPermit, ConnectionQuota, ListenerQuota, address_counts,
 };
-pub use connections::Adopted;
+pub use connections::ExternalConnections;
 pub use error::Error;
 pub use handler::{Answer, Authentication, ConnectionContext, Frame, Handler, Part};
 pub use listener::{Listener, Serving, serve};

@@ -20,7 +20,7 @@ const BACKLOG: i32 = 1_024;
 /// Pause after a failed `accept`, for example without a free file descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Maximum number of throttled connections with a delayed close. Further connections are closed immediately.
-const LATE_MAX: usize = 1_000;
+const DELAYED_CLOSES_MAX: usize = 1_000;
 
 /// A bound listener that does not accept connections yet. Clients wait in the kernel's queue.
 #[derive(Debug)]
@@ -97,10 +97,10 @@ impl Serving {
 pub fn serve(listener: Listener, runtime: &Runtime, metrics: &Metrics, handler: Arc<dyn Handler>) -> Serving {
     let tasks = runtime.tasks.child();
     let acceptor = Acceptor {
-        places: listener.config.places.clone(),
+        quota: listener.config.quota.clone(),
         pacing: Pacing::off(&listener.socket),
         clock: runtime.clock.clone(),
-        late: Arc::new(Semaphore::new(LATE_MAX)),
+        delayed_closes: Arc::new(Semaphore::new(DELAYED_CLOSES_MAX)),
         connections: Connections::new(listener.config, tasks.clone(), metrics, handler),
     };
     let address = listener.address;
@@ -112,22 +112,22 @@ pub fn serve(listener: Listener, runtime: &Runtime, metrics: &Metrics, handler: 
 struct Acceptor {
     connections: Connections,
     pacing: Pacing,
-    places: ListenerQuota,
+    quota: ListenerQuota,
     clock: Arc<dyn Clock>,
-    late: Arc<Semaphore>,
+    delayed_closes: Arc<Semaphore>,
 }
 
 impl Acceptor {
     async fn run(&self, socket: &TcpListener) {
         loop {
             match socket.accept().await {
-                Ok((stream, peer)) => match self.place(peer).await {
-                    Ok(place) => {
+                Ok((stream, peer)) => match self.acquire_permit(peer).await {
+                    Ok(permit) => {
                         self.pacing.accepted(&stream, peer);
-                        self.connections.serve(Incoming::Socket(stream), peer, Some(place));
+                        self.connections.serve(Incoming::Socket(stream), peer, Some(permit));
                     }
                     Err(Refused::TooMany(_)) => drop(stream),
-                    Err(Refused::TooSoon(wait)) => self.close_late(stream, wait),
+                    Err(Refused::Throttled(wait)) => self.close_after(stream, wait),
                 },
                 Err(error) => {
                     tracing::warn!(listener = %self.connections.name, %error, "could not accept a connection; retrying");
@@ -138,12 +138,12 @@ impl Acceptor {
     }
 
     /// Waits for a free connection slot. Later connections wait in the kernel's queue.
-    async fn place(&self, peer: SocketAddr) -> Result<ConnectionPermit, Refused> {
+    async fn acquire_permit(&self, peer: SocketAddr) -> Result<ConnectionPermit, Refused> {
         let waits = |limit: &str| {
             self.connections.counts.delayed.inc();
             tracing::warn!(listener = %self.connections.name, limit, "the connection limit is reached; new connections wait");
         };
-        let taken = self.places.take(peer.ip(), &*self.clock, waits).await;
+        let taken = self.quota.take(peer.ip(), &*self.clock, waits).await;
         match taken {
             Ok(_) => {}
             Err(Refused::TooMany(open)) => {
@@ -153,7 +153,7 @@ impl Acceptor {
                     "connection closed: its address has reached max.connections.per.ip or its override"
                 );
             }
-            Err(Refused::TooSoon(wait)) => {
+            Err(Refused::Throttled(wait)) => {
                 self.connections.counts.closed("throttled");
                 tracing::warn!(
                     listener = %self.connections.name, %peer, closes_in_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
@@ -165,8 +165,8 @@ impl Acceptor {
     }
 
     /// Closes a throttled connection after `wait`: closing it immediately would make the peer reconnect immediately.
-    fn close_late(&self, stream: TcpStream, wait: Duration) {
-        let Ok(permit) = self.late.clone().try_acquire_owned() else { return };
+    fn close_after(&self, stream: TcpStream, wait: Duration) {
+        let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() else { return };
         let clock = self.clock.clone();
         self.connections.tasks.spawn_until_stopped("throttled connection", async move {
             clock.sleep(wait).await;

@@ -45,7 +45,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
     const LONG: Duration = Duration::from_secs(10);
 
-    fn is_told(socket: &TcpStream, within: Duration) -> bool {
+    fn is_readable(socket: &TcpStream, within: Duration) -> bool {
         let wait = Timespec { tv_sec: within.as_secs().cast_signed(), tv_nsec: within.subsec_nanos().into() };
         poll(&mut [PollFd::new(socket, PollFlags::IN)], Some(&wait)).unwrap() > 0
     }
@@ -57,23 +57,23 @@ mod tests {
         let (near, _) = listener.accept().unwrap();
         assert!(set(&near, 1_000));
         far.write_all(&[1; 900]).unwrap();
-        assert!(!is_told(&near, SHORT));
+        assert!(!is_readable(&near, SHORT));
         far.write_all(&[1; 100]).unwrap();
-        assert!(is_told(&near, LONG));
+        assert!(is_readable(&near, LONG));
         assert!(set(&near, 2_000));
-        assert!(!is_told(&near, SHORT));
+        assert!(!is_readable(&near, SHORT));
         let mut buffer = BytesMut::with_capacity(300);
         buffer.extend_from_slice(&[2; 100]);
         let room = buffer.capacity() - 100;
         assert_eq!(read(&near, &mut buffer), room);
         assert!(buffer[..100] == [2; 100] && buffer[100..].iter().all(|byte| *byte == 1));
         assert!(set(&near, 1));
-        assert!(is_told(&near, LONG));
+        assert!(is_readable(&near, LONG));
         assert!(set(&near, 2_000));
         buffer.reserve(2_000);
         assert_eq!(read(&near, &mut buffer), 1_000 - room);
         assert_eq!(read(&near, &mut buffer), 0);
         drop(far);
-        assert!(is_told(&near, LONG), "the peer has closed");
+        assert!(is_readable(&near, LONG), "the peer has closed");
     }
 }

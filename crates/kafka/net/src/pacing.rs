@@ -15,23 +15,26 @@ const UNPACED: &str = "reno";
 pub struct Pacing {
     /// The default algorithm of the system, or `None` if it cannot be read or changed. Every connection uses the
     /// default then.
-    usual: Option<String>,
+    system_default: Option<String>,
 }
 
 impl Pacing {
     /// Disables pacing for new connections of `listener`.
     pub fn off(listener: impl AsFd) -> Self {
-        let usual = rustix::net::sockopt::tcp_congestion(&listener).ok();
-        Self { usual: usual.filter(|_| rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED).is_ok()) }
+        let system_default = rustix::net::sockopt::tcp_congestion(&listener).ok();
+        Self {
+            system_default: system_default
+                .filter(|_| rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED).is_ok()),
+        }
     }
 
     /// Restores the system's default for a connection from a remote peer.
     pub fn accepted(&self, stream: impl AsFd, peer: SocketAddr) {
-        if let Some(usual) = &self.usual
+        if let Some(system_default) = &self.system_default
             && !peer.ip().is_loopback()
         {
             // A failure is harmless: the connection may only be slower on networks that benefit from the default.
-            let _ = rustix::net::sockopt::set_tcp_congestion(stream, usual);
+            let _ = rustix::net::sockopt::set_tcp_congestion(stream, system_default);
         }
     }
 }
@@ -42,20 +45,20 @@ mod tests {
     use super::*;
     use std::net::{TcpListener, TcpStream};
 
-    fn control(socket: impl AsFd) -> String {
+    fn congestion_control(socket: impl AsFd) -> String {
         rustix::net::sockopt::tcp_congestion(socket).unwrap()
     }
 
     #[test]
-    fn peers_of_this_machine_are_not_paced_and_others_have_what_is_usual() {
+    fn only_remote_peers_are_paced() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let usual = control(&listener);
+        let system_default = congestion_control(&listener);
         let pacing = Pacing::off(&listener);
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, peer) = listener.accept().unwrap();
         pacing.accepted(&stream, peer);
-        assert_eq!(control(&stream), UNPACED);
+        assert_eq!(congestion_control(&stream), UNPACED);
         pacing.accepted(&stream, "192.0.2.1:9".parse().unwrap());
-        assert_eq!(control(&stream), usual);
+        assert_eq!(congestion_control(&stream), system_default);
     }
 }

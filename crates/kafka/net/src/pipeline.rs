@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 pub struct Pipeline<'a> {
     waiting: VecDeque<MaybeDone<BoxFuture<'a, Answer>>>,
-    has_begun: bool,
+    has_started: bool,
     /// Time at which the first response was not ready.
     pub stalled_since: Option<Instant>,
     /// The frames, whose buffers can be reused after all responses.
@@ -21,7 +21,7 @@ pub struct Pipeline<'a> {
 impl<'a> Pipeline<'a> {
     /// Creates a pipeline from the futures that handle `frames`.
     pub fn new(work: Vec<BoxFuture<'a, Answer>>, frames: Vec<Bytes>) -> Self {
-        Self { waiting: work.into_iter().map(maybe_done).collect(), has_begun: false, stalled_since: None, frames }
+        Self { waiting: work.into_iter().map(maybe_done).collect(), has_started: false, stalled_since: None, frames }
     }
 
     /// Returns the next responses, at least one, or `None` after the last.
@@ -36,7 +36,7 @@ impl<'a> Pipeline<'a> {
         // On the first call, all futures are polled once before any of them can register a wakeup. A frame may yield
         // once so that later frames can join its work, and polling them here directly avoids a wakeup of another
         // thread.
-        if !std::mem::replace(&mut self.has_begun, true) && self.waiting.len() > 1 {
+        if !std::mem::replace(&mut self.has_started, true) && self.waiting.len() > 1 {
             let mut unheard = Context::from_waker(Waker::noop());
             for work in &mut self.waiting {
                 let _ = Pin::new(work).poll(&mut unheard);
@@ -68,7 +68,7 @@ mod tests {
         Answer::Reply(vec![Bytes::from_static(content).into()])
     }
 
-    fn told(answers: Option<Vec<Answer>>) -> Vec<Vec<u8>> {
+    fn bytes_of(answers: Option<Vec<Answer>>) -> Vec<Vec<u8>> {
         let bytes = |answer| match answer {
             Answer::Reply(parts) => match parts.as_slice() {
                 [crate::Part::Bytes(bytes)] => bytes.to_vec(),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_come_in_order_as_soon_as_those_before_them_are_there() {
+    async fn responses_are_sent_in_request_order() {
         let (first, waits_first) = oneshot::channel::<()>();
         let (third, waits_third) = oneshot::channel::<()>();
         let work: Vec<BoxFuture<'static, Answer>> = vec![
@@ -91,15 +91,15 @@ mod tests {
         let mut pipeline = Pipeline::new(work, Vec::new());
         assert!(pipeline.answers().now_or_never().is_none(), "the first is not there");
         first.send(()).expect("somebody waits");
-        assert_eq!(told(pipeline.answers().await), [&b"first"[..], b"second"]);
+        assert_eq!(bytes_of(pipeline.answers().await), [&b"first"[..], b"second"]);
         assert!(pipeline.answers().now_or_never().is_none());
         third.send(()).expect("somebody waits");
-        assert_eq!(told(pipeline.answers().await), [&b"third"[..]]);
+        assert_eq!(bytes_of(pipeline.answers().await), [&b"third"[..]]);
         assert!(pipeline.answers().await.is_none());
     }
 
     #[tokio::test]
-    async fn all_are_begun_before_the_first_goes_on() {
+    async fn all_frames_start_before_the_first_resumes() {
         let order = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
         let work = (0..3).map(|at| {
             let order = order.clone();

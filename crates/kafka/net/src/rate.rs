@@ -21,22 +21,22 @@ impl Rate {
 
     /// Records usage at `now`, which must not decrease.
     pub fn add(&mut self, amount: f64, now: Duration) {
-        self.forget(now);
+        self.drop_old_samples(now);
         match self.0.back_mut() {
-            Some((begun, sum)) if now < *begun + SAMPLE => *sum += amount,
+            Some((started, sum)) if now < *started + SAMPLE => *sum += amount,
             _ => self.0.push_back((now, amount)),
         }
     }
 
-    fn forget(&mut self, now: Duration) {
-        while self.0.front().is_some_and(|(begun, _)| now >= *begun + Self::WINDOW) {
+    fn drop_old_samples(&mut self, now: Duration) {
+        while self.0.front().is_some_and(|(started, _)| now >= *started + Self::WINDOW) {
             self.0.pop_front();
         }
     }
 
     /// Returns whether the window contains no usage.
-    pub fn is_quiet(&mut self, now: Duration) -> bool {
-        self.forget(now);
+    pub fn is_idle(&mut self, now: Duration) -> bool {
+        self.drop_old_samples(now);
         self.0.is_empty()
     }
 
@@ -50,7 +50,7 @@ impl Rate {
             return Duration::ZERO;
         }
         // Caps the throttle time, which grows without bound as the limit approaches zero.
-        const LONGEST: f64 = 3_600.0 * 24.0;
-        Duration::from_secs_f64(((rate - limit) / limit * window).min(LONGEST))
+        const THROTTLE_SECONDS_MAX: f64 = 3_600.0 * 24.0;
+        Duration::from_secs_f64(((rate - limit) / limit * window).min(THROTTLE_SECONDS_MAX))
     }
 }

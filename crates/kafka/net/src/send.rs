@@ -7,8 +7,8 @@
 //! file, <= 8 KiB    read from the page cache, then sent as bytes: one copy is cheaper than two more system calls
 //! ```
 
-use crate::counts::Counts;
 use crate::idle::Idle;
+use crate::metrics::ListenerMetrics;
 use crate::{Error, Part};
 use bytes::Bytes;
 use millstream_runtime::FileRange;
@@ -31,7 +31,7 @@ const SMALL_FILE_BYTES: usize = 8 << 10;
 pub struct Sender<'a> {
     pub stream: &'a TcpStream,
     pub idle: &'a mut Idle,
-    pub counts: &'a Counts,
+    pub counts: &'a ListenerMetrics,
 }
 
 impl Sender<'_> {

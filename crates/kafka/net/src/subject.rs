@@ -13,7 +13,7 @@ const SET: u8 = 0x31;
 const VERSION: u8 = 0xa0;
 
 /// Attribute types that have a keyword in RFC 2253, by their DER encoding.
-const WORDS: [(&[u8], &str); 9] = [
+const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 7], "L"),
     (&[0x55, 4, 8], "ST"),
@@ -55,15 +55,15 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
 fn value(attribute: &[u8]) -> Option<String> {
     let (kind, whole) = tagged(OBJECT_IDENTIFIER, attribute)?;
     let (tag, content, _) = element(whole)?;
-    let word = WORDS.iter().find(|(der, _)| *der == kind).map(|(_, word)| *word);
-    match (word, text(tag, content)) {
-        (Some(word), Some(text)) => Some(format!("{word}={}", escaped(&text))),
-        (word, _) => {
-            let mut told = word.map_or_else(|| dotted(kind), str::to_owned) + "=#";
+    let keyword = KEYWORDS.iter().find(|(der, _)| *der == kind).map(|(_, keyword)| *keyword);
+    match (keyword, text(tag, content)) {
+        (Some(keyword), Some(text)) => Some(format!("{keyword}={}", escaped(&text))),
+        (keyword, _) => {
+            let mut hex_form = keyword.map_or_else(|| dotted(kind), str::to_owned) + "=#";
             whole.iter().for_each(|byte| {
-                let _ = write!(told, "{byte:02x}");
+                let _ = write!(hex_form, "{byte:02x}");
             });
-            Some(told)
+            Some(hex_form)
         }
     }
 }
@@ -171,7 +171,7 @@ mod tests {
     const EMAIL: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 
     #[test]
-    fn subjects_are_written_as_java_does() {
+    fn subjects_are_formatted_as_in_java() {
         let table: [(&[&[Attribute<'_>]], &str); 5] = [
             (&[&[(O, 0x13, "Example")], &[(CN, 0x0c, "client")]], "CN=client,O=Example"),
             (&[&[(CN, 0x0c, "a"), (OU, 0x0c, "b")]], "CN=a+OU=b"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_changed_is_no_certificate_and_no_panic() {
+    fn corrupt_certificate_never_panics() {
         let whole = certificate(&[&[(O, 0x13, "Example")], &[(CN, 0x0c, "client")]]);
         for len in 0..whole.len() - 2 {
             assert_eq!(subject(&whole[..len]), None, "{len}");

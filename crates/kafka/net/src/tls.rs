@@ -54,7 +54,7 @@ pub struct Tls {
     disk: Arc<dyn Disk>,
     files: ArcSwap<TlsFiles>,
     /// Notified when the paths change.
-    moved: Notify,
+    files_changed: Notify,
     config: ArcSwap<ServerConfig>,
 }
 
@@ -71,17 +71,17 @@ impl Tls {
     ) -> Result<Arc<Self>, Error> {
         let contents = read(&*runtime.disk, listener, &files).await?;
         let config = ArcSwap::new(configure(listener, &files, &contents)?);
-        let (disk, files, moved) = (runtime.disk.clone(), ArcSwap::from_pointee(files), Notify::new());
-        let tls = Arc::new(Self { listener: listener.to_owned(), disk, files, moved, config });
+        let (disk, files, files_changed) = (runtime.disk.clone(), ArcSwap::from_pointee(files), Notify::new());
+        let tls = Arc::new(Self { listener: listener.to_owned(), disk, files, files_changed, config });
         let (following, clock) = (tls.clone(), runtime.clock.clone());
         runtime.tasks.spawn_until_stopped("certificates", async move {
             let mut seen = Ok(contents);
             loop {
                 tokio::select! {
                     () = clock.sleep(interval) => {}
-                    () = following.moved.notified() => {}
+                    () = following.files_changed.notified() => {}
                 }
-                following.look(&mut seen).await;
+                following.reload_if_changed(&mut seen).await;
             }
         });
         Ok(tls)
@@ -104,15 +104,15 @@ impl Tls {
 
     /// Switches to other files, which are read soon. If they are invalid, an error is logged and the last valid
     /// certificates stay in use.
-    pub fn move_to(&self, files: TlsFiles) {
+    pub fn set_files(&self, files: TlsFiles) {
         if **self.files.load() != files {
             self.files.store(Arc::new(files));
-            self.moved.notify_one();
+            self.files_changed.notify_one();
         }
     }
 
     /// Reloads the files if their contents differ from `seen`.
-    async fn look(&self, seen: &mut Result<Contents, String>) {
+    async fn reload_if_changed(&self, seen: &mut Result<Contents, String>) {
         let (listener, files) = (&self.listener, self.files.load_full());
         let found = read(&*self.disk, listener, &files).await;
         let found = found.map_err(|error| error.to_string());

@@ -1,8 +1,8 @@
 //! Streams for frames and responses: a TCP socket, or TLS over one.
 
-use crate::counts::Counts;
 use crate::idle::Idle;
 use crate::low_water;
+use crate::metrics::ListenerMetrics;
 use crate::send::Sender;
 use crate::{Error, Part};
 use bytes::{Bytes, BytesMut};
@@ -26,7 +26,7 @@ pub trait Source: AsyncRead + Unpin {
 
     /// Reads available bytes below the low-water mark into the free space of the buffer. Returns the number of bytes
     /// read. The result is also 0 at the end of the stream and after an error, which the next read reports.
-    fn read_here(&self, _buffer: &mut BytesMut) -> usize {
+    fn read_available(&self, _buffer: &mut BytesMut) -> usize {
         0
     }
 }
@@ -38,7 +38,7 @@ pub trait Wire: Source + Send {
         &mut self,
         parts: &mut Vec<Part>,
         idle: &mut Idle,
-        counts: &Counts,
+        counts: &ListenerMetrics,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 }
 
@@ -47,13 +47,13 @@ impl Source for TcpStream {
         low_water::set(self, bytes)
     }
 
-    fn read_here(&self, buffer: &mut BytesMut) -> usize {
+    fn read_available(&self, buffer: &mut BytesMut) -> usize {
         low_water::read(self, buffer)
     }
 }
 
 impl Wire for TcpStream {
-    async fn send(&mut self, parts: &mut Vec<Part>, idle: &mut Idle, counts: &Counts) -> Result<(), Error> {
+    async fn send(&mut self, parts: &mut Vec<Part>, idle: &mut Idle, counts: &ListenerMetrics) -> Result<(), Error> {
         Sender { stream: self, idle, counts }.send(parts).await
     }
 }
@@ -71,11 +71,11 @@ const CHUNKS_MAX: usize = 8;
 pub struct Chunks(Mutex<Vec<Vec<u8>>>);
 
 impl Chunks {
-    fn lend(&self) -> Vec<u8> {
+    fn take(&self) -> Vec<u8> {
         self.0.lock().pop().unwrap_or_else(|| vec![0; CHUNK_BYTES])
     }
 
-    fn take_back(&self, buffer: Vec<u8>) {
+    fn recycle(&self, buffer: Vec<u8>) {
         let mut buffers = self.0.lock();
         if buffers.len() < CHUNKS_MAX {
             buffers.push(buffer);
@@ -84,12 +84,12 @@ impl Chunks {
 }
 
 /// TLS over a socket. File ranges are sent through a pooled buffer.
-pub struct Secured {
+pub struct Encrypted {
     pub stream: Box<TlsStream<TcpStream>>,
     pub chunks: Arc<Chunks>,
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for Encrypted {
     fn poll_read(
         mut self: std::pin::Pin<&mut Self>,
         context: &mut std::task::Context<'_>,
@@ -99,9 +99,9 @@ impl AsyncRead for Secured {
     }
 }
 
-impl Secured {
+impl Encrypted {
     /// Sends a TLS close_notify if the socket accepts it immediately.
-    pub fn say_goodbye(&mut self) {
+    pub fn close_notify(&mut self) {
         let _ = self.stream.shutdown().now_or_never();
     }
 
@@ -109,7 +109,7 @@ impl Secured {
     /// of the file.
     async fn file(&mut self, before: &mut Vec<Bytes>, range: &FileRange, ways: Accounting<'_>) -> Result<(), Error> {
         let Accounting { idle, counts } = ways;
-        let mut buffer = self.chunks.lend();
+        let mut buffer = self.chunks.take();
         let (mut position, end) = (range.position, range.position + range.len as u64);
         while position < end {
             let len = usize::try_from(end - position).unwrap_or(usize::MAX).min(CHUNK_BYTES);
@@ -132,7 +132,7 @@ impl Secured {
             // Yields now and then: with a fast peer, a large response would otherwise occupy this thread until its end.
             tokio::task::consume_budget().await;
         }
-        self.chunks.take_back(buffer);
+        self.chunks.recycle(buffer);
         Ok(())
     }
 
@@ -156,14 +156,14 @@ impl Secured {
 
 struct Accounting<'a> {
     idle: &'a mut Idle,
-    counts: &'a Counts,
+    counts: &'a ListenerMetrics,
 }
 
 /// The low-water mark does not apply to TLS, which delivers bytes record by record.
-impl Source for Secured {}
+impl Source for Encrypted {}
 
-impl Wire for Secured {
-    async fn send(&mut self, parts: &mut Vec<Part>, idle: &mut Idle, counts: &Counts) -> Result<(), Error> {
+impl Wire for Encrypted {
+    async fn send(&mut self, parts: &mut Vec<Part>, idle: &mut Idle, counts: &ListenerMetrics) -> Result<(), Error> {
         let mut bytes = Vec::new();
         for part in parts.iter() {
             match part {

@@ -14,7 +14,7 @@ mod pressure;
 mod tls;
 
 use harness::{Node, OVERLAPS, frame, handler, read_frame, until};
-use millstream_net::{Adopted, Answer, Error, Listener, ListenerConfig, Part};
+use millstream_net::{Answer, Error, ExternalConnections, Listener, ListenerConfig, Part};
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -202,7 +202,7 @@ async fn a_taken_port_and_a_wrong_address_are_told() {
 async fn a_connection_that_another_crate_accepted_is_served_until_the_runtime_stops() {
     let (runtime, metrics) = (Runtime::real(), Metrics::new());
     let answers = handler(|_, content| Box::pin(async { echo(content) }));
-    let adopted = Adopted::new(ListenerConfig::new("CLUSTER", ""), &runtime, &metrics, answers);
+    let adopted = ExternalConnections::new(ListenerConfig::new("CLUSTER", ""), &runtime, &metrics, answers);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (stream, peer) = listener.accept().await.unwrap();

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_those_both_messages_have() {
+    fn versions_are_common_to_request_and_response() {
         assert_eq!(supported(ApiKey::OffsetCommit), Some(2..=10));
         assert_eq!(supported(ApiKey::OffsetFetch), Some(1..=10));
         assert_eq!(supported(ApiKey::InitProducerId), Some(0..=5));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn produce_is_told_from_version_0() {
+    fn produce_is_advertised_from_version_0() {
         assert_eq!(advertised(ApiKey::Produce), Some(0..=13));
         assert_eq!(supported(ApiKey::Produce), Some(3..=13));
     }

@@ -50,20 +50,20 @@ impl Feature {
 
 /// First version whose clients accept a minimum level of 0. In older versions such a feature is listed as finalized,
 /// but not as supported.
-const KNOWS_LEVEL_0: i16 = 4;
+const LEVEL_0_SINCE: i16 = 4;
 
 /// Creates the response to an ApiVersions request of a supported `version`. `metadata_offset` is the epoch of the
 /// finalized features: the offset up to which this node has applied the metadata log.
 #[must_use]
 pub fn api_versions_response(metadata_offset: i64, version: i16) -> ApiVersionsResponse {
-    let is_known = |min: i16| min > 0 || version >= KNOWS_LEVEL_0;
+    let is_known = |min: i16| min > 0 || version >= LEVEL_0_SINCE;
     let supported = FEATURES.iter().filter(|feature| is_known(feature.min)).map(|feature| {
-        let told = SupportedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
-        told.with_min_version(feature.min).with_max_version(feature.max)
+        let key = SupportedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
+        key.with_min_version(feature.min).with_max_version(feature.max)
     });
     let finalized = FEATURES.iter().map(|feature| {
-        let told = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
-        told.with_min_version_level(feature.level).with_max_version_level(feature.level)
+        let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
+        key.with_min_version_level(feature.level).with_max_version_level(feature.level)
     });
     ApiVersionsResponse::default()
         .with_api_keys(SERVED.iter().filter_map(|api| api_version(*api)).collect())

@@ -11,9 +11,9 @@
 mod apis;
 mod client;
 mod error;
+mod extended;
 mod features;
 mod fetch;
-mod later;
 pub mod messages;
 mod request;
 mod response;

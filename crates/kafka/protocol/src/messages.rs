@@ -1,6 +1,6 @@
 //! Kafka's messages from the `kafka-protocol` crate. Our own types replace the messages whose latest version that crate lacks.
 
-pub use crate::later::{
+pub use crate::extended::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetCommitRequest,
     OffsetFetchRequest, ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, ShareAcknowledgeRequest,

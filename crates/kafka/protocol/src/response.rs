@@ -43,7 +43,7 @@ pub fn frame<M: Encodable>(body: &M, version: i16, header: impl FnOnce(&mut Byte
     header(&mut buffer);
     body.encode(&mut buffer, version).map_err(|error| failed(&error))?;
     let len = buffer.len() - LENGTH_BYTES;
-    let told = i32::try_from(len).map_err(|_| Error::TooLarge { message, len })?;
-    buffer[..LENGTH_BYTES].copy_from_slice(&told.to_be_bytes());
+    let wire_len = i32::try_from(len).map_err(|_| Error::TooLarge { message, len })?;
+    buffer[..LENGTH_BYTES].copy_from_slice(&wire_len.to_be_bytes());
     Ok(buffer.freeze())
 }

@@ -28,7 +28,7 @@ pub struct Point {
 /// The bytes are not valid OpenTelemetry metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the push is not OpenTelemetry's MetricsData at byte {at} from its end")]
-pub struct NotMetrics {
+pub struct MalformedMetrics {
     at: usize,
 }
 
@@ -36,13 +36,13 @@ pub struct NotMetrics {
 ///
 /// # Errors
 /// Returns an error if the bytes are truncated or not protobuf.
-pub fn points(bytes: &[u8]) -> Result<Vec<Point>, NotMetrics> {
+pub fn points(bytes: &[u8]) -> Result<Vec<Point>, MalformedMetrics> {
     let mut points = Vec::new();
-    each(bytes, |field| {
+    for_each_field(bytes, |field| {
         let (1, Value::Bytes(resource)) = field else { return Ok(()) };
-        each(resource, |field| {
+        for_each_field(resource, |field| {
             let (2, Value::Bytes(scope)) = field else { return Ok(()) };
-            each(scope, |field| match field {
+            for_each_field(scope, |field| match field {
                 (2, Value::Bytes(bytes)) => metric(bytes, &mut points),
                 _ => Ok(()),
             })
@@ -51,35 +51,37 @@ pub fn points(bytes: &[u8]) -> Result<Vec<Point>, NotMetrics> {
     Ok(points)
 }
 
-fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Result<(), NotMetrics> {
+fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Result<(), MalformedMetrics> {
     const DELTA: u64 = 1;
     let (mut name, mut data, mut is_delta) = ("", &[][..], false);
-    each(bytes, |field| {
+    for_each_field(bytes, |field| {
         match field {
-            (1, Value::Bytes(text)) => name = std::str::from_utf8(text).map_err(|_| NotMetrics { at: text.len() })?,
+            (1, Value::Bytes(text)) => {
+                name = std::str::from_utf8(text).map_err(|_| MalformedMetrics { at: text.len() })?
+            }
             (5 | 7, Value::Bytes(numbers)) => data = numbers,
             _ => {}
         }
         Ok(())
     })?;
-    each(data, |field| {
+    for_each_field(data, |field| {
         if let (2, Value::Number(temporality)) = field {
             is_delta = temporality == DELTA;
         }
         Ok(())
     })?;
-    each(data, |field| {
+    for_each_field(data, |field| {
         let (1, Value::Bytes(point)) = field else { return Ok(()) };
         if points.len() < POINTS_MAX {
-            points.extend(number(name, point, is_delta)?);
+            points.extend(number_point(name, point, is_delta)?);
         }
         Ok(())
     })
 }
 
-fn number(name: &str, bytes: &[u8], is_delta: bool) -> Result<Option<Point>, NotMetrics> {
+fn number_point(name: &str, bytes: &[u8], is_delta: bool) -> Result<Option<Point>, MalformedMetrics> {
     let (mut value, mut attributes) = (None, Vec::new());
-    each(bytes, |field| {
+    for_each_field(bytes, |field| {
         match field {
             (4, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
             #[expect(clippy::cast_precision_loss, reason = "metrics are told as doubles")]
@@ -99,12 +101,12 @@ fn number(name: &str, bytes: &[u8], is_delta: bool) -> Result<Option<Point>, Not
     Ok(Some(Point { name, value, is_delta }))
 }
 
-fn attribute(bytes: &[u8]) -> Result<Option<String>, NotMetrics> {
+fn attribute(bytes: &[u8]) -> Result<Option<String>, MalformedMetrics> {
     let (mut key, mut value) = (String::new(), None);
-    each(bytes, |field| {
+    for_each_field(bytes, |field| {
         match field {
             (1, Value::Bytes(text)) => key = String::from_utf8_lossy(text).into_owned(),
-            (2, Value::Bytes(any)) => each(any, |field| {
+            (2, Value::Bytes(any)) => for_each_field(any, |field| {
                 value = Some(match field {
                     (1, Value::Bytes(text)) => String::from_utf8_lossy(text).into_owned(),
                     (2, Value::Number(number)) => (number != 0).to_string(),
@@ -129,11 +131,11 @@ enum Value<'a> {
     Fixed32,
 }
 
-/// Calls `take` with the number and value of every field of a message.
-fn each<'a>(
+/// Calls `visit` with the number and value of every field of a message.
+fn for_each_field<'a>(
     bytes: &'a [u8],
-    mut take: impl FnMut((u64, Value<'a>)) -> Result<(), NotMetrics>,
-) -> Result<(), NotMetrics> {
+    mut visit: impl FnMut((u64, Value<'a>)) -> Result<(), MalformedMetrics>,
+) -> Result<(), MalformedMetrics> {
     let mut rest = bytes;
     while !rest.is_empty() {
         let tag = varint(&mut rest)?;
@@ -148,25 +150,25 @@ fn each<'a>(
                 let _: [u8; 4] = fixed(&mut rest)?;
                 Value::Fixed32
             }
-            _ => return Err(NotMetrics { at: rest.len() }),
+            _ => return Err(MalformedMetrics { at: rest.len() }),
         };
-        take((tag >> 3, value))?;
+        visit((tag >> 3, value))?;
     }
     Ok(())
 }
 
-fn split<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], NotMetrics> {
-    let (taken, left) = rest.split_at_checked(len).ok_or(NotMetrics { at: rest.len() })?;
+fn split<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], MalformedMetrics> {
+    let (taken, left) = rest.split_at_checked(len).ok_or(MalformedMetrics { at: rest.len() })?;
     *rest = left;
     Ok(taken)
 }
 
-fn fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], NotMetrics> {
+fn fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], MalformedMetrics> {
     let at = rest.len();
-    split(rest, N)?.try_into().map_err(|_| NotMetrics { at })
+    split(rest, N)?.try_into().map_err(|_| MalformedMetrics { at })
 }
 
-fn varint(rest: &mut &[u8]) -> Result<u64, NotMetrics> {
+fn varint(rest: &mut &[u8]) -> Result<u64, MalformedMetrics> {
     const BYTES_MAX: u32 = 10;
     let mut value = 0_u64;
     for place in 0..BYTES_MAX {
@@ -176,7 +178,7 @@ fn varint(rest: &mut &[u8]) -> Result<u64, NotMetrics> {
             return Ok(value);
         }
     }
-    Err(NotMetrics { at: rest.len() })
+    Err(MalformedMetrics { at: rest.len() })
 }
 
 #[cfg(test)]
@@ -230,7 +232,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic_the_reader(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = points(&bytes);
         }
     }

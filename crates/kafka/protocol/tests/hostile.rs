@@ -68,8 +68,8 @@ fn the_path_names_the_element() {
     body.put_i32(100);
     body.put_slice(b"few");
     let refused = decode(request(ApiKey::Produce, 7, &body)).expect_err("cut short");
-    let told = "ProduceRequest v7, field TopicData[0].PartitionData[0].Records: needs 100 bytes, 3 remain";
-    assert!(refused.to_string().ends_with(told), "{refused}");
+    let announced = "ProduceRequest v7, field TopicData[0].PartitionData[0].Records: needs 100 bytes, 3 remain";
+    assert!(refused.to_string().ends_with(announced), "{refused}");
 }
 
 #[test]
@@ -86,8 +86,8 @@ fn a_tagged_field_must_take_the_bytes_it_says() {
     body.put_slice(&[1, 1, 1]);
     body.put_slice(&[1, 1, 14]);
     body.put_slice(&[0; 14]);
-    let told = fault(request(ApiKey::Fetch, 15, &body));
-    assert_eq!(told, ("ReplicaState".to_owned(), Fault::TagSize { told: 14, found: 13 }));
+    let announced = fault(request(ApiKey::Fetch, 15, &body));
+    assert_eq!(announced, ("ReplicaState".to_owned(), Fault::TagSize { announced: 14, found: 13 }));
 }
 
 #[test]

@@ -148,12 +148,12 @@ fn taken_by(frame: Bytes) -> usize {
 /// Returns a frame with an array of `count` copies of `element`, followed by `tail`.
 fn dear(api: ApiKey, version: i16, element: &[u8], count: usize, tail: &[u8]) -> Bytes {
     let mut frame = [&(api as i16).to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 0xff, 0xff, 0]].concat();
-    let mut told = count + 1;
-    while told >= 0x80 {
-        frame.push((told & 0x7f) as u8 | 0x80);
-        told >>= 7;
+    let mut announced = count + 1;
+    while announced >= 0x80 {
+        frame.push((announced & 0x7f) as u8 | 0x80);
+        announced >>= 7;
     }
-    frame.push(told as u8);
+    frame.push(announced as u8);
     frame.extend(element.iter().copied().cycle().take(element.len() * count));
     frame.extend_from_slice(tail);
     frame.into()

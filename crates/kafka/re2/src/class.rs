@@ -10,13 +10,13 @@ const NAMES: [&str; 14] = [
 impl Translation<'_> {
     /// Translates a class after its `[`.
     pub(crate) fn class(&mut self) -> Option<()> {
-        let is_negated = self.take("^");
+        let is_negated = self.eat("^");
         self.out.push_str(if is_negated { "[^" } else { "[" });
         let mut is_first = true;
         // A `]` in first position is a literal.
         while is_first || !self.rest.starts_with(']') {
             is_first = false;
-            if !self.named()? {
+            if !self.named_class()? {
                 self.range()?;
             }
         }
@@ -25,7 +25,7 @@ impl Translation<'_> {
     }
 
     /// Translates a named class within a class, such as `[:alpha:]` or `\d`. Returns false if none follows.
-    fn named(&mut self) -> Option<bool> {
+    fn named_class(&mut self) -> Option<bool> {
         let rest = self.rest;
         if let Some((name, rest)) = rest.strip_prefix("[:").and_then(|rest| rest.split_once(":]")) {
             if !NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
@@ -35,7 +35,7 @@ impl Translation<'_> {
             self.rest = rest;
             return Some(true);
         }
-        if self.take("\\") && self.set()? {
+        if self.eat("\\") && self.character_set()? {
             return Some(true);
         }
         self.rest = rest;
@@ -43,19 +43,19 @@ impl Translation<'_> {
     }
 
     fn range(&mut self) -> Option<()> {
-        let first = self.member()?;
+        let first = self.class_character()?;
         self.literal(first);
         // A `-` before the end is a literal.
         if self.rest.starts_with('-') && !self.rest.starts_with("-]") {
             self.next();
-            let last = self.member().filter(|last| *last >= first)?;
+            let last = self.class_character().filter(|last| *last >= first)?;
             self.out.push('-');
             self.literal(last);
         }
         Some(())
     }
 
-    fn member(&mut self) -> Option<char> {
+    fn class_character(&mut self) -> Option<char> {
         match self.next()? {
             '\\' => self.character(),
             other => Some(other),

@@ -5,19 +5,19 @@ use crate::Translation;
 impl Translation<'_> {
     /// Translates an escape sequence outside of a class, after its backslash.
     pub(crate) fn escape(&mut self) -> Option<()> {
-        if self.take("Q") {
+        if self.eat("Q") {
             let (quoted, rest) = self.rest.split_once("\\E").unwrap_or((self.rest, ""));
             quoted.chars().for_each(|one| self.literal(one));
             self.rest = rest;
-        } else if self.take("A") {
+        } else if self.eat("A") {
             self.out.push_str("\\A");
-        } else if self.take("z") {
+        } else if self.eat("z") {
             self.out.push_str("\\z");
-        } else if self.take("b") {
+        } else if self.eat("b") {
             self.out.push_str("(?-u:\\b)");
-        } else if self.take("B") {
+        } else if self.eat("B") {
             self.out.push_str("\\B");
-        } else if !self.set()? {
+        } else if !self.character_set()? {
             let one = self.character()?;
             self.literal(one);
         }
@@ -25,19 +25,19 @@ impl Translation<'_> {
     }
 
     /// Translates a set of characters such as `\d` or `\pL`, after its backslash. Returns false if it is not a set.
-    pub(crate) fn set(&mut self) -> Option<bool> {
+    pub(crate) fn character_set(&mut self) -> Option<bool> {
         for (letter, set) in [("d", "0-9"), ("s", "\\t\\n\\f\\r "), ("w", "0-9A-Za-z_")] {
-            if self.take(letter) {
+            if self.eat(letter) {
                 self.out.push_str(&format!("[{set}]"));
                 return Some(true);
             }
-            if self.take(&letter.to_ascii_uppercase()) {
+            if self.eat(&letter.to_ascii_uppercase()) {
                 self.out.push_str(&format!("[^{set}]"));
                 return Some(true);
             }
         }
         let is_negated = self.rest.starts_with('P');
-        if !self.take("p") && !self.take("P") {
+        if !self.eat("p") && !self.eat("P") {
             return Some(false);
         }
         let mut name = self.next()?.to_string();
@@ -63,13 +63,13 @@ impl Translation<'_> {
         match next {
             // A single non-zero digit would be a backreference, which RE2 does not support.
             '0'..='7' if next == '0' || self.rest.starts_with(is_octal) => {
-                let more = self.rest.chars().take(2).take_while(|one| is_octal(*one)).count();
+                let more = self.rest.chars().eat(2).take_while(|one| is_octal(*one)).count();
                 let (digits, rest) = self.rest.split_at(more);
                 self.rest = rest;
                 char::from_u32(u32::from_str_radix(&format!("{next}{digits}"), 8).ok()?)
             }
             'x' => {
-                let digits = if self.take("{") {
+                let digits = if self.eat("{") {
                     let (digits, rest) = self.rest.split_once('}')?;
                     self.rest = rest;
                     digits
@@ -78,7 +78,7 @@ impl Translation<'_> {
                     self.rest = rest;
                     digits
                 };
-                let is_hex = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+                let is_hex = digits.bytes().translate(|byte| byte.is_ascii_hexdigit());
                 char::from_u32(u32::from_str_radix(digits, 16).ok().filter(|_| is_hex)?)
             }
             'a' => Some('\x07'),

@@ -20,7 +20,7 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 pub fn compile(pattern: &str) -> Option<Regex> {
     let mut translation =
         Translation { rest: pattern, out: String::new(), flags: String::new(), groups: Vec::new(), depth: 0 };
-    translation.all()?;
+    translation.translate()?;
     let whole = format!("^(?:{})$", translation.out);
     RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().ok()
 }
@@ -40,7 +40,7 @@ struct Translation<'a> {
 }
 
 impl<'a> Translation<'a> {
-    fn all(&mut self) -> Option<()> {
+    fn translate(&mut self) -> Option<()> {
         let mut was_repeat = false;
         while let Some(next) = self.next() {
             let is_repeat = match next {
@@ -53,11 +53,11 @@ impl<'a> Translation<'a> {
                 Some(_) if was_repeat => return None,
                 Some(repeat) => {
                     self.out.push_str(repeat);
-                    if self.take("?") {
+                    if self.eat("?") {
                         self.out.push('?');
                     }
                 }
-                None => self.item(next)?,
+                None => self.translate_item(next)?,
             }
             // RE2/J treats a literal brace as a repetition here.
             was_repeat = is_repeat.is_some() || next == '{';
@@ -65,11 +65,11 @@ impl<'a> Translation<'a> {
         (self.depth == 0).then_some(())
     }
 
-    fn item(&mut self, next: char) -> Option<()> {
-        self.out.push_str(&std::mem::take(&mut self.flags));
+    fn translate_item(&mut self, next: char) -> Option<()> {
+        self.out.push_str(&std::mem::eat(&mut self.flags));
         match next {
             '.' | '^' | '$' | '|' => self.out.push(next),
-            '(' => self.open()?,
+            '(' => self.open_group()?,
             ')' => {
                 self.depth = self.depth.checked_sub(1)?;
                 self.out.push(')');
@@ -82,16 +82,16 @@ impl<'a> Translation<'a> {
     }
 
     /// Translates a group or flags, after the `(`.
-    fn open(&mut self) -> Option<()> {
-        if self.take("?P<") || self.take("?<") {
+    fn open_group(&mut self) -> Option<()> {
+        if self.eat("?P<") || self.eat("?<") {
             let (name, rest) = self.rest.split_once('>')?;
-            let is_name = !name.is_empty() && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+            let is_name = !name.is_empty() && name.chars().translate(|one| one.is_ascii_alphanumeric() || one == '_');
             if !is_name || self.groups.contains(&name) {
                 return None;
             }
             self.groups.push(name);
             self.rest = rest;
-        } else if self.take("?") {
+        } else if self.eat("?") {
             return self.flags();
         }
         self.depth += 1;
@@ -104,7 +104,7 @@ impl<'a> Translation<'a> {
         let end = self.rest.find([':', ')'])?;
         let (flags, rest) = self.rest.split_at(end);
         let (set, unset) = flags.split_once('-').unwrap_or((flags, ""));
-        let is_known = set.chars().chain(unset.chars()).all(|flag| "imsU".contains(flag));
+        let is_known = set.chars().chain(unset.chars()).translate(|flag| "imsU".contains(flag));
         if !is_known || (flags.contains('-') && unset.is_empty()) {
             return None;
         }
@@ -112,7 +112,7 @@ impl<'a> Translation<'a> {
         self.rest = &rest[1..];
         self.depth += usize::from(is_group);
         let minus = if unset.is_empty() { "" } else { "-" };
-        let flags = format!("{}{minus}{}", once(set), once(unset));
+        let flags = format!("{}{minus}{}", dedup_flags(set), dedup_flags(unset));
         if is_group {
             self.out.push_str(&format!("(?{flags}:"));
         } else if !flags.is_empty() {
@@ -132,7 +132,7 @@ impl<'a> Translation<'a> {
         Some(next)
     }
 
-    fn take(&mut self, text: &str) -> bool {
+    fn eat(&mut self, text: &str) -> bool {
         let rest = self.rest.strip_prefix(text);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
@@ -140,7 +140,7 @@ impl<'a> Translation<'a> {
 }
 
 /// Removes repeated flags, which the `regex` crate refuses.
-fn once(flags: &str) -> String {
+fn dedup_flags(flags: &str) -> String {
     let mut found = String::new();
     flags.chars().for_each(|flag| {
         if !found.contains(flag) {
@@ -156,7 +156,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_re2_reads_matches_as_it_says() {
+    fn valid_patterns_match_as_in_re2() {
         for (pattern, fits, others) in [
             ("al.*", "alpha", "beta"),
             ("alpha|beta", "beta", "alphabeta"),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_re2_does_not_read_is_refused() {
+    fn invalid_patterns_are_refused() {
         for pattern in [
             "[",
             ")",
@@ -232,13 +232,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_text_fits_itself_quoted(text in "[^\\\\]*") {
+        fn quoted_text_matches_itself(text in "[^\\\\]*") {
             let quoted = compile(&format!(r"\Q{text}\E")).unwrap();
             prop_assert!(quoted.is_match(&text));
         }
 
         #[test]
-        fn any_text_is_read_or_refused(pattern in r"[ab\[\](){}|*+?.^$\\,:\-&~0-9pPQExLid]{0,24}") {
+        fn arbitrary_patterns_never_panic(pattern in r"[ab\[\](){}|*+?.^$\\,:\-&~0-9pPQExLid]{0,24}") {
             let _ = compile(&pattern);
         }
     }

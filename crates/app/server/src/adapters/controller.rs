@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use millstream_coordinator::{
-    Controller, ControllerError, Handle as Coordinator, OFFSETS_TOPIC, OffsetsLog, SHARE_STATE_TOPIC,
+    Controller, ControllerError, CoordinatorLog, Handle as Coordinator, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
     TRANSACTIONS_TOPIC,
 };
 use millstream_metadata::AUTOMATIC;
@@ -158,7 +158,7 @@ type LedPartition = (PartitionHandle, LeaderEpoch);
 
 /// Callbacks for gained and lost leadership.
 struct Elections<'a> {
-    elected: &'a (dyn Fn(PartitionIndex, Arc<dyn OffsetsLog>) + Sync),
+    elected: &'a (dyn Fn(PartitionIndex, Arc<dyn CoordinatorLog>) + Sync),
     resigned: &'a (dyn Fn(PartitionIndex) + Sync),
 }
 

@@ -1,6 +1,6 @@
 //! Topics, brokers and options for the group coordinator, from the metadata that this node has applied.
 
-use millstream_coordinator::group::{Cluster, ClusterWatch, GroupTimes, Topic};
+use millstream_coordinator::group::{Cluster, ClusterWatch, GroupOverrides, Topic};
 use millstream_metadata::Image;
 use millstream_quorum::Handle as Quorum;
 use millstream_types::TopicId;
@@ -63,7 +63,7 @@ impl Cluster for View {
         self.image.topics().map(|topic| topic.name.to_string()).collect()
     }
 
-    fn times_of(&self, group: &str) -> GroupTimes {
+    fn overrides_of(&self, group: &str) -> GroupOverrides {
         let set = |name: &str| self.image.group_config(group)?.get(name)?.trim().parse().ok();
         // The assignment intervals are the only group options of the broker that can change at runtime.
         let of_broker = |name: &str| self.image.broker_option(self.image.node()?, name)?.trim().parse().ok();
@@ -71,7 +71,7 @@ impl Cluster for View {
             set(&format!("{kind}.assignment.interval.ms"))
                 .or_else(|| of_broker(&format!("group.{kind}.assignment.interval.ms")))
         };
-        GroupTimes {
+        GroupOverrides {
             session_timeout_ms: set("consumer.session.timeout.ms"),
             heartbeat_interval_ms: set("consumer.heartbeat.interval.ms"),
             share_session_timeout_ms: set("share.session.timeout.ms"),

@@ -2,7 +2,7 @@
 
 use super::topics::{LogTopics, failed, refused};
 use async_trait::async_trait;
-use millstream_coordinator::Transactor;
+use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::CommitRequest;
 use millstream_partition::{AppendOptions, Origin};
 use millstream_record::{BatchBuilder, Codec, Columns};
@@ -37,8 +37,8 @@ impl LogProducer {
         Ok(Self { log, id, current: Mutex::new(Current { identity, lanes: BTreeMap::new() }) })
     }
 
-    fn transactor(&self) -> Transactor {
-        Transactor { id: self.id.clone(), identity: self.current.lock().identity, version: Version::Bumping }
+    fn transactional_producer(&self) -> TransactionalProducer {
+        TransactionalProducer { id: self.id.clone(), identity: self.current.lock().identity, version: Version::Bumping }
     }
 
     fn lane(&self, partition: TopicPartition) -> Lane {
@@ -52,8 +52,8 @@ impl Producer for LogProducer {
         let handle = self.log.partition(partition).await?;
         let lane = self.lane(partition);
         let mut sequence = lane.lock().await;
-        let transactor = self.transactor();
-        let Identity { producer, epoch } = transactor.identity;
+        let transactional_producer = self.transactional_producer();
+        let Identity { producer, epoch } = transactional_producer.identity;
         // Batches of tasks must pass the same checks as those of a producer.
         let invalid = |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
         let mut builder = BatchBuilder::new(Codec::None).producer(producer, epoch, *sequence).transactional();
@@ -65,7 +65,7 @@ impl Producer for LogProducer {
         let guard = guard.map_err(|error| refused(&error.into()))?;
         if guard.is_some() {
             let joined = Partition { topic: handle.topic().to_owned(), index: partition.partition.0 };
-            let joined = self.log.coordinator.join_as_admin(&transactor, &BTreeSet::from([joined])).await;
+            let joined = self.log.coordinator.join_as_admin(&transactional_producer, &BTreeSet::from([joined])).await;
             joined.map_err(|error| refused(&error))?;
         }
         let options = AppendOptions { guard, version: Version::Bumping, ..AppendOptions::new(Origin::Internal) };
@@ -76,7 +76,7 @@ impl Producer for LogProducer {
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let request = CommitRequest::without_member(group, self.log.by_topic(offsets)?);
-        let committed = self.log.coordinator.commit_transaction_as_admin(&self.transactor(), request).await;
+        let committed = self.log.coordinator.commit_transaction_as_admin(&self.transactional_producer(), request).await;
         let identity = committed.map_err(|error| refused(&error))?;
         *self.current.lock() = Current { identity, lanes: BTreeMap::new() };
         Ok(())

@@ -3,7 +3,7 @@
 use crate::audit::{APPEND_CALL, AuditTopic};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_net::Adopted;
+use millstream_net::ExternalConnections;
 use millstream_peer::{Services, Stream};
 use millstream_quorum::{EarlyCalls, Inbound};
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ pub struct NodeServices {
     pub early_calls: EarlyCalls,
     quorum: OnceLock<Inbound>,
     audit: OnceLock<Arc<AuditTopic>>,
-    kafka: OnceLock<Adopted>,
+    kafka: OnceLock<ExternalConnections>,
     http: OnceLock<StreamService>,
     postgres: OnceLock<StreamService>,
 }
@@ -33,7 +33,7 @@ impl NodeServices {
         self.audit.get_or_init(|| topic);
     }
 
-    pub fn serve_kafka(&self, kafka: Adopted) {
+    pub fn serve_kafka(&self, kafka: ExternalConnections) {
         self.kafka.get_or_init(|| kafka);
     }
 
@@ -66,7 +66,7 @@ impl Services for NodeServices {
         match stream {
             Stream::Plain(stream) => kafka.serve(stream, from),
             Stream::Tls(stream) => match *stream {
-                TlsStream::Server(stream) => kafka.serve_secured(stream, from),
+                TlsStream::Server(stream) => kafka.serve_tls(stream, from),
                 TlsStream::Client(_) => {}
             },
         }

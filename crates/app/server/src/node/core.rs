@@ -158,7 +158,7 @@ impl Core {
         let (node, values, told) = (settings.node_id, settings.broker.clone(), settings.node_options.clone());
         let names = settings.listeners.iter().map(|one| one.name.to_lowercase());
         let tls = names.zip(doors).filter_map(|(name, door)| Some((name, door.tls.clone()?))).collect();
-        let config = millstream_broker::Config { node, values, told, sasl, tls };
+        let config = millstream_broker::Config { node, values, node_options: told, sasl, tls };
         let deps = millstream_broker::Deps {
             authorizer: self.authorizer.clone(),
             tokens: self.tokens.clone(),

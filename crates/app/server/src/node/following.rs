@@ -124,7 +124,7 @@ impl Following {
         for (door, OfListener { connections, tls }) in self.doors.iter().zip(&said.listeners) {
             door.places.limit(connections.max, connections.rate);
             if let (Some(door), Some(files)) = (&door.tls, tls) {
-                door.move_to(files.clone());
+                door.set_files(files.clone());
             }
         }
         let (settings, files) = (self.settings.with_dynamic_values(&said.options), self.files);

@@ -25,7 +25,7 @@ impl StaticUsers {
     /// The system has no random numbers.
     pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
         let secret = random::<32>()?;
-        let mut known = BTreeMap::new();
+        let mut static_users = BTreeMap::new();
         for (name, password) in users {
             let tag = hmac::sign(&key(&secret, name), password.as_bytes());
             let mut credentials = Vec::with_capacity(2);
@@ -34,21 +34,21 @@ impl StaticUsers {
                 credentials.push((scram, Credential::of_password(scram, password, salt, Credential::ITERATIONS_MIN)));
             }
             let credentials = credentials.try_into().map_err(|_| Error::Random)?;
-            known.insert(name.clone(), User { tag, credentials });
+            static_users.insert(name.clone(), User { tag, credentials });
         }
-        Ok(Self { secret, users: known })
+        Ok(Self { secret, users: static_users })
     }
 
     /// Returns the SCRAM credential of a user.
     #[must_use]
     pub fn credential(&self, scram: Scram, user: &str) -> Credential {
-        let known = self.users.get(user).into_iter().flat_map(|user| &user.credentials);
-        let found = known.clone().find(|(other, _)| *other == scram).map(|(_, credential)| credential.clone());
-        found.unwrap_or_else(|| self.unmatched(scram, user))
+        let static_users = self.users.get(user).into_iter().flat_map(|user| &user.credentials);
+        let found = static_users.clone().find(|(other, _)| *other == scram).map(|(_, credential)| credential.clone());
+        found.unwrap_or_else(|| self.decoy_credential(scram, user))
     }
 
     /// Returns a credential that no password matches.
-    pub(super) fn unmatched(&self, scram: Scram, user: &str) -> Credential {
+    pub(super) fn decoy_credential(&self, scram: Scram, user: &str) -> Credential {
         Credential::of_nobody(scram, user, &self.secret)
     }
 
@@ -58,9 +58,10 @@ impl StaticUsers {
         let key = key(&self.secret, user);
         // An unknown user is compared with a value that no password produces.
         let nobody = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), b"nobody");
-        let known = self.users.get(user);
-        let fits = hmac::verify(&key, password.as_bytes(), known.map_or(&nobody, |user| &user.tag).as_ref()).is_ok();
-        fits && known.is_some()
+        let static_users = self.users.get(user);
+        let fits =
+            hmac::verify(&key, password.as_bytes(), static_users.map_or(&nobody, |user| &user.tag).as_ref()).is_ok();
+        fits && static_users.is_some()
     }
 }
 
@@ -106,13 +107,13 @@ mod tests {
     }
 
     #[test]
-    fn passwords_fit_their_users_only() {
-        let known = StaticUsers::new(&read_users("alice:one\nbob:two").unwrap()).unwrap();
-        assert!(known.has_password("alice", "one") && known.has_password("bob", "two"));
+    fn password_matches_only_its_user() {
+        let static_users = StaticUsers::new(&read_users("alice:one\nbob:two").unwrap()).unwrap();
+        assert!(static_users.has_password("alice", "one") && static_users.has_password("bob", "two"));
         for (user, password) in [("alice", "two"), ("alice", ""), ("carol", "one"), ("", ""), ("carol", "nobody")] {
-            assert!(!known.has_password(user, password), "{user} {password}");
+            assert!(!static_users.has_password(user, password), "{user} {password}");
         }
-        let salts: Vec<_> = Scram::ALL.iter().map(|scram| known.credential(*scram, "alice").salt).collect();
+        let salts: Vec<_> = Scram::ALL.iter().map(|scram| static_users.credential(*scram, "alice").salt).collect();
         assert_ne!(salts[0], salts[1]);
     }
 }

@@ -6,20 +6,21 @@ use kafka_protocol::messages as wire;
 use millstream_protocol::{ResponseKind, StrBytes, messages};
 
 /// First version of JoinGroup whose protocol name can be null.
-const NULLABLE_PROTOCOL: i16 = 7;
+const NULLABLE_PROTOCOL_SINCE: i16 = 7;
 
 pub(super) fn join_group(call: &Call<'_>, failure: &Failure) -> ResponseKind {
-    let protocol = (call.version < NULLABLE_PROTOCOL).then(StrBytes::default);
+    let protocol = (call.version < NULLABLE_PROTOCOL_SINCE).then(StrBytes::default);
     wire::JoinGroupResponse::default().with_error_code(failure.code.code()).with_protocol_name(protocol).into()
 }
 
 pub(super) fn txn_offset_commit(request: &wire::TxnOffsetCommitRequest, failure: &Failure) -> ResponseKind {
-    let topics = request.topics.iter().map(|topic| crate::handlers::txn_offset_commit::all(topic, failure.code.code()));
+    let topics =
+        request.topics.iter().map(|topic| crate::handlers::txn_offset_commit::topic_result(topic, failure.code.code()));
     wire::TxnOffsetCommitResponse::default().with_topics(topics.collect()).into()
 }
 
 pub(super) fn write_txn_markers(request: &wire::WriteTxnMarkersRequest, failure: &Failure) -> ResponseKind {
-    use crate::handlers::write_txn_markers::{Results, told};
+    use crate::handlers::write_txn_markers::{Results, marker_result};
     let mut results = Results::new();
     for marker in &request.markers {
         let topics = marker.topics.iter().filter(|topic| !topic.partition_indexes.is_empty()).map(|topic| {
@@ -27,7 +28,8 @@ pub(super) fn write_txn_markers(request: &wire::WriteTxnMarkersRequest, failure:
         });
         results.insert(marker.producer_id.0, topics.collect());
     }
-    let response = wire::WriteTxnMarkersResponse::default().with_markers(results.into_iter().map(told).collect());
+    let response =
+        wire::WriteTxnMarkersResponse::default().with_markers(results.into_iter().map(marker_result).collect());
     messages::WriteTxnMarkersResponse::from(response).into()
 }
 

@@ -14,9 +14,9 @@ use uuid::Uuid;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refused {
     /// The request arrived before the push interval was over.
-    TooSoon,
+    Throttled,
     /// The client already sent its terminating push.
-    Ended,
+    Terminated,
 }
 
 /// State of one client instance.
@@ -26,70 +26,70 @@ pub(crate) struct Instance {
     client_id: String,
     /// Version of the subscriptions for which this client's subscription was computed.
     version: u64,
-    asked: ClientSubscription,
-    asked_at: Option<Duration>,
+    subscription: ClientSubscription,
+    requested_at: Option<Duration>,
     pushed_at: Option<Duration>,
-    ended: bool,
+    terminated: bool,
     /// Set after a push with an outdated or unknown subscription.
-    is_misled: bool,
+    has_stale_subscription: bool,
     series: BTreeMap<String, f64>,
 }
 
 impl Instance {
-    fn new(id: Uuid, version: u64, asked: ClientSubscription) -> Self {
+    fn new(id: Uuid, version: u64, subscription: ClientSubscription) -> Self {
         Self {
             id,
             client_id: String::new(),
             version,
-            asked,
-            asked_at: None,
+            subscription,
+            requested_at: None,
             pushed_at: None,
-            ended: false,
-            is_misled: false,
+            terminated: false,
+            has_stale_subscription: false,
             series: BTreeMap::new(),
         }
     }
 
-    pub(crate) const fn asked(&self) -> &ClientSubscription {
-        &self.asked
+    pub(crate) const fn subscription(&self) -> &ClientSubscription {
+        &self.subscription
     }
 
     /// Registers a request for the subscription. It is allowed if the interval is over, if the subscriptions changed,
     /// or after a push with an outdated subscription was refused.
-    pub(crate) fn ask(&mut self, now: Duration) -> Result<(), Refused> {
-        if !self.is_soon(now) {
-            self.asked_at = Some(now);
-        } else if !self.is_misled {
-            return Err(Refused::TooSoon);
+    pub(crate) fn request_subscription(&mut self, now: Duration) -> Result<(), Refused> {
+        if !self.is_within_interval(now) {
+            self.requested_at = Some(now);
+        } else if !self.has_stale_subscription {
+            return Err(Refused::Throttled);
         }
-        self.is_misled = false;
+        self.has_stale_subscription = false;
         Ok(())
     }
 
     /// Records that a push was refused because it did not match the client's current subscription.
-    pub(crate) const fn misled(&mut self) {
-        self.is_misled = true;
+    pub(crate) const fn mark_stale(&mut self) {
+        self.has_stale_subscription = true;
     }
 
     /// Checks whether the client may push now: for the first time after it requested its subscription, when its
     /// interval is over, or for the terminating push. This check precedes decoding, so that a refused push costs
     /// nothing. A push after the terminating push is refused once, as in Kafka.
     pub(crate) fn may_push(&mut self, terminating: bool, now: Duration) -> Result<(), Refused> {
-        self.is_misled = false;
-        if std::mem::replace(&mut self.ended, terminating) {
-            return Err(Refused::Ended);
+        self.has_stale_subscription = false;
+        if std::mem::replace(&mut self.terminated, terminating) {
+            return Err(Refused::Terminated);
         }
-        let has_asked = self.asked_at > self.pushed_at;
-        if has_asked || !self.is_soon(now) {
+        let has_asked = self.requested_at > self.pushed_at;
+        if has_asked || !self.is_within_interval(now) {
             self.pushed_at = Some(now);
         } else if !terminating {
-            return Err(Refused::TooSoon);
+            return Err(Refused::Throttled);
         }
         Ok(())
     }
 
     /// Stores the pushed values and exports them.
-    pub(crate) fn keep(&mut self, metrics: &Metrics, client_id: &str, points: Vec<Point>) {
+    pub(crate) fn export(&mut self, metrics: &Metrics, client_id: &str, points: Vec<Point>) {
         if self.client_id != client_id {
             self.forget_series(metrics);
             client_id.clone_into(&mut self.client_id);
@@ -100,22 +100,22 @@ impl Instance {
                 metrics.counter(&CLIENT_METRICS_DROPPED, &[]).inc();
                 continue;
             }
-            let told = metrics.value(&CLIENT_METRIC, &[client_id, &label, &point.name]);
+            let exported = metrics.value(&CLIENT_METRIC, &[client_id, &label, &point.name]);
             let value = self.series.entry(point.name).or_default();
             *value = if point.is_delta { *value + point.value } else { point.value };
-            told.set(*value);
+            exported.set(*value);
         }
-        if self.ended {
+        if self.terminated {
             self.forget_series(metrics);
         }
     }
 
     fn seen_at(&self) -> Option<Duration> {
-        self.asked_at.max(self.pushed_at)
+        self.requested_at.max(self.pushed_at)
     }
 
-    fn is_soon(&self, now: Duration) -> bool {
-        self.seen_at().is_some_and(|at| now < at + self.asked.interval())
+    fn is_within_interval(&self, now: Duration) -> bool {
+        self.seen_at().is_some_and(|at| now < at + self.subscription.interval())
     }
 
     fn forget_series(&mut self, metrics: &Metrics) {
@@ -137,7 +137,7 @@ impl Instances {
         metrics: &Metrics,
         id: Uuid,
         version: u64,
-        asked: impl FnOnce() -> ClientSubscription,
+        subscription: impl FnOnce() -> ClientSubscription,
     ) -> &mut Instance {
         if !self.0.contains_key(&id) && self.0.len() >= INSTANCES_MAX {
             let oldest = self.0.iter().min_by_key(|(_, instance)| instance.seen_at()).map(|(id, _)| *id);
@@ -146,11 +146,11 @@ impl Instances {
             }
         }
         match self.0.entry(id) {
-            Entry::Vacant(entry) => entry.insert(Instance::new(id, version, asked())),
+            Entry::Vacant(entry) => entry.insert(Instance::new(id, version, subscription())),
             Entry::Occupied(entry) => {
                 let instance = entry.into_mut();
                 if instance.version != version {
-                    let before = std::mem::replace(instance, Instance::new(id, version, asked()));
+                    let before = std::mem::replace(instance, Instance::new(id, version, subscription()));
                     (instance.client_id, instance.series) = (before.client_id, before.series);
                 }
                 instance
@@ -171,10 +171,10 @@ mod tests {
 
     /// Returns a client with a push interval of ten seconds.
     fn client<'a>(instances: &'a mut Instances, metrics: &Metrics, version: u64) -> &'a mut Instance {
-        instances.client(metrics, ID, version, asked)
+        instances.client(metrics, ID, version, subscription)
     }
 
-    const fn asked() -> ClientSubscription {
+    const fn subscription() -> ClientSubscription {
         ClientSubscription { id: 1, metrics: Vec::new(), interval_ms: 10_000 }
     }
 
@@ -185,42 +185,42 @@ mod tests {
     #[test]
     fn push_interval_is_enforced() {
         let (metrics, mut instances) = (Metrics::new(), Instances::default());
-        assert_eq!(client(&mut instances, &metrics, 1).ask(at(100)), Ok(()));
-        assert_eq!(client(&mut instances, &metrics, 1).ask(at(101)), Err(Refused::TooSoon));
+        assert_eq!(client(&mut instances, &metrics, 1).request_subscription(at(100)), Ok(()));
+        assert_eq!(client(&mut instances, &metrics, 1).request_subscription(at(101)), Err(Refused::Throttled));
         let client = client(&mut instances, &metrics, 2);
-        assert_eq!(client.ask(at(101)), Ok(()), "the subscription has changed");
-        client.misled();
-        assert_eq!(client.ask(at(101)), Ok(()));
+        assert_eq!(client.request_subscription(at(101)), Ok(()), "the subscription has changed");
+        client.mark_stale();
+        assert_eq!(client.request_subscription(at(101)), Ok(()));
         assert_eq!(client.may_push(false, at(102)), Ok(()), "it has just asked");
-        assert_eq!(client.may_push(false, at(111)), Err(Refused::TooSoon));
+        assert_eq!(client.may_push(false, at(111)), Err(Refused::Throttled));
         assert_eq!(client.may_push(false, at(112)), Ok(()));
-        assert_eq!(client.ask(at(113)), Err(Refused::TooSoon));
+        assert_eq!(client.request_subscription(at(113)), Err(Refused::Throttled));
     }
 
     #[test]
-    fn what_a_client_is_asked_for_is_worked_out_once_a_version() {
+    fn subscription_is_computed_once_per_version() {
         let (metrics, mut instances) = (Metrics::new(), Instances::default());
         let mut times = 0;
         for version in [1, 1, 2, 2] {
             instances.client(&metrics, ID, version, || {
                 times += 1;
-                asked()
+                subscription_for()
             });
         }
         assert_eq!(times, 2);
     }
 
     #[test]
-    fn a_last_push_may_come_at_once_and_nothing_comes_after_it() {
+    fn terminating_push_is_immediate_and_final() {
         let (metrics, mut instances) = (Metrics::new(), Instances::default());
         let client = client(&mut instances, &metrics, 1);
         assert_eq!(client.may_push(false, at(1)), Ok(()));
-        client.keep(&metrics, "c", vec![point("a", 1.0, false)]);
+        client.export(&metrics, "c", vec![point("a", 1.0, false)]);
         assert!(metrics.export().contains("kafka_client_metric{"));
         assert_eq!(client.may_push(true, at(1)), Ok(()));
-        client.keep(&metrics, "c", vec![point("a", 1.0, false)]);
+        client.export(&metrics, "c", vec![point("a", 1.0, false)]);
         assert!(!metrics.export().contains("kafka_client_metric{"), "a terminated client is not reported");
-        assert_eq!(client.may_push(true, at(20)), Err(Refused::Ended));
+        assert_eq!(client.may_push(true, at(20)), Err(Refused::Terminated));
     }
 
     #[test]
@@ -228,13 +228,13 @@ mod tests {
         let (metrics, mut instances) = (Metrics::new(), Instances::default());
         for version in [1, 2] {
             let client = client(&mut instances, &metrics, version);
-            client.keep(&metrics, "c", vec![point("sum", 2.5, true), point("gauge", 2.5, false)]);
+            client.export(&metrics, "c", vec![point("sum", 2.5, true), point("gauge", 2.5, false)]);
         }
         let text = metrics.export();
-        let told =
+        let exported =
             |name: &str| text.lines().find(|line| line.contains(&format!("metric=\"{name}\""))).unwrap().to_owned();
-        assert!(told("sum").ends_with(" 5"), "{}", told("sum"));
-        assert!(told("gauge").ends_with(" 2.5"), "{}", told("gauge"));
+        assert!(exported("sum").ends_with(" 5"), "{}", exported("sum"));
+        assert!(exported("gauge").ends_with(" 2.5"), "{}", exported("gauge"));
     }
 
     #[test]
@@ -242,13 +242,13 @@ mod tests {
         let (metrics, mut instances) = (Metrics::new(), Instances::default());
         for number in 0..INSTANCES_MAX as u128 + 5 {
             let now = Duration::from_millis(u64::try_from(number).unwrap());
-            instances.client(&metrics, Uuid::from_u128(number), 1, asked).may_push(false, now).unwrap();
+            instances.client(&metrics, Uuid::from_u128(number), 1, subscription).may_push(false, now).unwrap();
         }
         assert_eq!(instances.0.len(), INSTANCES_MAX);
         assert!(!instances.0.contains_key(&Uuid::from_u128(0)), "the longest idle client is evicted");
         let points = (0..SERIES_PER_INSTANCE_MAX + 3).map(|number| point(&number.to_string(), 1.0, false));
         let client = client(&mut instances, &metrics, 1);
-        client.keep(&metrics, "c", points.collect());
+        client.export(&metrics, "c", points.collect());
         assert_eq!(client.series.len(), SERIES_PER_INSTANCE_MAX);
         assert_eq!(metrics.counter(&CLIENT_METRICS_DROPPED, &[]).value(), 3);
     }

@@ -61,15 +61,15 @@ pub(crate) fn version(image: &Image) -> u64 {
 }
 
 /// Computes the subscription of a client from the current metadata.
-pub(crate) fn asked(image: &Image, client: &Client<'_>) -> ClientSubscription {
+pub(crate) fn subscription(image: &Image, client: &Client<'_>) -> ClientSubscription {
     let mut metrics = BTreeSet::new();
     let mut interval_ms = None;
     for options in image.client_metrics().values() {
-        if !fits(of(options, MATCH), client) {
+        if !matches_client(option_value(options, MATCH), client) {
             continue;
         }
-        metrics.extend(items(of(options, METRICS)).map(str::to_owned));
-        let wanted = of(options, INTERVAL).trim().parse().unwrap_or(IDLE_INTERVAL_MS);
+        metrics.extend(items(option_value(options, METRICS)).map(str::to_owned));
+        let wanted = option_value(options, INTERVAL).trim().parse().unwrap_or(IDLE_INTERVAL_MS);
         interval_ms = Some(interval_ms.map_or(wanted, |known: i32| known.min(wanted)));
     }
     let metrics: Vec<String> = match metrics.contains(ALL) {
@@ -89,7 +89,7 @@ pub(crate) fn check_patterns(text: &str) -> Result<(), String> {
     patterns(text).map(drop)
 }
 
-fn of<'a>(options: &'a BTreeMap<String, String>, name: &str) -> &'a str {
+fn option_value<'a>(options: &'a BTreeMap<String, String>, name: &str) -> &'a str {
     let known: Option<&ConfigDef> = OPTIONS.iter().find(|known| known.name == name);
     known.map_or("", |known| value(Some(options), known))
 }
@@ -114,7 +114,7 @@ fn patterns(text: &str) -> Result<Vec<(&str, Regex)>, String> {
     items(text).map(pattern).collect()
 }
 
-fn fits(text: &str, client: &Client<'_>) -> bool {
+fn matches_client(text: &str, client: &Client<'_>) -> bool {
     let Ok(patterns) = patterns(text) else { return false };
     patterns.iter().all(|(label, pattern)| match *label {
         "client_id" => pattern.is_match(client.id),
@@ -150,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_asked_for_what_every_subscription_it_fits_wants() {
+    fn matching_subscriptions_are_merged() {
         let image = image(&[
             ("a", "producer.,consumer.", "client_id=shop-.*", "5000"),
             ("b", "producer.x", "client_software_name=librdkafka,client_source_address=10\\..*", "1000"),
             ("c", "*", "client_id=other", "100"),
         ]);
-        let asked_of = |id| asked(&image, &client(id));
+        let asked_of = |id| subscription_for(&image, &client(id));
         let shop = asked_of("shop-1");
         assert_eq!(
             (shop.metrics, shop.interval_ms),
@@ -167,16 +167,16 @@ mod tests {
     }
 
     #[test]
-    fn without_a_subscription_nothing_is_asked_for() {
-        let asked = asked(&Image::default(), &client("x"));
-        assert_eq!((asked.metrics, asked.interval_ms), (vec![], IDLE_INTERVAL_MS));
+    fn no_subscription_requests_no_metrics() {
+        let subscription = subscription_for(&Image::default(), &client("x"));
+        assert_eq!((subscription.metrics, subscription.interval_ms), (vec![], IDLE_INTERVAL_MS));
     }
 
     #[test]
-    fn an_answers_id_changes_with_what_is_asked_for() {
+    fn subscription_id_changes_with_its_metrics() {
         let (few, many) = (image(&[("a", "x", "", "1000")]), image(&[("a", "x,y", "", "1000")]));
-        assert_eq!(asked(&few, &client("c")).id, asked(&few, &client("c")).id);
-        assert_ne!(asked(&few, &client("c")).id, asked(&many, &client("c")).id);
+        assert_eq!(subscription_for(&few, &client("c")).id, subscription_for(&few, &client("c")).id);
+        assert_ne!(subscription_for(&few, &client("c")).id, subscription_for(&many, &client("c")).id);
     }
 
     #[test]

@@ -14,16 +14,16 @@ pub(crate) struct AppendGate {
 }
 
 /// Keeps the gate closed until it is dropped.
-pub(crate) struct Appends<'a>(&'a AppendGate);
+pub(crate) struct AppendGuard<'a>(&'a AppendGate);
 
 impl AppendGate {
-    pub(crate) fn close(&self) -> Appends<'_> {
+    pub(crate) fn close(&self) -> AppendGuard<'_> {
         self.writing.fetch_add(1, Ordering::SeqCst);
-        Appends(self)
+        AppendGuard(self)
     }
 
     /// Waits for a moment at which no request is being written. A busy node may have none, so callers limit the wait.
-    pub(crate) async fn opened(&self) {
+    pub(crate) async fn wait_until_open(&self) {
         let idle = self.idle.notified();
         if self.writing.load(Ordering::SeqCst) > 0 {
             idle.await;
@@ -31,7 +31,7 @@ impl AppendGate {
     }
 }
 
-impl Drop for Appends<'_> {
+impl Drop for AppendGuard<'_> {
     fn drop(&mut self) {
         if self.0.writing.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.idle.notify_waiters();
@@ -47,9 +47,9 @@ mod tests {
     #[test]
     fn the_gate_opens_after_the_last_request() {
         let gate = AppendGate::default();
-        assert!(gate.opened().now_or_never().is_some());
+        assert!(gate.wait_until_open().now_or_never().is_some());
         let (first, second) = (gate.close(), gate.close());
-        let mut opened = Box::pin(gate.opened());
+        let mut opened = Box::pin(gate.wait_until_open());
         drop(first);
         assert!((&mut opened).now_or_never().is_none());
         drop(second);

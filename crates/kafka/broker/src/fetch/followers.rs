@@ -17,7 +17,7 @@ const SESSION: i32 = 1;
 
 // Epochs of requests without an existing session, as in `session`.
 const NO_SESSION: i32 = -1;
-const BEGIN: i32 = 0;
+const INITIAL_EPOCH: i32 = 0;
 
 /// Position of a follower in one partition, with the size limit of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl FollowerSession {
             broker,
             broker_epoch,
             changes: ChangedPartitions::default(),
-            epoch: BEGIN,
+            epoch: INITIAL_EPOCH,
             followed: BTreeMap::new(),
             due: VecDeque::new(),
             is_due: BTreeSet::new(),
@@ -127,7 +127,7 @@ impl FollowerSession {
     }
 
     /// Returns whether the response has something that the follower does not know.
-    pub(crate) fn is_news(&self, id: TopicPartition, reported: Reported) -> bool {
+    pub(crate) fn has_changed(&self, id: TopicPartition, reported: Reported) -> bool {
         self.followed.get(&id).is_none_or(|followed| followed.reported != Some(reported))
     }
 
@@ -138,7 +138,7 @@ impl FollowerSession {
     }
 
     /// Records the response for a partition. `needs_answer` is set if the response has records, an error or a diverging epoch.
-    pub(crate) fn answered(&mut self, id: TopicPartition, reported: Reported, needs_answer: bool) {
+    pub(crate) fn record_response(&mut self, id: TopicPartition, reported: Reported, needs_answer: bool) {
         if let Some(followed) = self.followed.get_mut(&id) {
             followed.reported = Some(reported);
         }
@@ -157,7 +157,7 @@ impl FollowerSessions {
     pub(crate) fn take(&self, connection: u64, request: FollowerRequest) -> Option<FollowerSession> {
         let known = self.0.lock().remove(&connection);
         let mut session = match request.epoch {
-            NO_SESSION | BEGIN => {
+            NO_SESSION | INITIAL_EPOCH => {
                 FollowerSession { epoch: request.epoch, ..FollowerSession::new(request.broker, request.broker_epoch) }
             }
             epoch => known.filter(|session| session.epoch == epoch && session.broker == request.broker)?,
@@ -217,23 +217,23 @@ mod tests {
         let sessions = FollowerSessions::default();
         let mut session = sessions.take(9, request(0, &[wanted(0, 0), wanted(1, 0), wanted(2, 0)])).unwrap();
         assert_eq!((session.id(), due(&mut session)), (SESSION, vec![0, 1, 2]));
-        session.answered(id(1), REPORTED, true);
-        session.answered(id(2), REPORTED, false);
+        session.record_response(id(1), REPORTED, true);
+        session.record_response(id(2), REPORTED, false);
         sessions.put(9, session);
         let mut session = sessions.take(9, request(1, &[wanted(0, 7)])).unwrap();
         assert_eq!(due(&mut session), [0, 1], "the follower sent no new position for partition 1");
-        assert!(!session.is_news(id(2), REPORTED));
-        assert!(session.is_news(id(2), Reported { high_watermark: Offset(6), ..REPORTED }));
+        assert!(!session.has_changed(id(2), REPORTED));
+        assert!(session.has_changed(id(2), Reported { high_watermark: Offset(6), ..REPORTED }));
         sessions.put(9, session);
         assert!(due(&mut sessions.take(9, request(2, &[])).unwrap()).is_empty());
     }
 
     #[test]
-    fn what_does_not_fit_comes_first_next_time() {
+    fn skipped_partitions_come_first_next_time() {
         let sessions = FollowerSessions::default();
         let mut session = sessions.take(9, request(0, &[wanted(0, 0), wanted(1, 0), wanted(2, 0)])).unwrap();
         session.next_due();
-        session.answered(id(0), REPORTED, true);
+        session.record_response(id(0), REPORTED, true);
         assert_eq!(session.rest().count(), 2);
         sessions.put(9, session);
         assert_eq!(due(&mut sessions.take(9, request(1, &[wanted(0, 5)])).unwrap()), [1, 2, 0]);

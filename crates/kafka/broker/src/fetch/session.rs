@@ -17,7 +17,7 @@ const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 
 // Epochs of requests without an existing session.
 const NO_SESSION: i32 = -1;
-const BEGIN: i32 = 0;
+const INITIAL_EPOCH: i32 = 0;
 
 /// Topic key of a request: the id since version 13, the name before.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ pub(crate) struct Outcome {
     /// Size of the records in bytes.
     pub(crate) bytes: usize,
     /// Set for an error or a diverging epoch, which every response includes.
-    pub(crate) is_special: bool,
+    pub(crate) is_mandatory: bool,
 }
 
 /// Reason to refuse a session request.
@@ -94,7 +94,7 @@ pub(crate) struct Context {
 struct Cached {
     wanted: PartitionFetch,
     /// Key in `Session::order`.
-    place: u64,
+    sequence: u64,
     /// High watermark of the last response.
     high_watermark: Offset,
     log_start: Offset,
@@ -109,29 +109,29 @@ struct Session {
     /// Partitions that returned records move to the end, so that all get their turn within the byte limit of a
     /// response.
     order: BTreeMap<u64, Key>,
-    next_place: u64,
+    next_sequence: u64,
 }
 
 impl Session {
     fn new(by_id: bool, now: Duration) -> Self {
         let (partitions, order) = (BTreeMap::new(), BTreeMap::new());
-        Self { epoch: 1, by_id, created: now, used: now, partitions, order, next_place: 0 }
+        Self { epoch: 1, by_id, created: now, used: now, partitions, order, next_sequence: 0 }
     }
 
-    fn want(&mut self, key: Key, wanted: PartitionFetch) {
+    fn upsert(&mut self, key: Key, wanted: PartitionFetch) {
         if let Some(cached) = self.partitions.get_mut(&key) {
             cached.wanted = wanted;
             return;
         }
-        let place = self.next_place;
-        self.next_place += 1;
-        self.order.insert(place, key.clone());
-        self.partitions.insert(key, Cached { wanted, place, high_watermark: Offset::NONE, log_start: Offset::NONE });
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+        self.order.insert(sequence, key.clone());
+        self.partitions.insert(key, Cached { wanted, sequence, high_watermark: Offset::NONE, log_start: Offset::NONE });
     }
 
     fn forget(&mut self, key: &Key) {
         if let Some(cached) = self.partitions.remove(key) {
-            self.order.remove(&cached.place);
+            self.order.remove(&cached.sequence);
         }
     }
 
@@ -141,18 +141,18 @@ impl Session {
     }
 
     /// Records the state that the response reports; returns whether the response must include the partition.
-    fn answered(&mut self, key: &Key, outcome: Outcome, is_first: bool) -> bool {
+    fn record_response(&mut self, key: &Key, outcome: Outcome, is_first: bool) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return true };
         let changed = cached.high_watermark != outcome.high_watermark || cached.log_start != outcome.log_start;
         cached.log_start = outcome.log_start;
         cached.high_watermark = outcome.high_watermark;
         if outcome.bytes > 0 && !is_first {
-            self.order.remove(&cached.place);
-            cached.place = self.next_place;
-            self.order.insert(cached.place, key.clone());
-            self.next_place += 1;
+            self.order.remove(&cached.sequence);
+            cached.sequence = self.next_sequence;
+            self.order.insert(cached.sequence, key.clone());
+            self.next_sequence += 1;
         }
-        changed || outcome.is_special || outcome.bytes > 0
+        changed || outcome.is_mandatory || outcome.bytes > 0
     }
 }
 
@@ -181,23 +181,23 @@ impl Sessions {
 
     /// Resolves the partitions of a request. A new session gets the random id `candidate` unless that id is taken.
     pub(crate) fn open(&mut self, request: Request, candidate: i32, now: Duration) -> Result<Context, Refused> {
-        if !matches!(request.epoch, NO_SESSION | BEGIN) {
-            return self.go_on(request, now);
+        if !matches!(request.epoch, NO_SESSION | INITIAL_EPOCH) {
+            return self.resume(request, now);
         }
         self.sessions.remove(&request.id);
         let mut session = 0;
-        if request.epoch == BEGIN && self.make_room(request.wanted.len(), now) {
+        if request.epoch == INITIAL_EPOCH && self.make_room(request.wanted.len(), now) {
             let id = candidate.checked_abs().unwrap_or(1).max(1);
             if let std::collections::btree_map::Entry::Vacant(vacant) = self.sessions.entry(id) {
                 let created = vacant.insert(Session::new(request.by_id, now));
-                request.wanted.iter().for_each(|(key, wanted)| created.want(key.clone(), *wanted));
+                request.wanted.iter().for_each(|(key, wanted)| created.upsert(key.clone(), *wanted));
                 session = id;
             }
         }
         Ok(Context { session, incremental: false, partitions: request.wanted })
     }
 
-    fn go_on(&mut self, request: Request, now: Duration) -> Result<Context, Refused> {
+    fn resume(&mut self, request: Request, now: Duration) -> Result<Context, Refused> {
         let session = self.sessions.get_mut(&request.id).ok_or(Refused::NotFound)?;
         if session.epoch != request.epoch {
             return Err(Refused::Epoch);
@@ -207,7 +207,7 @@ impl Sessions {
         }
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         session.used = now;
-        request.wanted.into_iter().for_each(|(key, wanted)| session.want(key, wanted));
+        request.wanted.into_iter().for_each(|(key, wanted)| session.upsert(key, wanted));
         request.forgotten.iter().for_each(|key| session.forget(key));
         let partitions = session.in_order();
         if partitions.is_empty() {
@@ -218,10 +218,10 @@ impl Sessions {
     }
 
     /// Records the state of a partition that the response reports; returns whether the response must include it.
-    pub(crate) fn answered(&mut self, context: &Context, key: &Key, outcome: Outcome) -> bool {
+    pub(crate) fn record_response(&mut self, context: &Context, key: &Key, outcome: Outcome) -> bool {
         let session = self.sessions.get_mut(&context.session);
-        let told = session.is_none_or(|session| session.answered(key, outcome, !context.incremental));
-        told || !context.incremental
+        let is_included = session.is_none_or(|session| session.record_response(key, outcome, !context.incremental));
+        is_included || !context.incremental
     }
 
     fn make_room(&mut self, partitions: usize, now: Duration) -> bool {
@@ -265,7 +265,7 @@ mod tests {
     }
 
     fn outcome(high_watermark: i64, bytes: usize) -> Outcome {
-        Outcome { high_watermark: Offset(high_watermark), log_start: Offset(0), bytes, is_special: false }
+        Outcome { high_watermark: Offset(high_watermark), log_start: Offset(0), bytes, is_mandatory: false }
     }
 
     fn order(context: &Context) -> Vec<i32> {
@@ -277,7 +277,7 @@ mod tests {
         let mut sessions = Sessions::new(10);
         let context = sessions.open(request(0, -1, &[1, 2]), 7, NOW).unwrap();
         assert_eq!((context.session, context.incremental, order(&context)), (0, false, vec![1, 2]));
-        assert!(sessions.answered(&context, &key(1), outcome(0, 0)));
+        assert!(sessions.record_response(&context, &key(1), outcome(0, 0)));
         assert_eq!(sessions.len(), 0);
     }
 
@@ -286,34 +286,34 @@ mod tests {
         let mut sessions = Sessions::new(10);
         let first = sessions.open(request(0, 0, &[1, 2]), 7, NOW).unwrap();
         assert_eq!(first.session, 7);
-        assert!(sessions.answered(&first, &key(1), outcome(5, 0)));
-        assert!(sessions.answered(&first, &key(2), outcome(5, 0)));
+        assert!(sessions.record_response(&first, &key(1), outcome(5, 0)));
+        assert!(sessions.record_response(&first, &key(2), outcome(5, 0)));
         let second = sessions.open(request(7, 1, &[]), 8, NOW).unwrap();
         assert!(second.incremental);
-        assert!(!sessions.answered(&second, &key(1), outcome(5, 0)), "nothing new");
-        assert!(sessions.answered(&second, &key(2), outcome(6, 0)), "the high watermark moved");
+        assert!(!sessions.record_response(&second, &key(1), outcome(5, 0)), "nothing new");
+        assert!(sessions.record_response(&second, &key(2), outcome(6, 0)), "the high watermark moved");
     }
 
     #[test]
     fn errors_and_their_recovery_are_always_reported() {
         let mut sessions = Sessions::new(10);
         let first = sessions.open(request(0, 0, &[1]), 7, NOW).unwrap();
-        assert!(sessions.answered(&first, &key(1), outcome(5, 0)));
+        assert!(sessions.record_response(&first, &key(1), outcome(5, 0)));
         let context = sessions.open(request(7, 1, &[]), 8, NOW).unwrap();
-        let failed = Outcome { is_special: true, ..outcome(-1, 0) };
-        assert!(sessions.answered(&context, &key(1), failed));
-        assert!(sessions.answered(&context, &key(1), outcome(5, 0)));
-        assert!(!sessions.answered(&context, &key(1), outcome(5, 0)));
+        let failed = Outcome { is_mandatory: true, ..outcome(-1, 0) };
+        assert!(sessions.record_response(&context, &key(1), failed));
+        assert!(sessions.record_response(&context, &key(1), outcome(5, 0)));
+        assert!(!sessions.record_response(&context, &key(1), outcome(5, 0)));
     }
 
     #[test]
     fn a_partition_that_got_records_goes_to_the_end() {
         let mut sessions = Sessions::new(10);
         let first = sessions.open(request(0, 0, &[1, 2, 3]), 7, NOW).unwrap();
-        sessions.answered(&first, &key(1), outcome(5, 50));
+        sessions.record_response(&first, &key(1), outcome(5, 50));
         let second = sessions.open(request(7, 1, &[]), 8, NOW).unwrap();
         assert_eq!(order(&second), [1, 2, 3], "the session begins as it was asked for");
-        sessions.answered(&second, &key(1), outcome(5, 50));
+        sessions.record_response(&second, &key(1), outcome(5, 50));
         let third = sessions.open(request(7, 2, &[]), 8, NOW).unwrap();
         assert_eq!(order(&third), [2, 3, 1]);
     }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_wants_nothing_ends() {
+    fn session_without_partitions_ends() {
         let mut sessions = Sessions::new(10);
         sessions.open(request(0, 0, &[1]), 7, NOW).unwrap();
         let mut last = request(7, 1, &[]);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_on_is_refused() {
+    fn invalid_session_request_is_refused() {
         let mut sessions = Sessions::new(10);
         sessions.open(request(0, 0, &[1]), 7, NOW).unwrap();
         assert_eq!(sessions.open(request(9, 1, &[]), 8, NOW), Err(Refused::NotFound));
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_drops_what_is_stale_or_smaller() {
+    fn full_cache_evicts_stale_or_smaller_sessions() {
         let mut sessions = Sessions::new(1);
         sessions.open(request(0, 0, &[1, 2]), 7, NOW).unwrap();
         assert_eq!(sessions.open(request(0, 0, &[1, 2, 3]), 8, NOW).unwrap().session, 0, "too young to drop");

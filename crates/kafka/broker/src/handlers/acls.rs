@@ -62,14 +62,14 @@ impl Broker {
         self.check_acl_request(call, Operation::Alter)?;
         let acls: Vec<Acl> = creations.iter().map(acl).collect::<Result<_, _>>()?;
         let outcomes = self.quorum.ask(CreateAcls(acls.clone())).await?.into_iter().zip(acls);
-        Ok(outcomes.map(|(outcome, acl)| outcome.map(|()| call.access.changed(acl)).map_err(Failure::from)).collect())
+        Ok(outcomes.map(|(outcome, acl)| outcome.map(|()| call.access.audit(acl)).map_err(Failure::from)).collect())
     }
 
     async fn remove_acls(&self, call: &Call<'_>, filters: &[DeleteAclsFilter]) -> Result<Vec<Vec<Acl>>, Failure> {
         self.check_acl_request(call, Operation::Alter)?;
         let filters = filters.iter().map(filter).collect::<Result<_, _>>()?;
         let matches = self.quorum.ask(DeleteAcls(filters)).await?;
-        matches.iter().flatten().for_each(|acl| call.access.changed(acl));
+        matches.iter().flatten().for_each(|acl| call.access.audit(acl));
         Ok(matches)
     }
 
@@ -84,13 +84,13 @@ impl Broker {
 
 fn acl(sent: &AclCreation) -> Result<Acl, Failure> {
     Ok(Acl {
-        resource_type: one("resource type", sent.resource_type, ResourceType::from_code)?,
-        pattern_type: one("pattern type", sent.resource_pattern_type, PatternType::from_code)?,
+        resource_type: parse_code("resource type", sent.resource_type, ResourceType::from_code)?,
+        pattern_type: parse_code("pattern type", sent.resource_pattern_type, PatternType::from_code)?,
         name: sent.resource_name.to_string(),
         principal: sent.principal.to_string(),
         host: sent.host.to_string(),
-        operation: one("operation", sent.operation, Operation::from_code)?,
-        permission: one("permission type", sent.permission_type, Permission::from_code)?,
+        operation: parse_code("operation", sent.operation, Operation::from_code)?,
+        permission: parse_code("permission type", sent.permission_type, Permission::from_code)?,
     })
 }
 
@@ -98,13 +98,13 @@ fn filter(sent: &DeleteAclsFilter) -> Result<AclFilter, Failure> {
     let is_match = sent.pattern_type_filter == MATCH;
     let pattern = if is_match { ANY } else { sent.pattern_type_filter };
     Ok(AclFilter {
-        resource_type: one_or_any("resource type", sent.resource_type_filter, ResourceType::from_code)?,
-        pattern_type: one_or_any("pattern type", pattern, PatternType::from_code)?,
+        resource_type: parse_code_or_any("resource type", sent.resource_type_filter, ResourceType::from_code)?,
+        pattern_type: parse_code_or_any("pattern type", pattern, PatternType::from_code)?,
         name: sent.resource_name_filter.as_ref().map(ToString::to_string),
         principal: sent.principal_filter.as_ref().map(ToString::to_string),
         host: sent.host_filter.as_ref().map(ToString::to_string),
-        operation: one_or_any("operation", sent.operation, Operation::from_code)?,
-        permission: one_or_any("permission type", sent.permission_type, Permission::from_code)?,
+        operation: parse_code_or_any("operation", sent.operation, Operation::from_code)?,
+        permission: parse_code_or_any("permission type", sent.permission_type, Permission::from_code)?,
         is_match,
     })
 }
@@ -120,13 +120,13 @@ fn as_filter(request: DescribeAclsRequest) -> DeleteAclsFilter {
         .with_permission_type(request.permission_type)
 }
 
-fn one<T>(what: &str, code: i8, parse: fn(i8) -> Option<T>) -> Result<T, Failure> {
+fn parse_code<T>(what: &str, code: i8, parse: fn(i8) -> Option<T>) -> Result<T, Failure> {
     parse(code)
         .ok_or_else(|| Failure::new(ResponseError::InvalidRequest, format!("an ACL can't have the {what} {code}")))
 }
 
-fn one_or_any<T>(what: &str, code: i8, parse: fn(i8) -> Option<T>) -> Result<Option<T>, Failure> {
-    (code != ANY).then(|| one(what, code, parse)).transpose()
+fn parse_code_or_any<T>(what: &str, code: i8, parse: fn(i8) -> Option<T>) -> Result<Option<T>, Failure> {
+    (code != ANY).then(|| parse_code(what, code, parse)).transpose()
 }
 
 /// Describes the ACLs of one resource pattern. `acls` is never empty.

@@ -3,7 +3,7 @@
 
 use crate::service::{Broker, Call};
 use crate::topics;
-use crate::transactions::{code, transactor};
+use crate::transactions::{code, transactional_producer};
 use kafka_protocol::messages::TransactionalId;
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -12,18 +12,18 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 };
-use millstream_coordinator::{Error, Transactor};
+use millstream_coordinator::{Error, TransactionalProducer};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_txn::{Partition, Version};
 use std::collections::BTreeSet;
 
 /// First version with several transactions per request, which only brokers send.
-const BATCHED: i16 = 4;
+const BATCHED_SINCE: i16 = 4;
 /// First version with PRODUCER_FENCED.
-const TELLS_FENCED: i16 = 2;
+const PRODUCER_FENCED_SINCE: i16 = 2;
 /// First version with TRANSACTION_ABORTABLE.
-const TELLS_ABORTABLE: i16 = 5;
+const ABORTABLE_SINCE: i16 = 5;
 
 impl Broker {
     /// Responds after the added partitions are written.
@@ -32,14 +32,14 @@ impl Broker {
         call: &Call<'_>,
         request: AddPartitionsToTxnRequest,
     ) -> AddPartitionsToTxnResponse {
-        if call.version < BATCHED {
+        if call.version < BATCHED_SINCE {
             let transaction = AddPartitionsToTxnTransaction::default()
                 .with_transactional_id(request.v3_and_below_transactional_id)
                 .with_producer_id(request.v3_and_below_producer_id)
                 .with_producer_epoch(request.v3_and_below_producer_epoch)
                 .with_topics(request.v3_and_below_topics);
             let results = match call.access.transactional_id(Operation::Write, &transaction.transactional_id) {
-                Ok(()) => self.add_to_one(call, &transaction, Version::Classic).await,
+                Ok(()) => self.add_to_transaction(call, &transaction, Version::Classic).await,
                 Err(failure) => results(&transaction.topics, |_, _| failure.code.code()),
             };
             return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
@@ -55,7 +55,7 @@ impl Broker {
         for transaction in request.transactions {
             let topic_results = match transaction.verify_only {
                 true => self.verify_one(call, &transaction),
-                false => self.add_to_one(call, &transaction, Version::Bumping).await,
+                false => self.add_to_transaction(call, &transaction, Version::Bumping).await,
             };
             results.push(
                 AddPartitionsToTxnResult::default()
@@ -67,7 +67,7 @@ impl Broker {
     }
 
     /// Adds all partitions or none: if one is unknown, the others get OPERATION_NOT_ATTEMPTED.
-    async fn add_to_one(
+    async fn add_to_transaction(
         &self,
         call: &Call<'_>,
         transaction: &AddPartitionsToTxnTransaction,
@@ -76,8 +76,8 @@ impl Broker {
         if let Some(refused) = self.refused(call, transaction) {
             return refused;
         }
-        let answer = self.coordinator.add_partitions(&who(transaction, version), partitions(transaction)).await;
-        let code = answer.map_or_else(|error| code(error, call.version >= TELLS_FENCED), |()| 0);
+        let answer = self.coordinator.add_partitions(&producer_of(transaction, version), partitions(transaction)).await;
+        let code = answer.map_or_else(|error| code(error, call.version >= PRODUCER_FENCED_SINCE), |()| 0);
         results(&transaction.topics, |_, _| code)
     }
 
@@ -90,10 +90,10 @@ impl Broker {
         let image = self.image();
         let refusal = |topic: &AddPartitionsToTxnTopic, index: i32| match () {
             // Only brokers write to internal topics. Kafka reports an authorization error to clients.
-            () if call.version < BATCHED && topics::is_internal(&topic.name) => {
+            () if call.version < BATCHED_SINCE && topics::is_internal(&topic.name) => {
                 Some(ResponseError::TopicAuthorizationFailed)
             }
-            () if call.version < BATCHED && call.access.topic(Operation::Write, &topic.name).is_err() => {
+            () if call.version < BATCHED_SINCE && call.access.topic(Operation::Write, &topic.name).is_err() => {
                 Some(ResponseError::TopicAuthorizationFailed)
             }
             () if !topics::has_partition(&image, &topic.name, index) => Some(ResponseError::UnknownTopicOrPartition),
@@ -116,9 +116,9 @@ impl Broker {
         if let Some(refused) = self.refused(call, transaction) {
             return refused;
         }
-        let asked = partitions(transaction);
+        let requested = partitions(transaction);
         let added: Result<BTreeSet<Partition>, Error> =
-            self.coordinator.added_partitions(&who(transaction, Version::Classic), &asked);
+            self.coordinator.added_partitions(&producer_of(transaction, Version::Classic), &requested);
         match added {
             Err(error) => {
                 let code = code(error, true);
@@ -128,7 +128,7 @@ impl Broker {
                 let partition = Partition { topic: topic.name.to_string(), index };
                 match added.contains(&partition) {
                     true => 0,
-                    false if call.version >= TELLS_ABORTABLE => ResponseError::TransactionAbortable.code(),
+                    false if call.version >= ABORTABLE_SINCE => ResponseError::TransactionAbortable.code(),
                     false => ResponseError::InvalidTxnState.code(),
                 }
             }),
@@ -136,8 +136,12 @@ impl Broker {
     }
 }
 
-fn who(transaction: &AddPartitionsToTxnTransaction, version: Version) -> Transactor {
-    transactor(&transaction.transactional_id, (transaction.producer_id, transaction.producer_epoch), version)
+fn producer_of(transaction: &AddPartitionsToTxnTransaction, version: Version) -> TransactionalProducer {
+    transactional_producer(
+        &transaction.transactional_id,
+        (transaction.producer_id, transaction.producer_epoch),
+        version,
+    )
 }
 
 fn partitions(transaction: &AddPartitionsToTxnTransaction) -> BTreeSet<Partition> {

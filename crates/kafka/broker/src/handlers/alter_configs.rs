@@ -31,7 +31,7 @@ impl Broker {
         request: IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
         let mut seen = BTreeSet::new();
-        let twice: BTreeSet<(i8, StrBytes)> = request
+        let duplicated: BTreeSet<(i8, StrBytes)> = request
             .resources
             .iter()
             .map(|resource| (resource.resource_type, resource.resource_name.clone()))
@@ -39,8 +39,8 @@ impl Broker {
             .collect();
         let mut checked = Vec::with_capacity(request.resources.len());
         for resource in &request.resources {
-            let is_twice = twice.contains(&(resource.resource_type, resource.resource_name.clone()));
-            checked.push(if is_twice {
+            let is_duplicate = duplicated.contains(&(resource.resource_type, resource.resource_name.clone()));
+            checked.push(if is_duplicate {
                 Err(Failure::new(ResponseError::InvalidRequest, "each resource must appear at most once"))
             } else {
                 self.check_resource(call, resource).await
@@ -57,13 +57,13 @@ impl Broker {
             let done = match (checked, &unknown) {
                 (Err(failure), _) => Err(failure),
                 (Ok(()), Some(failure)) if kind != BROKER_LOGGER => Err(failure.clone()),
-                (Ok(()), _) => match self.check_whose(kind, &name, &resource.configs) {
+                (Ok(()), _) => match self.check_broker_scope(kind, &name, &resource.configs) {
                     Ok(()) => self.alter(kind, &name, &resource.configs, request.validate_only).await,
                     Err(failure) => Err(failure),
                 },
             };
             if done.is_ok() && !request.validate_only {
-                call.access.changed_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
+                call.access.audit_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
             }
             let response = Altered::default().with_resource_type(kind).with_resource_name(name);
             responses.push(match done {
@@ -79,13 +79,13 @@ impl Broker {
     async fn check_resource(&self, call: &Call<'_>, resource: &AlterConfigsResource) -> Result<(), Failure> {
         let (kind, name, configs) = (resource.resource_type, &resource.resource_name, &resource.configs);
         let mut seen = BTreeSet::new();
-        if let Some(twice) = configs.iter().find(|config| !seen.insert(&config.name)) {
-            let message = format!("the option {:?} appears twice", twice.name);
+        if let Some(duplicated) = configs.iter().find(|config| !seen.insert(&config.name)) {
+            let message = format!("the option {:?} appears twice", duplicated.name);
             return Err(Failure::new(ResponseError::InvalidRequest, message));
         }
         if let Some(config) = configs.iter().find(|config| config.config_operation != DELETE && config.value.is_none())
         {
-            return Err(no_value(&config.name));
+            return Err(missing_value(&config.name));
         }
         self.check_permission(call, kind, name)?;
         if let Some(config) = configs.iter().find(|config| config.name.as_str() == COLD_STORAGE) {
@@ -94,7 +94,7 @@ impl Broker {
         }
         match kind {
             TOPIC | CLIENT_METRICS | GROUP => Ok(()),
-            BROKER_LOGGER => self.check_is_me(name),
+            BROKER_LOGGER => self.check_is_this_broker(name),
             BROKER => {
                 let unknown = configs.iter().find_map(|config| operation(config).err());
                 if let Some(failure) = unknown {
@@ -102,7 +102,7 @@ impl Broker {
                 }
                 self.alter(kind, name, configs, true).await
             }
-            other => Err(no_options(other)),
+            other => Err(unknown_resource_type(other)),
         }
     }
 
@@ -110,7 +110,7 @@ impl Broker {
     /// check, because validation reads the files that the values name.
     fn check_permission(&self, call: &Call<'_>, kind: i8, name: &str) -> Result<(), Failure> {
         if kind == BROKER && !name.is_empty() {
-            self.check_is_me(name)?;
+            self.check_is_this_broker(name)?;
         }
         call.access.configs(AlterConfigs, kind, name)
     }
@@ -120,12 +120,12 @@ impl Broker {
             return Ok(());
         }
         let is_on = self.image().topic_named(name).is_some_and(|topic| topic.config.remote_storage_enable);
-        call.access.cold_storage(is_on, value)
+        call.access.check_cold_storage(is_on, value)
     }
 
     /// Runs the check that a Kafka broker leaves to the controller: whether these options can be set on a single
     /// broker.
-    fn check_whose(&self, kind: i8, name: &str, configs: &[AlterableConfig]) -> Result<(), Failure> {
+    fn check_broker_scope(&self, kind: i8, name: &str, configs: &[AlterableConfig]) -> Result<(), Failure> {
         if kind != BROKER {
             return Ok(());
         }
@@ -139,8 +139,8 @@ impl Broker {
             let (kind, name) = (resource.resource_type, resource.resource_name);
             let options = resource.configs.iter().map(|config| (config.name.clone(), config.value.clone()));
             let done = match resource.configs.iter().find(|config| config.value.is_none()) {
-                Some(config) => Err(no_value(&config.name)),
-                None if kind == BROKER_LOGGER => Err(no_options(kind)),
+                Some(config) => Err(missing_value(&config.name)),
+                None if kind == BROKER_LOGGER => Err(unknown_resource_type(kind)),
                 None => self.check_permission(call, kind, &name),
             };
             // The last value of a repeated option wins, and a missing option gets its default.
@@ -151,7 +151,7 @@ impl Broker {
                 refused => refused,
             };
             if done.is_ok() && !request.validate_only {
-                call.access.changed_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
+                call.access.audit_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
             }
             let response = Replaced::default().with_resource_type(kind).with_resource_name(name);
             responses.push(match done {
@@ -183,7 +183,7 @@ impl Broker {
         self.check_named(&resource, name, set.clone().map(|config| config.name.as_str()))?;
         if kind == BROKER {
             let set = set.filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
-            self.check_running(name, &set.collect::<Vec<_>>()).await?;
+            self.check_dynamic_values(name, &set.collect::<Vec<_>>()).await?;
         }
         Ok(self.quorum.ask(IncrementalAlter { resource, changes, validate_only }).await?)
     }
@@ -197,7 +197,7 @@ impl Broker {
     ) -> Result<(), Failure> {
         let mut values = BTreeMap::new();
         for (name, value) in &options {
-            let value = value.as_ref().ok_or_else(|| no_value(name))?;
+            let value = value.as_ref().ok_or_else(|| missing_value(name))?;
             values.insert(name.to_string(), value.to_string());
         }
         if kind == CLIENT_METRICS {
@@ -212,7 +212,7 @@ impl Broker {
         self.check_named(&resource, name, options.iter().map(|(name, _)| name.as_str()))?;
         if kind == BROKER {
             let set = values.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            self.check_running(name, &set.collect::<Vec<_>>()).await?;
+            self.check_dynamic_values(name, &set.collect::<Vec<_>>()).await?;
         }
         Ok(self.quorum.ask(Replace { resource, options: values, validate_only }).await?)
     }
@@ -236,7 +236,7 @@ impl Broker {
             TOPIC => Ok(Resource::Topic(TopicRef::Name(name.to_owned()))),
             BROKER => Ok(Resource::Broker((!name.is_empty()).then_some(self.settings.node))),
             GROUP => Ok(Resource::Group(name.to_owned())),
-            other => Err(no_options(other)),
+            other => Err(unknown_resource_type(other)),
         }
     }
 
@@ -261,12 +261,12 @@ impl Broker {
     }
 }
 
-fn no_options(kind: i8) -> Failure {
+fn unknown_resource_type(kind: i8) -> Failure {
     let message = format!("unknown resource type {kind}: expected {TOPIC} topic, {BROKER} broker or {GROUP} group");
     Failure::new(ResponseError::InvalidRequest, message)
 }
 
-fn no_value(name: &str) -> Failure {
+fn missing_value(name: &str) -> Failure {
     Failure::new(
         ResponseError::InvalidRequest,
         format!("null value not supported for {name}: set a value, or delete the option"),
@@ -294,7 +294,7 @@ fn operation(config: &AlterableConfig) -> Result<i8, Failure> {
 }
 
 fn change(config: &AlterableConfig) -> Result<Alter, Failure> {
-    let value = || config.value.as_ref().map(ToString::to_string).ok_or_else(|| no_value(&config.name));
+    let value = || config.value.as_ref().map(ToString::to_string).ok_or_else(|| missing_value(&config.name));
     let operation = match operation(config)? {
         SET => Operation::Set(value()?),
         APPEND => Operation::Append(value()?),

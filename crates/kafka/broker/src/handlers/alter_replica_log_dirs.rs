@@ -14,7 +14,7 @@ use std::path::Path;
 const NAME_LEN_MAX: usize = 255;
 /// Length that Kafka adds to the topic and partition in a directory name while it moves a replica: `-`, `.`, a random
 /// id and `-future`.
-const MOVING_LEN: usize = 1 + 1 + 32 + 7;
+const FUTURE_SUFFIX_LEN: usize = 1 + 1 + 32 + 7;
 
 impl Broker {
     /// Starts the moves and responds without waiting for their end.
@@ -29,8 +29,9 @@ impl Broker {
             let path = Path::new(dir.path.as_str());
             for topic in dir.topics {
                 for index in topic.partitions {
-                    let code =
-                        self.send_to(call, &topic.name, index, path).map_or_else(|failure| failure.code.code(), |()| 0);
+                    let code = self
+                        .move_replica(call, &topic.name, index, path)
+                        .map_or_else(|failure| failure.code.code(), |()| 0);
                     codes.entry(topic.name.clone()).or_default().insert(index, code);
                 }
             }
@@ -44,8 +45,8 @@ impl Broker {
         AlterReplicaLogDirsResponse::default().with_results(results.collect())
     }
 
-    fn send_to(&self, call: &Call<'_>, topic: &str, index: i32, path: &Path) -> Result<(), Failure> {
-        if topic.len() + index.to_string().len() + MOVING_LEN > NAME_LEN_MAX {
+    fn move_replica(&self, call: &Call<'_>, topic: &str, index: i32, path: &Path) -> Result<(), Failure> {
+        if topic.len() + index.to_string().len() + FUTURE_SUFFIX_LEN > NAME_LEN_MAX {
             let message = format!("the name of {topic:?} is too long for the name of the folder that a move creates");
             return Err(Failure::new(ResponseError::InvalidTopicException, message));
         }
@@ -61,7 +62,7 @@ impl Broker {
             return Err(Failure::new(ResponseError::KafkaStorageError, cause));
         }
         self.partitions.move_replica(&replica, path);
-        call.access.changed(format_args!("topic:{topic} partition {index} to {}", path.display()));
+        call.access.audit(format_args!("topic:{topic} partition {index} to {}", path.display()));
         Ok(())
     }
 }

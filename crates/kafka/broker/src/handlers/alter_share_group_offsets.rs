@@ -36,9 +36,9 @@ impl Broker {
         self.shares.close_group(&request.group_id);
         match altered {
             Ok(topics) => {
-                call.access.changed(Resource::group(&request.group_id));
+                call.access.audit(Resource::group(&request.group_id));
                 AlterShareGroupOffsetsResponse::default()
-                    .with_responses(topics.into_iter().map(answered).chain(denied).collect())
+                    .with_responses(topics.into_iter().map(topic_response).chain(denied).collect())
             }
             Err(error) => {
                 let failure = Failure::from(error);
@@ -60,7 +60,7 @@ fn refused(topic: AlterShareGroupOffsetsRequestTopic, failure: Failure) -> Alter
         .with_partitions(partitions.collect())
 }
 
-fn answered(topic: AlteredTopic) -> AlterShareGroupOffsetsResponseTopic {
+fn topic_response(topic: AlteredTopic) -> AlterShareGroupOffsetsResponseTopic {
     let partitions = topic.partitions.into_iter().map(|one| {
         let partition = AlterShareGroupOffsetsResponsePartition::default().with_partition_index(one.partition);
         match one.result {

@@ -5,7 +5,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use millstream_protocol::{ResponseError, api_versions_response};
 
 /// First version with the name and version of the client's software (KIP-511).
-const NAMES_SOFTWARE: i16 = 3;
+const SOFTWARE_NAME_SINCE: i16 = 3;
 /// APIs that are listed only while a client metrics subscription exists. Kafka lists them only with a plugin that
 /// receives the metrics.
 const TELEMETRY: [i16; 2] = [ApiKey::GetTelemetrySubscriptions as i16, ApiKey::PushTelemetry as i16];
@@ -15,7 +15,7 @@ const SOFTWARE_BYTES_MAX: usize = 64;
 impl Broker {
     pub(crate) fn api_versions(&self, call: &Call<'_>, request: &ApiVersionsRequest) -> ApiVersionsResponse {
         let named = [&request.client_software_name, &request.client_software_version];
-        if call.version >= NAMES_SOFTWARE && !named.into_iter().all(|name| is_software_name(name)) {
+        if call.version >= SOFTWARE_NAME_SINCE && !named.into_iter().all(|name| is_software_name(name)) {
             return ApiVersionsResponse::default().with_error_code(ResponseError::InvalidRequest.code());
         }
         self.remember_software(call, request);

@@ -34,15 +34,15 @@ impl Broker {
 
     /// Returns the current levels.
     pub(crate) fn loggers(&self, name: &str) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
-        self.check_is_me(name)?;
-        let told = loggers::levels().into_iter().map(|(logger, level)| {
+        self.check_is_this_broker(name)?;
+        let entries = loggers::levels().into_iter().map(|(logger, level)| {
             DescribeConfigsResourceResult::default()
                 .with_name(StrBytes::from_string(logger))
                 .with_value(Some(StrBytes::from_static_str(level)))
                 .with_config_source(SOURCE)
                 .with_documentation(Some(StrBytes::default()))
         });
-        Ok(told.collect())
+        Ok(entries.collect())
     }
 }
 

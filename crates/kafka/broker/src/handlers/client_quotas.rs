@@ -62,22 +62,22 @@ impl Broker {
         call: &Call<'_>,
         request: AlterClientQuotasRequest,
     ) -> AlterClientQuotasResponse {
-        let twice = named_twice(&request.entries);
+        let duplicated = duplicates(&request.entries);
         let mut answered = BTreeSet::new();
         let mut entries = Vec::with_capacity(request.entries.len());
-        for wish in request.entries {
-            let parts = parts(&wish);
+        for entry in request.entries {
+            let parts = parts(&entry);
             if !answered.insert(parts.clone()) {
                 continue;
             }
-            let done = match twice.contains(&parts) {
+            let done = match duplicated.contains(&parts) {
                 true => Err(Failure::new(ResponseError::InvalidRequest, "the entity appears twice in one request")),
-                false => self.alter_client_quota(&parts, &wish, request.validate_only).await,
+                false => self.alter_client_quota(&parts, &entry, request.validate_only).await,
             };
             if done.is_ok() && !request.validate_only {
                 let names =
                     parts.iter().map(|(kind, name)| format!("{kind}:{}", name.as_deref().unwrap_or("<default>")));
-                call.access.changed(names.collect::<Vec<_>>().join(" "));
+                call.access.audit(names.collect::<Vec<_>>().join(" "));
             }
             let entity = parts.into_iter().map(|(kind, name)| {
                 let name = name.map(StrBytes::from_string);
@@ -95,10 +95,10 @@ impl Broker {
     async fn alter_client_quota(
         &self,
         parts: &BTreeMap<String, Option<String>>,
-        wish: &AcquireRequest,
+        entry: &AcquireRequest,
         validate_only: bool,
     ) -> Result<(), Failure> {
-        let changes = wish.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
+        let changes = entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
         let changes: Vec<(String, Option<f64>)> = changes.collect();
         let parts = parts.clone();
         Ok(self.quorum.ask(AlterQuotas { parts, changes, validate_only }).await?)
@@ -106,14 +106,14 @@ impl Broker {
 }
 
 /// Returns the components of an entity. If a type occurs twice, the last one wins, as in Kafka.
-fn parts(wish: &AcquireRequest) -> BTreeMap<String, Option<String>> {
-    let parts = wish.entity.iter();
+fn parts(entry: &AcquireRequest) -> BTreeMap<String, Option<String>> {
+    let parts = entry.entity.iter();
     parts.map(|part| (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))).collect()
 }
 
-fn named_twice(wishes: &[AcquireRequest]) -> BTreeSet<BTreeMap<String, Option<String>>> {
+fn duplicates(entries: &[AcquireRequest]) -> BTreeSet<BTreeMap<String, Option<String>>> {
     let mut seen = BTreeSet::new();
-    wishes.iter().map(parts).filter(|parts| !seen.insert(parts.clone())).collect()
+    entries.iter().map(parts).filter(|parts| !seen.insert(parts.clone())).collect()
 }
 
 fn filter(components: &[ComponentData]) -> Result<BTreeMap<EntityKind, Match>, Failure> {

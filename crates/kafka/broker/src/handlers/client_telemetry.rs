@@ -1,8 +1,8 @@
 //! GetTelemetrySubscriptions and PushTelemetry (KIP-714).
 
 use crate::client_metrics::instances::{Instance, Instances, Refused};
-use crate::client_metrics::subscription::{Client, ClientSubscription, asked, version};
-use crate::client_metrics::{PUSH_BYTES_MAX, UNPACKED_BYTES_MAX};
+use crate::client_metrics::subscription::{Client, ClientSubscription, subscription_for, version};
+use crate::client_metrics::{DECOMPRESSED_BYTES_MAX, PUSH_BYTES_MAX};
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest, PushTelemetryResponse,
@@ -27,31 +27,31 @@ impl Broker {
         let now = self.runtime.clock.elapsed();
         let mut instances = self.client_instances.lock();
         let client = self.client(call, instance, &mut instances);
-        if let Err(refused) = client.ask(now) {
+        if let Err(refused) = client.request_subscription(now) {
             return GetTelemetrySubscriptionsResponse::default().with_error_code(code(refused).code());
         }
-        let asked = client.asked();
+        let subscription = client.subscription();
         // Clients use the first codec in this list that they support.
         let codecs = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
         GetTelemetrySubscriptionsResponse::default()
             .with_client_instance_id(instance)
-            .with_subscription_id(asked.id)
+            .with_subscription_id(subscription.id)
             .with_accepted_compression_types(codecs.map(|codec| codec.id().cast_signed()).to_vec())
-            .with_push_interval_ms(asked.interval_ms)
+            .with_push_interval_ms(subscription.interval_ms)
             .with_telemetry_max_bytes(i32::try_from(PUSH_BYTES_MAX).unwrap_or(i32::MAX))
             .with_delta_temporality(true)
-            .with_requested_metrics(asked.metrics.iter().cloned().map(StrBytes::from_string).collect())
+            .with_requested_metrics(subscription.metrics.iter().cloned().map(StrBytes::from_string).collect())
     }
 
     /// Responds after the pushed metrics are exported.
     pub(crate) fn push_telemetry(&self, call: &Call<'_>, request: &PushTelemetryRequest) -> PushTelemetryResponse {
-        match self.pushed(call, request) {
+        match self.accept_push(call, request) {
             Ok(()) => PushTelemetryResponse::default(),
             Err(code) => PushTelemetryResponse::default().with_error_code(code.code()),
         }
     }
 
-    fn pushed(&self, call: &Call<'_>, request: &PushTelemetryRequest) -> Result<(), ResponseError> {
+    fn accept_push(&self, call: &Call<'_>, request: &PushTelemetryRequest) -> Result<(), ResponseError> {
         let instance = request.client_instance_id;
         if RESERVED.contains(&instance) {
             return Err(ResponseError::InvalidRequest);
@@ -60,16 +60,17 @@ impl Broker {
         let mut instances = self.client_instances.lock();
         let client = self.client(call, instance, &mut instances);
         client.may_push(request.terminating, now).map_err(code)?;
-        let codec = codec(request, client.asked()).inspect_err(|_| client.misled())?;
+        let codec = codec(request, client.subscription()).inspect_err(|_| client.mark_stale())?;
         if request.metrics.len() > PUSH_BYTES_MAX {
             return Err(ResponseError::TelemetryTooLarge);
         }
         if request.metrics.is_empty() {
             return Ok(());
         }
-        let plain = codec.decompress(&request.metrics, UNPACKED_BYTES_MAX).map_err(|_| ResponseError::InvalidRecord)?;
+        let plain =
+            codec.decompress(&request.metrics, DECOMPRESSED_BYTES_MAX).map_err(|_| ResponseError::InvalidRecord)?;
         let points = telemetry::points(&plain).map_err(|_| ResponseError::InvalidRecord)?;
-        client.keep(&self.metrics, call.client_id, points);
+        client.export(&self.metrics, call.client_id, points);
         Ok(())
     }
 
@@ -84,7 +85,7 @@ impl Broker {
                 software_version: &software.version,
                 source: call.source,
             };
-            asked(&image, &client)
+            subscription_for(&image, &client)
         })
     }
 
@@ -94,8 +95,8 @@ impl Broker {
 }
 
 /// Returns the codec of a push, after checking its subscription id.
-fn codec(request: &PushTelemetryRequest, asked: &ClientSubscription) -> Result<Codec, ResponseError> {
-    if request.subscription_id != asked.id {
+fn codec(request: &PushTelemetryRequest, subscription: &ClientSubscription) -> Result<Codec, ResponseError> {
+    if request.subscription_id != subscription.id {
         return Err(ResponseError::UnknownSubscriptionId);
     }
     let codec = u8::try_from(request.compression_type).ok().and_then(|id| Codec::from_id(id).ok());
@@ -104,7 +105,7 @@ fn codec(request: &PushTelemetryRequest, asked: &ClientSubscription) -> Result<C
 
 const fn code(refused: Refused) -> ResponseError {
     match refused {
-        Refused::TooSoon => ResponseError::ThrottlingQuotaExceeded,
-        Refused::Ended => ResponseError::InvalidRequest,
+        Refused::Throttled => ResponseError::ThrottlingQuotaExceeded,
+        Refused::Terminated => ResponseError::InvalidRequest,
     }
 }

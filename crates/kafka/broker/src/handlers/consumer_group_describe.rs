@@ -13,7 +13,7 @@ use millstream_metadata::Image;
 use millstream_metadata::access::{Operation, Resource};
 
 /// First version with the member type, classic or consumer.
-const TELLS_TYPE: i16 = 1;
+const MEMBER_TYPE_SINCE: i16 = 1;
 const UNKNOWN_TYPE: i8 = -1;
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
@@ -53,7 +53,7 @@ pub(super) fn visible(
     call.access.group(Operation::Describe, group)?;
     let description = describe()?;
     let topics = description.members.iter().flat_map(|member| member.assignment.keys().chain(member.target.keys()));
-    call.access.assigned(image, topics)?;
+    call.access.check_assigned_topics(image, topics)?;
     Ok(description)
 }
 
@@ -69,7 +69,7 @@ fn described(description: ConsumerDescription, image: &Image, version: i16) -> D
 fn member(member: DescribedConsumer, image: &Image, version: i16) -> Member {
     let metadata = member.metadata;
     let kind = match &metadata.classic {
-        _ if version < TELLS_TYPE => UNKNOWN_TYPE,
+        _ if version < MEMBER_TYPE_SINCE => UNKNOWN_TYPE,
         Some(_) => CLASSIC_MEMBER,
         None => CONSUMER_MEMBER,
     };

@@ -12,9 +12,9 @@ use millstream_types::TopicId;
 use std::collections::BTreeSet;
 
 /// First version in which members generate their own ids and may subscribe by pattern.
-const MAKES_IDS: i16 = 1;
+const CLIENT_IDS_SINCE: i16 = 1;
 /// Value of an absent rebalance timeout.
-const NOT_SAID: i32 = -1;
+const NO_REBALANCE_TIMEOUT: i32 = -1;
 
 impl Broker {
     /// Responds after the resulting group state is written.
@@ -30,19 +30,19 @@ impl Broker {
             epoch: request.member_epoch,
             instance: request.instance_id.as_ref().map(text),
             rack: request.rack_id.as_ref().map(text),
-            rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|&ms| ms != NOT_SAID),
+            rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|&ms| ms != NO_REBALANCE_TIMEOUT),
             topics: request.subscribed_topic_names.map(|names| names.iter().map(|name| name.to_string()).collect()),
             regex: request.subscribed_topic_regex.as_ref().map(text),
             assignor: request.server_assignor.as_ref().map(text),
             owned: request.topic_partitions.map(owned),
             client_id: call.client_id.to_owned(),
             client_host: format!("/{}", call.peer),
-            makes_ids: call.version >= MAKES_IDS,
+            client_generates_id: call.version >= CLIENT_IDS_SINCE,
             random: 0,
             visible: call.access.visible_topics(),
         };
         match self.coordinator.consumer_heartbeat(heartbeat).await {
-            Ok(beaten) => accepted(beaten),
+            Ok(response) => success_response(response),
             Err(error) => {
                 let failure = Failure::from(error);
                 ConsumerGroupHeartbeatResponse::default()
@@ -62,16 +62,16 @@ fn owned(topics: Vec<TopicPartitions>) -> Partitions {
     owned
 }
 
-fn accepted(beaten: HeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
-    let assignment = beaten.assignment.map(|assignment| {
+fn success_response(response: HeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
+    let assignment = response.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
             Assigned::default().with_topic_id(topic.0).with_partitions(partitions.into_iter().collect())
         });
         Assignment::default().with_topic_partitions(topics.collect())
     });
     ConsumerGroupHeartbeatResponse::default()
-        .with_member_id(Some(beaten.member.into()))
-        .with_member_epoch(beaten.epoch)
-        .with_heartbeat_interval_ms(beaten.interval_ms)
+        .with_member_id(Some(response.member.into()))
+        .with_member_epoch(response.epoch)
+        .with_heartbeat_interval_ms(response.interval_ms)
         .with_assignment(assignment)
 }

@@ -13,7 +13,7 @@ use millstream_types::BrokerId;
 use std::collections::BTreeSet;
 
 /// First version in which requests above the quota are refused (KIP-599).
-const STRICT: i16 = 3;
+const STRICT_QUOTA_SINCE: i16 = 3;
 
 impl Broker {
     pub(crate) async fn create_partitions(
@@ -43,7 +43,7 @@ impl Broker {
 
     async fn grow(&self, call: &Call<'_>, topic: CreatePartitionsTopic, validate_only: bool) -> Result<(), Failure> {
         call.access.topic(Operation::Alter, &topic.name)?;
-        crate::topics::check_not_own(&topic.name)?;
+        crate::topics::check_not_reserved(&topic.name)?;
         let assignments = topic.assignments.map(|assignments| {
             let brokers =
                 assignments.iter().map(|one| one.broker_ids.iter().map(|broker| BrokerId(broker.0)).collect());
@@ -58,10 +58,10 @@ impl Broker {
         };
         // As in Kafka, the requested partitions are charged to the quota before it is known whether they can be placed.
         let count = |image: &Image| usize::try_from(added(image, &request).ok()?).ok();
-        call.mutations.charge(&self.image(), call.version >= STRICT, count)?;
+        call.mutations.charge(&self.image(), call.version >= STRICT_QUOTA_SINCE, count)?;
         self.quorum.ask(request).await?;
         if !validate_only {
-            call.access.changed(Resource::topic(&topic.name));
+            call.access.audit(Resource::topic(&topic.name));
         }
         Ok(())
     }

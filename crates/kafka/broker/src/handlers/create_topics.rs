@@ -16,18 +16,18 @@ use millstream_types::BrokerId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// First version in which requests above the quota are refused (KIP-599).
-const STRICT: i16 = 6;
+const STRICT_QUOTA_SINCE: i16 = 6;
 /// Kafka's number for "use the broker's default".
 const DEFAULT: i32 = -1;
 
 impl Broker {
     pub(crate) async fn create_topics(&self, call: &Call<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
-        let twice = named_twice(&request.topics);
+        let duplicated = duplicates(&request.topics);
         let mut results = Vec::with_capacity(request.topics.len());
         let mut answered = BTreeSet::new();
         for topic in request.topics {
             let name = topic.name.clone();
-            if twice.contains(&name) {
+            if duplicated.contains(&name) {
                 if answered.insert(name.clone()) {
                     let failure = Failure::new(
                         ResponseError::InvalidRequest,
@@ -53,11 +53,11 @@ impl Broker {
     ) -> Result<CreatableTopicResult, Failure> {
         // The reserved name is invalid for everyone.
         if topic.name.as_str() != millstream_metadata::topics::METADATA_TOPIC {
-            call.access.creation(&topic.name)?;
+            call.access.check_create(&topic.name)?;
         }
-        crate::topics::check_not_own(&topic.name)?;
+        crate::topics::check_not_reserved(&topic.name)?;
         let configs = options(&topic);
-        call.access.cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
+        call.access.check_cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
         let layout = match self.layout(&topic) {
             Ok(layout) => layout,
             // An invalid name or option takes precedence over an invalid layout.
@@ -70,7 +70,7 @@ impl Broker {
             configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
         let create = Create { name: topic.name.to_string(), id: self.new_topic_id(), layout, configs, validate_only };
         let Created { id, partitions, replication_factor } =
-            self.create_topic(call, create, call.version >= STRICT).await?;
+            self.create_topic(call, create, call.version >= STRICT_QUOTA_SINCE).await?;
         if !call.access.allows(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
             let result = CreatableTopicResult::default().with_name(topic.name).with_topic_id(id.0);
             return Ok(result.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code()));
@@ -121,7 +121,7 @@ fn options(topic: &CreatableTopic) -> BTreeMap<String, Option<String>> {
     options
 }
 
-fn named_twice(topics: &[CreatableTopic]) -> BTreeSet<TopicName> {
+fn duplicates(topics: &[CreatableTopic]) -> BTreeSet<TopicName> {
     let mut seen = BTreeSet::new();
     topics.iter().filter(|topic| !seen.insert(&topic.name)).map(|topic| topic.name.clone()).collect()
 }

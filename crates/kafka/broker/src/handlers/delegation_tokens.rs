@@ -14,7 +14,7 @@ const USER: &str = "User";
 /// Timestamp in responses without a token.
 const NEVER: i64 = -1;
 /// First version with the requester in responses and the owner in requests (KIP-373).
-const TELLS_REQUESTER: i16 = 3;
+const REQUESTER_SINCE: i16 = 3;
 
 /// Unauthenticated clients never get a token.
 fn refusal(call: &Call<'_>) -> ResponseError {
@@ -25,7 +25,7 @@ fn refusal(call: &Call<'_>) -> ResponseError {
 }
 
 /// Timestamp in an error response. Kafka leaves it at 0 if it has no secret key, and returns -1 with all other errors.
-const fn time(refusal: ResponseError) -> i64 {
+const fn error_timestamp(refusal: ResponseError) -> i64 {
     if matches!(refusal, ResponseError::DelegationTokenAuthDisabled) { 0 } else { NEVER }
 }
 
@@ -33,13 +33,13 @@ pub fn create_delegation_token(
     call: &Call<'_>,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
-    let asks = (StrBytes::from_static_str(USER), StrBytes::from(call.user.to_owned()));
+    let requester = (StrBytes::from_static_str(USER), StrBytes::from(call.user.to_owned()));
     let owner = request.owner_principal_name.filter(|name| !name.is_empty());
     let (kind, name) =
-        owner.map_or_else(|| asks.clone(), |name| (request.owner_principal_type.unwrap_or_default(), name));
+        owner.map_or_else(|| requester.clone(), |name| (request.owner_principal_type.unwrap_or_default(), name));
     let owner = Resource { kind: ResourceType::User, name: &format!("{kind}:{name}") };
     let may_create =
-        || (&kind, &name) == (&asks.0, &asks.1) || call.access.check(Operation::CreateTokens, owner).is_ok();
+        || (&kind, &name) == (&requester.0, &requester.1) || call.access.check(Operation::CreateTokens, owner).is_ok();
     let refusal = match refusal(call) {
         ResponseError::DelegationTokenAuthDisabled if !may_create() => {
             ResponseError::DelegationTokenAuthorizationFailed
@@ -55,23 +55,29 @@ pub fn create_delegation_token(
         .with_error_code(refusal.code())
         .with_principal_type(kind)
         .with_principal_name(name)
-        .with_issue_timestamp_ms(time(refusal))
-        .with_expiry_timestamp_ms(time(refusal))
-        .with_max_timestamp_ms(time(refusal));
-    match call.version >= TELLS_REQUESTER {
-        true => response.with_token_requester_principal_type(asks.0).with_token_requester_principal_name(asks.1),
+        .with_issue_timestamp_ms(error_timestamp(refusal))
+        .with_expiry_timestamp_ms(error_timestamp(refusal))
+        .with_max_timestamp_ms(error_timestamp(refusal));
+    match call.version >= REQUESTER_SINCE {
+        true => {
+            response.with_token_requester_principal_type(requester.0).with_token_requester_principal_name(requester.1)
+        }
         false => response,
     }
 }
 
 pub fn renew_delegation_token(call: &Call<'_>) -> RenewDelegationTokenResponse {
     let refusal = refusal(call);
-    RenewDelegationTokenResponse::default().with_error_code(refusal.code()).with_expiry_timestamp_ms(time(refusal))
+    RenewDelegationTokenResponse::default()
+        .with_error_code(refusal.code())
+        .with_expiry_timestamp_ms(error_timestamp(refusal))
 }
 
 pub fn expire_delegation_token(call: &Call<'_>) -> ExpireDelegationTokenResponse {
     let refusal = refusal(call);
-    ExpireDelegationTokenResponse::default().with_error_code(refusal.code()).with_expiry_timestamp_ms(time(refusal))
+    ExpireDelegationTokenResponse::default()
+        .with_error_code(refusal.code())
+        .with_expiry_timestamp_ms(error_timestamp(refusal))
 }
 
 pub fn describe_delegation_token(call: &Call<'_>) -> DescribeDelegationTokenResponse {

@@ -23,7 +23,7 @@ impl Broker {
         names.iter().for_each(|name| self.shares.close_group(name));
         let results = deleted.into_iter().map(|(group, deleted)| {
             if deleted.is_ok() {
-                call.access.changed(Resource::group(&group));
+                call.access.audit(Resource::group(&group));
             }
             let code = deleted.map_or_else(|error| Failure::from(error).code.code(), |()| 0);
             DeletableGroupResult::default().with_group_id(GroupId(group.into())).with_error_code(code)

@@ -54,7 +54,7 @@ impl Broker {
             return Err(Failure::new(ResponseError::InvalidTopicException, message));
         }
         let start = handle.delete_records(before).await?;
-        call.access.changed(format_args!("topic:{topic} partition {partition} before {start}"));
+        call.access.audit(format_args!("topic:{topic} partition {partition} before {start}"));
         Ok(handle.deleted_everywhere(start, limit).await?)
     }
 }

@@ -34,9 +34,9 @@ impl Broker {
         self.shares.close_group(&request.group_id);
         match deleted {
             Ok(topics) => {
-                call.access.changed(Resource::group(&request.group_id));
+                call.access.audit(Resource::group(&request.group_id));
                 DeleteShareGroupOffsetsResponse::default()
-                    .with_responses(topics.into_iter().map(answered).chain(denied).collect())
+                    .with_responses(topics.into_iter().map(topic_response).chain(denied).collect())
             }
             Err(error) => {
                 let failure = Failure::from(error);
@@ -48,7 +48,7 @@ impl Broker {
     }
 }
 
-fn answered(topic: DeletedTopic) -> DeleteShareGroupOffsetsResponseTopic {
+fn topic_response(topic: DeletedTopic) -> DeleteShareGroupOffsetsResponseTopic {
     let id = if topic.result.is_ok() { topic.id.unwrap_or(TopicId::ZERO) } else { TopicId::ZERO };
     let answer = DeleteShareGroupOffsetsResponseTopic::default()
         .with_topic_name(TopicName(topic.name.into()))

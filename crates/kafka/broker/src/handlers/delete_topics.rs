@@ -14,23 +14,26 @@ use millstream_protocol::ResponseError;
 use millstream_types::TopicId;
 
 /// First version in which requests above the quota are refused (KIP-599).
-const STRICT: i16 = 5;
+const STRICT_QUOTA_SINCE: i16 = 5;
 /// First version with TOPIC_DELETION_DISABLED (KIP-322).
-const TELLS_DISABLED: i16 = 3;
+const DELETION_DISABLED_SINCE: i16 = 3;
 
 impl Broker {
     pub(crate) async fn delete_topics(&self, call: &Call<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
         let by_name = request.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
         let mut responses = Vec::new();
         for topic in request.topics.into_iter().chain(by_name) {
-            let asked = DeletableTopicResult::default().with_name(topic.name.clone()).with_topic_id(topic.topic_id);
+            let blank_result =
+                DeletableTopicResult::default().with_name(topic.name.clone()).with_topic_id(topic.topic_id);
             responses.push(match self.delete_one(call, topic).await {
-                Ok((id, name)) => asked.with_name(Some(name)).with_topic_id(id.0),
-                Err(failure) if failure.code == ResponseError::TopicAuthorizationFailed && asked.name.is_none() => {
-                    let name = self.visible_name(call, TopicId(asked.topic_id));
-                    asked.with_name(name).with_error_code(failure.code.code()).with_error_message(failure.text())
+                Ok((id, name)) => blank_result.with_name(Some(name)).with_topic_id(id.0),
+                Err(failure)
+                    if failure.code == ResponseError::TopicAuthorizationFailed && blank_result.name.is_none() =>
+                {
+                    let name = self.visible_name(call, TopicId(blank_result.topic_id));
+                    blank_result.with_name(name).with_error_code(failure.code.code()).with_error_message(failure.text())
                 }
-                Err(failure) => asked.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                Err(failure) => blank_result.with_error_code(failure.code.code()).with_error_message(failure.text()),
             });
         }
         DeleteTopicsResponse::default().with_responses(responses)
@@ -38,8 +41,9 @@ impl Broker {
 
     async fn delete_one(&self, call: &Call<'_>, topic: DeleteTopicState) -> Result<(TopicId, TopicName), Failure> {
         if !self.settings.deletes_topics {
-            let told = call.version >= TELLS_DISABLED;
-            let code = if told { ResponseError::TopicDeletionDisabled } else { ResponseError::InvalidRequest };
+            let supports_disabled = call.version >= DELETION_DISABLED_SINCE;
+            let code =
+                if supports_disabled { ResponseError::TopicDeletionDisabled } else { ResponseError::InvalidRequest };
             return Err(Failure::new(code, "delete.topic.enable is false here: no topic can be deleted"));
         }
         let id = TopicId(topic.topic_id);
@@ -64,9 +68,9 @@ impl Broker {
             }
         };
         let count = |image: &Image| Some(find(image, &topic).ok()?.partitions.len());
-        call.mutations.charge(&self.image(), call.version >= STRICT, count)?;
+        call.mutations.charge(&self.image(), call.version >= STRICT_QUOTA_SINCE, count)?;
         let deleted = self.quorum.ask(Delete { topic }).await?;
-        call.access.changed(Resource::topic(&deleted.name));
+        call.access.audit(Resource::topic(&deleted.name));
         Ok((deleted.id, TopicName(StrBytes::from_string(deleted.name))))
     }
 
@@ -81,6 +85,6 @@ impl Broker {
 
     fn visible_name(&self, call: &Call<'_>, id: TopicId) -> Option<TopicName> {
         let name = self.image().topic(id)?.name.to_string();
-        call.access.sees(Resource::topic(&name)).then(|| TopicName(name.into()))
+        call.access.can_describe(Resource::topic(&name)).then(|| TopicName(name.into()))
     }
 }

@@ -31,13 +31,13 @@ impl Broker {
                 .with_resource_name(resource.resource_name.clone());
             let allowed =
                 call.access.configs(Operation::DescribeConfigs, resource.resource_type, &resource.resource_name);
-            let told = allowed.and_then(|()| match resource.resource_type {
+            let entries = allowed.and_then(|()| match resource.resource_type {
                 BROKER_LOGGER => self.loggers(&resource.resource_name),
                 _ => self
                     .views(&resource)
                     .map(|views| views.into_iter().map(|view| describe(view, synonyms, docs)).collect::<Vec<_>>()),
             });
-            match told {
+            match entries {
                 Ok(mut configs) => {
                     configs.retain(|config| is_wanted(&resource, config));
                     result.with_configs(configs)
@@ -58,8 +58,13 @@ impl Broker {
             }
             BROKER if name.is_empty() => Ok(config_views::of_all_brokers(&image)),
             BROKER => {
-                self.check_is_me(name)?;
-                Ok(config_views::of_broker(&image, self.settings.node, &self.settings.given, &self.settings.told))
+                self.check_is_this_broker(name)?;
+                Ok(config_views::of_broker(
+                    &image,
+                    self.settings.node,
+                    &self.settings.given,
+                    &self.settings.node_options,
+                ))
             }
             CLIENT_METRICS if name.is_empty() => {
                 let message = "subscription name can't be empty";
@@ -77,7 +82,7 @@ impl Broker {
     }
 
     /// A broker describes only itself.
-    pub(crate) fn check_is_me(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn check_is_this_broker(&self, name: &str) -> Result<(), Failure> {
         let node = self.settings.node;
         match name.parse::<i32>() {
             Ok(id) if id == node.0 => Ok(()),
@@ -126,13 +131,13 @@ fn describe(view: View, synonyms: bool, docs: bool) -> DescribeConfigsResourceRe
         .with_config_type(kind)
         .with_documentation(docs.then(|| view.doc.into()));
     if synonyms {
-        let told = view.synonyms.into_iter().map(|(name, value, source)| {
+        let entries = view.synonyms.into_iter().map(|(name, value, source)| {
             DescribeConfigsSynonym::default()
                 .with_name(StrBytes::from_string(name.into_owned()))
                 .with_value(Some(value.into()))
                 .with_source(source.wire())
         });
-        result.synonyms = told.collect();
+        result.synonyms = entries.collect();
     }
     result
 }

@@ -12,7 +12,7 @@ use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::ResponseError;
 
 /// First version with an error for a missing group (KIP-1043). Earlier versions describe it as dead.
-const TELLS_UNKNOWN: i16 = 6;
+const GROUP_NOT_FOUND_SINCE: i16 = 6;
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
 impl Broker {
@@ -37,7 +37,7 @@ fn failed(call: &Call<'_>, failure: Failure) -> DescribedGroup {
     let is_unknown = failure.code == ResponseError::GroupIdNotFound;
     let group = DescribedGroup::default();
     match is_unknown {
-        true if call.version < TELLS_UNKNOWN => group.with_group_state(DEAD),
+        true if call.version < GROUP_NOT_FOUND_SINCE => group.with_group_state(DEAD),
         true => group.with_group_state(DEAD).with_error_code(failure.code.code()).with_error_message(failure.text()),
         false => group.with_error_code(failure.code.code()),
     }

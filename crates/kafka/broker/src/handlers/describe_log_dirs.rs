@@ -39,7 +39,7 @@ impl Broker {
                 Some((free, total)) => {
                     let here = wanted.iter().filter(|handle| handle.data_folder() == folder.path);
                     let coming = moving.iter().filter(|moving| moving.folder == folder.path);
-                    let all = here.map(describe).chain(coming.map(describe_coming));
+                    let all = here.map(describe).chain(coming.map(describe_future_replica));
                     result.with_topics(topics(all)).with_usable_bytes(signed(free)).with_total_bytes(signed(total))
                 }
                 None => result.with_error_code(ResponseError::KafkaStorageError.code()),
@@ -55,11 +55,11 @@ fn topics<'a>(all: impl Iterator<Item = (&'a str, DescribeLogDirsPartition)>) ->
     for (topic, partition) in all {
         topics.entry(topic).or_default().push(partition);
     }
-    let told = topics.into_iter().map(|(name, mut partitions)| {
+    let entries = topics.into_iter().map(|(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic::default().with_name(TopicName(text(name.to_owned()))).with_partitions(partitions)
     });
-    told.collect()
+    entries.collect()
 }
 
 fn text(text: String) -> StrBytes {
@@ -76,7 +76,7 @@ fn describe(handle: &PartitionHandle) -> (&str, DescribeLogDirsPartition) {
 }
 
 /// Describes a replica in the directory to which it is moving.
-fn describe_coming(moving: &MovingReplica) -> (&str, DescribeLogDirsPartition) {
+fn describe_future_replica(moving: &MovingReplica) -> (&str, DescribeLogDirsPartition) {
     let partition = DescribeLogDirsPartition::default()
         .with_partition_index(moving.replica.id().partition.0)
         .with_partition_size(signed(moving.size))

@@ -10,7 +10,7 @@ use millstream_quorum::{QuorumDescription, QuorumState};
 use millstream_types::BrokerId;
 
 /// First version with error messages, nodes and directory ids (KIP-853).
-const TELLS_NODES: i16 = 2;
+const NODES_SINCE: i16 = 2;
 
 impl Broker {
     pub(crate) async fn describe_quorum(
@@ -26,19 +26,23 @@ impl Broker {
                 let index = partition.partition_index;
                 let is_metadata = topic.topic_name.as_str() == METADATA_TOPIC && index == 0;
                 is_told |= is_metadata;
-                if is_metadata { self.described(call.version, &quorum) } else { elsewhere(&topic.topic_name, index) }
+                if is_metadata {
+                    self.described(call.version, &quorum)
+                } else {
+                    unknown_partition(&topic.topic_name, index)
+                }
             });
             let partitions = partitions.collect();
             TopicData::default().with_topic_name(topic.topic_name).with_partitions(partitions)
         });
         let response = DescribeQuorumResponse::default().with_topics(topics.collect());
-        if is_told && call.version >= TELLS_NODES { response.with_nodes(self.nodes(state)) } else { response }
+        if is_told && call.version >= NODES_SINCE { response.with_nodes(self.nodes(state)) } else { response }
     }
 
     fn described(&self, version: i16, QuorumDescription { state, members, .. }: &QuorumDescription) -> PartitionData {
         let (now, image) = (self.runtime.clock.now().0, self.image());
         let replica = |id: &BrokerId| {
-            let registered = image.broker(*id).filter(|_| version >= TELLS_NODES);
+            let registered = image.broker(*id).filter(|_| version >= NODES_SINCE);
             let replica = ReplicaState::default()
                 .with_replica_id(WireBroker(id.0))
                 .with_replica_directory_id(registered.map(|broker| broker.directory.0).unwrap_or_default());
@@ -85,7 +89,7 @@ impl Broker {
 const NO_LEADER: i32 = -1;
 const UNKNOWN: i64 = -1;
 
-fn elsewhere(topic: &TopicName, index: i32) -> PartitionData {
+fn unknown_partition(topic: &TopicName, index: i32) -> PartitionData {
     let message = format!("{}-{index} is not the log of a quorum; ask for {METADATA_TOPIC}-0", topic.as_str());
     PartitionData::default()
         .with_partition_index(index)

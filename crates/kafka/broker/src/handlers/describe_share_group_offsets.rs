@@ -54,8 +54,8 @@ impl Broker {
         let image = self.image();
         let id: Arc<str> = Arc::from(group.group_id.as_str());
         let mut topics = Vec::new();
-        for (name, topic, partitions) in self.asked_shares(group, &image)? {
-            if is_listing && !call.access.sees(Resource::topic(&name)) {
+        for (name, topic, partitions) in self.requested_topics(group, &image)? {
+            if is_listing && !call.access.can_describe(Resource::topic(&name)) {
                 continue;
             }
             let denied = call.access.topic(Operation::Describe, &name).err();
@@ -64,7 +64,9 @@ impl Broker {
             for partition in partitions {
                 let (answer, lag) = match topic {
                     Some(topic) => self.share_offset(ShareKey { group: id.clone(), topic, partition }).await,
-                    None => (denied.clone().map_or_else(|| nothing(partition), |it| refused(partition, it)), UNKNOWN),
+                    None => {
+                        (denied.clone().map_or_else(|| without_offset(partition), |it| refused(partition, it)), UNKNOWN)
+                    }
                 };
                 answers.push(answer);
                 lags.push(lag);
@@ -75,7 +77,7 @@ impl Broker {
         Ok(topics)
     }
 
-    fn asked_shares(
+    fn requested_topics(
         &self,
         group: DescribeShareGroupOffsetsRequestGroup,
         image: &Image,
@@ -88,11 +90,11 @@ impl Broker {
             });
             return Ok(named.collect());
         };
-        let asked = topics.into_iter().map(|topic| {
+        let requested = topics.into_iter().map(|topic| {
             let id = image.topic_named(&topic.topic_name).map(|topic| topic.id);
             (topic.topic_name.to_string(), id, topic.partitions)
         });
-        Ok(asked.collect())
+        Ok(requested.collect())
     }
 
     async fn share_offset(&self, key: ShareKey) -> (Partition, i64) {
@@ -101,7 +103,7 @@ impl Broker {
         }
         match self.coordinator.share_summary(&key) {
             Ok(summary) => {
-                let answer = nothing(key.partition).with_start_offset(summary.start);
+                let answer = without_offset(key.partition).with_start_offset(summary.start);
                 (answer.with_leader_epoch(summary.leader_epoch), self.share_lag(&key, &summary))
             }
             Err(error) => (refused(key.partition, error.into()), UNKNOWN),
@@ -120,10 +122,10 @@ impl Broker {
     }
 }
 
-fn nothing(partition: i32) -> Partition {
+fn without_offset(partition: i32) -> Partition {
     Partition::default().with_partition_index(partition).with_start_offset(UNKNOWN)
 }
 
 fn refused(partition: i32, failure: Failure) -> Partition {
-    nothing(partition).with_error_code(failure.code.code()).with_error_message(failure.text())
+    without_offset(partition).with_error_code(failure.code.code()).with_error_message(failure.text())
 }

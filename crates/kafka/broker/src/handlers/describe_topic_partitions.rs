@@ -36,7 +36,7 @@ impl Broker {
         }
         let mut denied = Vec::new();
         if all {
-            names.retain(|name| call.access.sees(Resource::topic(name)));
+            names.retain(|name| call.access.can_describe(Resource::topic(name)));
         } else {
             denied.extend(names.extract_if(.., |name| call.access.topic(Operation::Describe, name).is_err()));
         }
@@ -90,7 +90,7 @@ impl Page<'_> {
     /// Adds a topic from partition `start`. Returns the next partition if the page is full.
     fn topic(&mut self, topic: &Topic, start: i32) -> Option<i32> {
         let rest: Vec<_> = topic.partitions().filter(|(index, _)| index.0 >= start).take(self.left + 1).collect();
-        let told = rest
+        let entries = rest
             .iter()
             .take(self.left)
             .map(|(index, state)| self.partition(TopicPartition::new(topic.id, *index), state))
@@ -102,24 +102,24 @@ impl Page<'_> {
                 .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
                 .with_topic_id(topic.id.0)
                 .with_is_internal(crate::topics::is_internal(&topic.name))
-                .with_partitions(told),
+                .with_partitions(entries),
         );
         next
     }
 
     fn partition(&self, id: TopicPartition, state: &Partition) -> DescribeTopicPartitionsResponsePartition {
-        let standing = self.broker.standing(self.image, self.listener, id, state);
+        let leadership = self.broker.leadership(self.image, self.listener, id, state);
         let brokers = |ids: &[BrokerId]| ids.iter().map(|id| WireBroker(id.0)).collect::<Vec<_>>();
         DescribeTopicPartitionsResponsePartition::default()
-            .with_error_code(standing.error.map_or(0, |code| code.code()))
+            .with_error_code(leadership.error.map_or(0, |code| code.code()))
             .with_partition_index(id.partition.0)
-            .with_leader_id(WireBroker(standing.leader.0))
+            .with_leader_id(WireBroker(leadership.leader.0))
             .with_leader_epoch(state.leader_epoch.0)
             .with_replica_nodes(brokers(&state.replicas))
             .with_isr_nodes(brokers(&state.isr))
             .with_eligible_leader_replicas(Some(brokers(&state.elr)))
             .with_last_known_elr(Some(Vec::new()))
-            .with_offline_replicas(brokers(&standing.offline))
+            .with_offline_replicas(brokers(&leadership.offline))
     }
 }
 

@@ -35,7 +35,7 @@ fn described(call: &Call<'_>, id: TransactionalId, transaction: &Transaction) ->
     for partition in &transaction.partitions {
         topics.entry(&partition.topic).or_default().push(partition.index);
     }
-    topics.retain(|topic, _| call.access.sees(Resource::topic(topic)));
+    topics.retain(|topic, _| call.access.can_describe(Resource::topic(topic)));
     let topics = topics.into_iter().map(|(topic, partitions)| {
         let name = TopicName(StrBytes::from_string(topic.to_owned()));
         TopicData::default().with_topic(name).with_partitions(partitions)

@@ -23,7 +23,7 @@ impl Broker {
         let code = if is_known || !asks { 0 } else { ResponseError::InvalidRequest.code() };
         let answer = ElectLeadersResponse::default().with_error_code(code);
         let Some(topics) = request.topic_partitions else {
-            let results = if is_known { self.elect_everywhere(call, kind).await } else { Vec::new() };
+            let results = if is_known { self.elect_all(call, kind).await } else { Vec::new() };
             return answer.with_replica_election_results(results);
         };
         let mut results = Vec::with_capacity(topics.len());
@@ -38,7 +38,7 @@ impl Broker {
     }
 
     /// Runs the election for all topics. Partitions that need no election are left out of the response.
-    async fn elect_everywhere(&self, call: &Call<'_>, kind: i8) -> Vec<ReplicaElectionResult> {
+    async fn elect_all(&self, call: &Call<'_>, kind: i8) -> Vec<ReplicaElectionResult> {
         let mut results = Vec::new();
         for topic in self.image().topics() {
             let mut tried = Vec::new();
@@ -71,7 +71,7 @@ impl Broker {
             QuorumError::Refused(_) => not_available(kind),
             other => other.into(),
         })?;
-        call.access.changed(format_args!("topic:{topic} partition {index}"));
+        call.access.audit(format_args!("topic:{topic} partition {index}"));
         Ok(())
     }
 }

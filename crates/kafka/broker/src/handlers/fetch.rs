@@ -9,10 +9,10 @@
 
 use crate::codes::Failure;
 use crate::endpoints;
-use crate::fetch::answer::{Assembly, outcome};
 use crate::fetch::pass::{self, Budget, PartitionRead, Target};
+use crate::fetch::response::{FetchResponseBuilder, outcome};
 use crate::fetch::session::{Context, Key, PartitionFetch, Refused, Request, TopicKey};
-use crate::quotas::{Client, Used};
+use crate::quotas::{Client, QuotaType};
 use crate::service::{Broker, Call};
 use crate::topics;
 use futures::future::select_all;
@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// First version that identifies topics by id.
-const TOPICS_BY_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 /// First version with the current leader and its endpoint in responses. Versions 12 to 15 have the leader field, but
 /// Kafka leaves it empty.
-const TELLS_LEADER: i16 = 16;
+const CURRENT_LEADER_SINCE: i16 = 16;
 // Isolation levels in the protocol: never renumber.
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
@@ -50,18 +50,18 @@ pub(crate) fn isolation(level: i8) -> Result<Isolation, Failure> {
 }
 
 /// Response to an invalid request. Versions without a top-level error code report the error for every partition.
-fn refused(call: &Call<'_>, request: &FetchRequest, code: i16) -> Assembly {
+fn refused(call: &Call<'_>, request: &FetchRequest, code: i16) -> FetchResponseBuilder {
     let answer = FetchAnswer { error_code: code, ..FetchAnswer::default() };
-    let mut assembly = Assembly::new(answer, Isolation::ReadUncommitted);
-    if call.version < TOPICS_BY_ID {
+    let mut builder = FetchResponseBuilder::new(answer, Isolation::ReadUncommitted);
+    if call.version < TOPIC_IDS_SINCE {
         for topic in &request.topics {
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(|one| PartitionAnswer::empty(PartitionIndex(one.partition), code));
             let partitions = partitions.collect();
-            assembly.add_empty(TopicAnswer { name: topic.topic.0.clone(), id: TopicId::ZERO, partitions });
+            builder.add_empty(TopicAnswer { name: topic.topic.0.clone(), id: TopicId::ZERO, partitions });
         }
     }
-    assembly
+    builder
 }
 
 /// Returns a topic that the client may fetch. Every fetch of a session checks again, so a revocation applies at once.
@@ -84,50 +84,52 @@ fn readable<'a>(
 }
 
 impl Broker {
-    pub(crate) async fn fetch(&self, call: &Call<'_>, request: FetchRequest) -> Assembly {
+    pub(crate) async fn fetch(&self, call: &Call<'_>, request: FetchRequest) -> FetchResponseBuilder {
         if call.listener == CLUSTER_LISTENER && follower(&request).is_some() {
             return Box::pin(self.replica_fetch(call, request)).await;
         }
         let isolation = match isolation(request.isolation_level) {
             Ok(isolation) => isolation,
             // Kafka validates the isolation level only if the request reads some partition.
-            Err(failure) if self.reads(call, &request) => return refused(call, &request, failure.code.code()),
+            Err(failure) if self.has_known_partition(call, &request) => {
+                return refused(call, &request, failure.code.code());
+            }
             Err(_) => Isolation::ReadUncommitted,
         };
-        let asked = FetchLimits::new(&request, self.fetch_max_bytes(call));
+        let limits = FetchLimits::new(&request, self.fetch_max_bytes(call));
         let context = match self.session(call, request) {
             Ok(context) => context,
             Err(refused) => {
                 let answer = FetchAnswer { error_code: code(refused).code(), ..FetchAnswer::default() };
-                return Assembly::new(answer, isolation);
+                return FetchResponseBuilder::new(answer, isolation);
             }
         };
-        let targets = self.targets(call, &asked, &context);
-        let found = self.gather(&asked, &targets, isolation).await;
-        let mut assembly =
-            Assembly::new(FetchAnswer { session_id: context.session, ..FetchAnswer::default() }, isolation);
-        self.assemble(&mut assembly, &context, &targets, found);
-        self.tell_fetch_leaders(call, &mut assembly.answer);
-        assembly
+        let targets = self.targets(call, &limits, &context);
+        let found = self.read_until_min_bytes(&limits, &targets, isolation).await;
+        let mut builder =
+            FetchResponseBuilder::new(FetchAnswer { session_id: context.session, ..FetchAnswer::default() }, isolation);
+        self.add_results(&mut builder, &context, &targets, found);
+        self.add_fetch_leader_hints(call, &mut builder.answer);
+        builder
     }
 
     /// Maximum size of the records in a response: at most the client's quota for a burst. A larger response would be
     /// throttled for longer than the quota window, so that the client would exceed its quota.
     pub(crate) fn fetch_max_bytes(&self, call: &Call<'_>) -> usize {
-        let at_once = Client { user: call.user, id: call.client_id }.at_once(&self.image(), Used::Fetched);
+        let burst = Client { user: call.user, id: call.client_id }.burst(&self.image(), QuotaType::Fetched);
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             reason = "a conversion from floats is saturating"
         )]
-        at_once.map_or(self.settings.fetch_max_bytes, |bytes| self.settings.fetch_max_bytes.min(bytes as usize))
+        burst.map_or(self.settings.fetch_max_bytes, |bytes| self.settings.fetch_max_bytes.min(bytes as usize))
     }
 
     /// Returns whether at least one of the requested partitions exists.
-    fn reads(&self, call: &Call<'_>, request: &FetchRequest) -> bool {
+    fn has_known_partition(&self, call: &Call<'_>, request: &FetchRequest) -> bool {
         let image = self.image();
         request.topics.iter().any(|topic| {
-            let found = match call.version >= TOPICS_BY_ID {
+            let found = match call.version >= TOPIC_IDS_SINCE {
                 true => image.topic(TopicId(topic.topic_id)),
                 false => image.topic_named(&topic.topic),
             };
@@ -138,7 +140,7 @@ impl Broker {
     }
 
     fn session(&self, call: &Call<'_>, request: FetchRequest) -> Result<Context, Refused> {
-        let by_id = call.version >= TOPICS_BY_ID;
+        let by_id = call.version >= TOPIC_IDS_SINCE;
         let key = |name: &str, id| if by_id { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(Arc::from(name)) };
         let mut wanted: Vec<(Key, PartitionFetch)> =
             Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
@@ -169,7 +171,7 @@ impl Broker {
         context
     }
 
-    fn targets(&self, call: &Call<'_>, asked: &FetchLimits, context: &Context) -> Vec<Target> {
+    fn targets(&self, call: &Call<'_>, limits: &FetchLimits, context: &Context) -> Vec<Target> {
         let image = self.image();
         let mut last: Option<(TopicKey, _)> = None;
         let mut targets = Vec::with_capacity(context.partitions.len());
@@ -177,7 +179,7 @@ impl Broker {
             let topic = match &last {
                 Some((known, topic)) if *known == key.0 => topic,
                 _ => {
-                    let topic = readable(call, &image, &key.0, asked.replica.is_some());
+                    let topic = readable(call, &image, &key.0, limits.replica.is_some());
                     &last.insert((key.0.clone(), topic)).1
                 }
             };
@@ -185,19 +187,24 @@ impl Broker {
                 Ok(topic) => self.partition_of(topic, key.1),
                 Err(failure) => Err(failure.clone()),
             };
-            targets.push(Target { key: key.clone(), wanted: *wanted, handle: asked.allowed(handle) });
+            targets.push(Target { key: key.clone(), wanted: *wanted, handle: limits.check_not_follower(handle) });
         }
         targets
     }
 
     /// Reads until there are `min_bytes` or the wait time is over.
-    async fn gather(&self, asked: &FetchLimits, targets: &[Target], isolation: Isolation) -> Vec<PartitionRead> {
-        let deadline = self.runtime.clock.elapsed() + asked.max_wait;
-        let budget = Budget { max_bytes: asked.max_bytes, isolation };
+    async fn read_until_min_bytes(
+        &self,
+        limits: &FetchLimits,
+        targets: &[Target],
+        isolation: Isolation,
+    ) -> Vec<PartitionRead> {
+        let deadline = self.runtime.clock.elapsed() + limits.max_wait;
+        let budget = Budget { max_bytes: limits.max_bytes, isolation };
         let mut found = pass::run(targets, budget).await;
-        while !targets.is_empty() && !pass::is_enough(&found, asked.min_bytes) {
+        while !targets.is_empty() && !pass::is_enough(&found, limits.min_bytes) {
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
-            if left.is_zero() || !self.moved(targets, &found, left).await {
+            if left.is_zero() || !self.wait_for_records(targets, &found, left).await {
                 break;
             }
             found = pass::run(targets, budget).await;
@@ -206,9 +213,11 @@ impl Broker {
     }
 
     /// Waits at most `limit` until one of the partitions has moved past its last result. Returns whether one has.
-    async fn moved(&self, targets: &[Target], found: &[PartitionRead], limit: Duration) -> bool {
+    async fn wait_for_records(&self, targets: &[Target], found: &[PartitionRead], limit: Duration) -> bool {
         let waits = targets.iter().zip(found).filter_map(|(target, found)| match (&target.handle, found) {
-            (Ok(handle), PartitionRead::Read(read)) => Some(Box::pin(beyond(handle, read.bounds.high_watermark))),
+            (Ok(handle), PartitionRead::Read(read)) => {
+                Some(Box::pin(high_watermark_changed(handle, read.bounds.high_watermark)))
+            }
             _ => None,
         });
         let waits: Vec<_> = waits.collect();
@@ -224,22 +233,28 @@ impl Broker {
         }
     }
 
-    fn assemble(&self, assembly: &mut Assembly, context: &Context, targets: &[Target], found: Vec<PartitionRead>) {
+    fn add_results(
+        &self,
+        builder: &mut FetchResponseBuilder,
+        context: &Context,
+        targets: &[Target],
+        found: Vec<PartitionRead>,
+    ) {
         let mut sessions = self.sessions.lock();
         for (target, found) in targets.iter().zip(found) {
             if let Ok(handle) = &target.handle {
                 handle.meter().bytes_out.add(found.bytes() as u64);
             }
-            if sessions.answered(context, &target.key, outcome(&found)) {
-                assembly.add(&target.key, found);
+            if sessions.record_response(context, &target.key, outcome(&found)) {
+                builder.add(&target.key, found);
             }
         }
     }
 
     /// Adds the current leader for a consumer that fetched from the wrong broker or with an old leader epoch (KIP-951).
-    fn tell_fetch_leaders(&self, call: &Call<'_>, answer: &mut FetchAnswer) {
+    fn add_fetch_leader_hints(&self, call: &Call<'_>, answer: &mut FetchAnswer) {
         let stale = [ResponseError::NotLeaderOrFollower.code(), ResponseError::FencedLeaderEpoch.code()];
-        if call.version < TELLS_LEADER {
+        if call.version < CURRENT_LEADER_SINCE {
             return;
         }
         let image = self.image();
@@ -256,13 +271,13 @@ impl Broker {
                 }
             }
         }
-        let told = endpoints.into_values().map(|endpoint| NodeEndpoint {
+        let node_endpoints = endpoints.into_values().map(|endpoint| NodeEndpoint {
             node: endpoint.broker,
             host: endpoint.host.to_owned().into(),
             port: i32::from(endpoint.port),
             rack: endpoint.rack.map(|rack| rack.to_owned().into()),
         });
-        answer.node_endpoints = told.collect();
+        answer.node_endpoints = node_endpoints.collect();
     }
 }
 
@@ -287,7 +302,7 @@ impl FetchLimits {
     }
 
     /// Followers may read past the high watermark, so they must use the listener between brokers.
-    fn allowed(&self, handle: Result<PartitionHandle, Failure>) -> Result<PartitionHandle, Failure> {
+    fn check_not_follower(&self, handle: Result<PartitionHandle, Failure>) -> Result<PartitionHandle, Failure> {
         match (self.replica, handle) {
             (Some(broker), Ok(handle)) => {
                 let message =
@@ -306,7 +321,7 @@ fn follower(request: &FetchRequest) -> Option<i32> {
 }
 
 /// Returns when the high watermark differs from `known` or the partition is closed.
-async fn beyond(handle: &PartitionHandle, known: Offset) {
+async fn high_watermark_changed(handle: &PartitionHandle, known: Offset) {
     let mut high_watermark = handle.high_watermark();
     // An error means that the partition is closed. The next read reports that with a better message.
     let _ = high_watermark.wait_for(|now| *now != known).await;

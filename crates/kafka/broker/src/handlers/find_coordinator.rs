@@ -7,20 +7,20 @@ use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoord
 use kafka_protocol::messages::{BrokerId as WireBroker, FindCoordinatorRequest};
 use kafka_protocol::protocol::StrBytes;
 use millstream_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use millstream_group::share::{NoShareKey, ShareKey};
+use millstream_group::share::{InvalidShareKey, ShareKey};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_types::BrokerId;
 
 /// First version with several keys per request.
-const BATCHED: i16 = 4;
+const BATCHED_SINCE: i16 = 4;
 // Key types in Kafka's protocol.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 /// First version with coordinators for share partitions.
-const KNOWS_SHARES: i16 = 6;
+const SHARE_KEYS_SINCE: i16 = 6;
 
 /// Endpoint of a coordinator.
 struct CoordinatorEndpoint {
@@ -35,13 +35,13 @@ impl Broker {
         call: &Call<'_>,
         request: FindCoordinatorRequest,
     ) -> FindCoordinatorResponse {
-        if call.version < BATCHED {
-            return single(self.coordinator_of(call, request.key_type, &request.key).await);
+        if call.version < BATCHED_SINCE {
+            return single_result(self.coordinator_of(call, request.key_type, &request.key).await);
         }
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             let found = self.coordinator_of(call, request.key_type, &key).await;
-            coordinators.push(one_of_many(key, found));
+            coordinators.push(batched_result(key, found));
         }
         FindCoordinatorResponse::default().with_coordinators(coordinators)
     }
@@ -50,7 +50,7 @@ impl Broker {
         match kind {
             GROUP => call.access.group(Operation::Describe, key)?,
             TRANSACTION => call.access.transactional_id(Operation::Describe, key)?,
-            SHARE if call.version >= KNOWS_SHARES => call.access.cluster(Operation::ClusterAction)?,
+            SHARE if call.version >= SHARE_KEYS_SINCE => call.access.cluster(Operation::ClusterAction)?,
             // The other kinds are invalid.
             _ => {}
         }
@@ -90,16 +90,16 @@ impl Broker {
 /// Parses the key of a share partition, `GROUP:TOPIC_ID:PARTITION`.
 fn share_key(call: &Call<'_>, name: &str) -> Result<ShareKey, Failure> {
     let invalid = |why: &str| Err(Failure::new(ResponseError::InvalidRequest, format!("the key {name:?} {why}")));
-    if call.version < KNOWS_SHARES {
+    if call.version < SHARE_KEYS_SINCE {
         return invalid("is a share partition's, which needs version 6 or later");
     }
     match name.parse() {
         Ok(key) => Ok(key),
-        Err(NoShareKey) => invalid("is not a share partition's: expected group:topicId:partition"),
+        Err(InvalidShareKey) => invalid("is not a share partition's: expected group:topicId:partition"),
     }
 }
 
-fn single(found: Result<CoordinatorEndpoint, Failure>) -> FindCoordinatorResponse {
+fn single_result(found: Result<CoordinatorEndpoint, Failure>) -> FindCoordinatorResponse {
     match found {
         Ok(CoordinatorEndpoint { broker, host, port }) => {
             FindCoordinatorResponse::default().with_node_id(WireBroker(broker.0)).with_host(host).with_port(port)
@@ -112,7 +112,7 @@ fn single(found: Result<CoordinatorEndpoint, Failure>) -> FindCoordinatorRespons
     }
 }
 
-fn one_of_many(key: StrBytes, found: Result<CoordinatorEndpoint, Failure>) -> Coordinator {
+fn batched_result(key: StrBytes, found: Result<CoordinatorEndpoint, Failure>) -> Coordinator {
     let coordinator = Coordinator::default().with_key(key);
     match found {
         Ok(CoordinatorEndpoint { broker, host, port }) => {

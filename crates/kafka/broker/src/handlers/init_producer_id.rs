@@ -2,7 +2,7 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use crate::transactions::told;
+use crate::transactions::downgrade_fenced;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId as WireProducer};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
@@ -10,7 +10,7 @@ use millstream_txn::Identity;
 use millstream_types::{ProducerEpoch, ProducerId};
 
 /// First version with PRODUCER_FENCED.
-const TELLS_FENCED: i16 = 4;
+const PRODUCER_FENCED_SINCE: i16 = 4;
 
 impl Broker {
     pub(crate) async fn init_producer_id(
@@ -24,7 +24,7 @@ impl Broker {
             Err(failure) => {
                 // The response has no error message field, so the message goes to the log.
                 tracing::debug!(transactional_id, reason = %failure.message, "no producer id was allocated");
-                (told(failure.code, call.version >= TELLS_FENCED).code(), Identity::NONE)
+                (downgrade_fenced(failure.code, call.version >= PRODUCER_FENCED_SINCE).code(), Identity::NONE)
             }
         };
         InitProducerIdResponse::default()
@@ -36,7 +36,7 @@ impl Broker {
     async fn init(&self, call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Identity, Failure> {
         match &request.transactional_id {
             Some(id) => call.access.transactional_id(Operation::Write, id)?,
-            None => call.access.idempotence()?,
+            None => call.access.check_idempotent_write()?,
         }
         let expected =
             Identity { producer: ProducerId(request.producer_id.0), epoch: ProducerEpoch(request.producer_epoch) };

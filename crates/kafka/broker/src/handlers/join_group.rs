@@ -6,14 +6,14 @@ use kafka_protocol::messages::JoinGroupRequest;
 use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use kafka_protocol::protocol::StrBytes;
 use millstream_coordinator::JoinRefused;
-use millstream_group::{JoinRequest, Joined, Protocol};
+use millstream_group::{JoinRequest, JoinResponse, Protocol};
 
 /// First version in which a dynamic member first gets an id and then joins again with it (KIP-394).
-const MEMBER_ID_REQUIRED: i16 = 4;
+const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 /// First version with a nullable protocol name.
-const NULLABLE_PROTOCOL: i16 = 7;
+const NULLABLE_PROTOCOL_SINCE: i16 = 7;
 /// First version in which the leader may be told to skip the assignment (KIP-814).
-const SKIPS_ASSIGNMENT: i16 = 9;
+const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 /// Kafka's value for "no generation".
 const NO_GENERATION: i32 = -1;
 
@@ -21,8 +21,8 @@ impl Broker {
     /// Responds when the generation is complete.
     pub(crate) async fn join_group(&self, call: &Call<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
         let protocols = request.protocols.into_iter();
-        let protocols =
-            protocols.map(|protocol| Protocol { name: protocol.name.to_string(), metadata: own(&protocol.metadata) });
+        let protocols = protocols
+            .map(|protocol| Protocol { name: protocol.name.to_string(), metadata: copy_bytes(&protocol.metadata) });
         let join = JoinRequest {
             group: request.group_id.to_string(),
             member: request.member_id.to_string(),
@@ -37,12 +37,12 @@ impl Broker {
             } else {
                 request.rebalance_timeout_ms
             },
-            requires_known_member: call.version >= MEMBER_ID_REQUIRED,
-            supports_skipping_assignment: call.version >= SKIPS_ASSIGNMENT,
+            requires_known_member: call.version >= MEMBER_ID_REQUIRED_SINCE,
+            supports_skipping_assignment: call.version >= SKIP_ASSIGNMENT_SINCE,
             random: 0,
         };
         let mut response = match self.coordinator.join(join).await {
-            Ok(joined) => accepted(joined),
+            Ok(joined) => success_response(joined),
             Err(JoinRefused { member, error }) => JoinGroupResponse::default()
                 .with_error_code(Failure::from(error).code.code())
                 .with_generation_id(NO_GENERATION)
@@ -51,17 +51,17 @@ impl Broker {
         };
         // An empty protocol name is returned as null.
         let named = response.protocol_name.take().filter(|name| !name.is_empty());
-        response.protocol_name = named.or_else(|| (call.version < NULLABLE_PROTOCOL).then(StrBytes::default));
+        response.protocol_name = named.or_else(|| (call.version < NULLABLE_PROTOCOL_SINCE).then(StrBytes::default));
         response
     }
 }
 
 /// Copies the metadata, which lives as long as its member. A slice of the frame would keep the whole read buffer alive.
-fn own(bytes: &[u8]) -> bytes::Bytes {
+fn copy_bytes(bytes: &[u8]) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(bytes)
 }
 
-fn accepted(joined: Joined) -> JoinGroupResponse {
+fn success_response(joined: JoinResponse) -> JoinGroupResponse {
     let members = joined.members.into_iter().map(|member| {
         JoinGroupResponseMember::default()
             .with_member_id(member.member.into())

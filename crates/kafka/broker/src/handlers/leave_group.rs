@@ -6,19 +6,19 @@ use kafka_protocol::messages::LeaveGroupRequest;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 use kafka_protocol::protocol::StrBytes;
-use millstream_group::{LeaveRequest, LeaveResult, Leaving};
+use millstream_group::{LeaveRequest, LeaveResult, LeavingMember};
 use millstream_protocol::ResponseError;
 
 /// First version with several members per request.
-const BATCHED: i16 = 3;
+const BATCHED_SINCE: i16 = 3;
 
 impl Broker {
     pub(crate) async fn leave_group(&self, call: &Call<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
-        let members = match call.version < BATCHED {
-            true => vec![Leaving { member: request.member_id.to_string(), instance: None }],
+        let members = match call.version < BATCHED_SINCE {
+            true => vec![LeavingMember { member: request.member_id.to_string(), instance: None }],
             false => {
                 let members = request.members.iter();
-                let leaving = members.map(|member| Leaving {
+                let leaving = members.map(|member| LeavingMember {
                     member: member.member_id.to_string(),
                     instance: member.group_instance_id.as_ref().map(ToString::to_string),
                 });
@@ -29,13 +29,13 @@ impl Broker {
         let left = match self.coordinator.leave(leave).await {
             Ok(left) => left,
             // A missing group reports an unknown member for each member, as an existing group would.
-            Err(error) if call.version >= BATCHED && is_unknown(&error) => {
+            Err(error) if call.version >= BATCHED_SINCE && is_unknown(&error) => {
                 return LeaveGroupResponse::default().with_members(request.members.into_iter().map(unknown).collect());
             }
             Err(error) => return LeaveGroupResponse::default().with_error_code(Failure::from(error).code.code()),
         };
         let code = |left: &LeaveResult| left.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
-        if call.version < BATCHED {
+        if call.version < BATCHED_SINCE {
             return LeaveGroupResponse::default().with_error_code(left.first().map_or(0, code));
         }
         let members = left.into_iter().map(|left| {

@@ -10,7 +10,7 @@ use millstream_protocol::{ResponseError, StrBytes};
 /// Resource types that can be requested.
 const KINDS: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
 /// First version with resource types in the request.
-const NAMES_KINDS: i16 = 1;
+const RESOURCE_TYPES_SINCE: i16 = 1;
 
 impl Broker {
     pub(crate) fn list_config_resources(
@@ -19,8 +19,8 @@ impl Broker {
         request: &ListConfigResourcesRequest,
     ) -> ListConfigResourcesResponse {
         let kinds = match call.version {
-            NAMES_KINDS.. if request.resource_types.is_empty() => &KINDS[..],
-            NAMES_KINDS.. => &request.resource_types,
+            RESOURCE_TYPES_SINCE.. if request.resource_types.is_empty() => &KINDS[..],
+            RESOURCE_TYPES_SINCE.. => &request.resource_types,
             _ => &[CLIENT_METRICS],
         };
         if kinds.iter().any(|kind| !KINDS.contains(kind)) {

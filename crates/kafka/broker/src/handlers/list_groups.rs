@@ -18,8 +18,8 @@ impl Broker {
         match self.coordinator.list(&filter) {
             Err(error) => ListGroupsResponse::default().with_error_code(Failure::from(error).code.code()),
             Ok(mut listed) => {
-                if !call.access.sees(Resource::CLUSTER) {
-                    listed.retain(|group| call.access.sees(Resource::group(&group.group)));
+                if !call.access.can_describe(Resource::CLUSTER) {
+                    listed.retain(|group| call.access.can_describe(Resource::group(&group.group)));
                 }
                 let groups = listed.into_iter().map(|group| {
                     ListedGroup::default()

@@ -15,9 +15,9 @@ use millstream_types::{LeaderEpoch, TimestampMs};
 use std::collections::BTreeSet;
 
 /// First version with the leader epoch in responses.
-const TELLS_EPOCH: i16 = 4;
+const LEADER_EPOCH_SINCE: i16 = 4;
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
-const KNOWS_UNAVAILABLE: i16 = 5;
+const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
 // Special timestamps in the protocol: never renumber.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -30,10 +30,10 @@ impl Broker {
     pub(crate) async fn list_offsets(&self, call: &Call<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let isolation = isolation(request.isolation_level);
         let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
-        let twice = named_twice(&request.message.topics);
+        let duplicated = duplicates(&request.message.topics);
         // Kafka validates the isolation level only if the client may describe some topic.
-        let sees_none = !request.topics.iter().any(|topic| call.access.sees(Resource::topic(&topic.name)));
-        let mut told = BTreeSet::new();
+        let sees_none = !request.topics.iter().any(|topic| call.access.can_describe(Resource::topic(&topic.name)));
+        let mut reported = BTreeSet::new();
         for topic in request.message.topics {
             let name = &topic.name;
             if (isolation.is_ok() || sees_none)
@@ -45,13 +45,13 @@ impl Broker {
                     .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(denied.collect()));
                 continue;
             }
-            let is_again = |index| twice.contains(&(name.clone(), index));
-            let (isolation, told) = (&isolation, &mut told);
+            let is_again = |index| duplicated.contains(&(name.clone(), index));
+            let (isolation, reported) = (&isolation, &mut reported);
             let answers: Vec<_> = topic
                 .partitions
                 .into_iter()
                 // A repeated partition appears once in the response.
-                .filter(|partition| isolation.is_err() || told.insert((name.clone(), partition.partition_index)))
+                .filter(|partition| isolation.is_err() || reported.insert((name.clone(), partition.partition_index)))
                 .map(|partition| async move {
                     let index = partition.partition_index;
                     let found = match isolation {
@@ -70,7 +70,7 @@ impl Broker {
                 continue;
             }
             // The partitions of a repeated topic are added to its first entry, unless the whole request is refused.
-            let before = topics.iter_mut().find(|told| isolation.is_ok() && told.name == topic.name);
+            let before = topics.iter_mut().find(|reported| isolation.is_ok() && reported.name == topic.name);
             if let Some(before) = before {
                 before.partitions.extend(partitions);
                 continue;
@@ -97,7 +97,7 @@ impl Broker {
         // A new leader's high watermark may lag, which would make the latest offset decrease (KIP-207).
         let check_latest = || match handle.check_high_watermark() {
             Ok(()) => Ok(()),
-            Err(error) if call.version >= KNOWS_UNAVAILABLE => Err(Failure::from(error)),
+            Err(error) if call.version >= OFFSET_NOT_AVAILABLE_SINCE => Err(Failure::from(error)),
             Err(error) => Err(Failure::new(ResponseError::LeaderNotAvailable, error.to_string())),
         };
         if matches!(query, TimeQuery::Latest(_)) {
@@ -116,7 +116,7 @@ impl Broker {
     }
 }
 
-fn named_twice(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
+fn duplicates(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
     let mut seen = BTreeSet::new();
     let named = topics
         .iter()
@@ -156,7 +156,7 @@ fn answer(version: i16, index: i32, found: Result<Option<OffsetAt>, Failure>) ->
     match found {
         Ok(Some(OffsetAt { offset, timestamp, leader_epoch })) => {
             let response = response.with_offset(offset.0).with_timestamp(timestamp.0);
-            if version >= TELLS_EPOCH { response.with_leader_epoch(leader_epoch.0) } else { response }
+            if version >= LEADER_EPOCH_SINCE { response.with_leader_epoch(leader_epoch.0) } else { response }
         }
         Ok(None) => response,
         Err(failure) => response.with_error_code(failure.code.code()),

@@ -37,7 +37,7 @@ impl Broker {
         match self.coordinator.list_transactions(&filter) {
             Err(error) => response.with_error_code(Failure::from(error).code.code()),
             Ok(mut found) => {
-                found.retain(|(id, _)| call.access.sees(Resource::transactional_id(id)));
+                found.retain(|(id, _)| call.access.can_describe(Resource::transactional_id(id)));
                 let passes = |id: &str| compiled.as_ref().is_none_or(|pattern| pattern.is_match(id));
                 let states = found.into_iter().filter(|(id, _)| passes(id)).map(|(id, transaction)| {
                     TransactionState::default()

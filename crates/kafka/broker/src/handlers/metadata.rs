@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 
 /// First version in which requests may identify topics by id. The two versions before it have the field, but do not
 /// support it.
-const TOPICS_BY_ID: i16 = 12;
-const HAS_IDS: i16 = 10;
+const TOPIC_IDS_SINCE: i16 = 12;
+const TOPIC_ID_FIELD_SINCE: i16 = 10;
 const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
 impl Broker {
@@ -34,10 +34,10 @@ impl Broker {
         let topics = match wanted {
             None => {
                 let image = self.image();
-                let visible = image.topics().filter(|topic| call.access.sees(Resource::topic(&topic.name)));
+                let visible = image.topics().filter(|topic| call.access.can_describe(Resource::topic(&topic.name)));
                 visible.map(|topic| self.describe(&image, call, topic)).collect()
             }
-            Some(wanted) => self.wanted(call, wanted, request.allow_auto_topic_creation).await,
+            Some(wanted) => self.requested_topics(call, wanted, request.allow_auto_topic_creation).await,
         };
         let topics = topics.into_iter().map(|topic: MetadataResponseTopic| match &topic.name {
             Some(name) if request.include_topic_authorized_operations && topic.error_code != DENIED.code() => {
@@ -59,7 +59,7 @@ impl Broker {
     }
 
     /// Resolves the requested topics. If any topic is requested by id, names are ignored.
-    async fn wanted(
+    async fn requested_topics(
         &self,
         call: &Call<'_>,
         wanted: Vec<MetadataRequestTopic>,
@@ -92,8 +92,8 @@ impl Broker {
 
     fn describe(&self, image: &Image, call: &Call<'_>, topic: &Topic) -> MetadataResponseTopic {
         let partitions = topic.partitions().map(|(index, state)| {
-            let standing = self.standing(image, call.listener, TopicPartition::new(topic.id, index), state);
-            let code = match standing.error {
+            let leadership = self.leadership(image, call.listener, TopicPartition::new(topic.id, index), state);
+            let code = match leadership.error {
                 // Clients before version 6 do not know LISTENER_NOT_FOUND.
                 Some(ResponseError::ListenerNotFound) if call.version < 6 => ResponseError::LeaderNotAvailable.code(),
                 other => other.map_or(0, |code| code.code()),
@@ -102,11 +102,11 @@ impl Broker {
             MetadataResponsePartition::default()
                 .with_error_code(code)
                 .with_partition_index(index.0)
-                .with_leader_id(WireBroker(standing.leader.0))
+                .with_leader_id(WireBroker(leadership.leader.0))
                 .with_leader_epoch(state.leader_epoch.0)
                 .with_replica_nodes(brokers(&state.replicas))
                 .with_isr_nodes(brokers(&state.isr))
-                .with_offline_replicas(brokers(&standing.offline))
+                .with_offline_replicas(brokers(&leadership.offline))
         });
         MetadataResponseTopic::default()
             .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
@@ -124,7 +124,7 @@ impl Broker {
             return self.describe(&image, call, topic);
         }
         let code = match millstream_metadata::topics::check_name(&name) {
-            _ if create && self.settings.auto_create_topics && call.access.creation(&name).is_err() => DENIED,
+            _ if create && self.settings.auto_create_topics && call.access.check_create(&name).is_err() => DENIED,
             Err(error) => Failure::from(error).code,
             Ok(()) if create && self.settings.auto_create_topics => match self.auto_create(call, &name).await {
                 Ok(()) => ResponseError::LeaderNotAvailable,
@@ -172,8 +172,8 @@ fn refusal(version: i16, wanted: &[MetadataRequestTopic]) -> Option<ResponseErro
     let has_ids = wanted.iter().any(|topic| TopicId(topic.topic_id) != TopicId::ZERO);
     let lacks_names = wanted.iter().any(|topic| topic.name.is_none());
     match version {
-        HAS_IDS..TOPICS_BY_ID if has_ids || lacks_names => Some(ResponseError::InvalidRequest),
-        TOPICS_BY_ID.. if lacks_names && !has_ids => Some(ResponseError::UnknownServerError),
+        TOPIC_ID_FIELD_SINCE..TOPIC_IDS_SINCE if has_ids || lacks_names => Some(ResponseError::InvalidRequest),
+        TOPIC_IDS_SINCE.. if lacks_names && !has_ids => Some(ResponseError::UnknownServerError),
         _ => None,
     }
 }

@@ -39,7 +39,7 @@ impl Broker {
             Err(error) => return OffsetDeleteResponse::default().with_error_code(Failure::from(error).code.code()),
         };
         for topic in deleted.iter().filter(|topic| topic.partitions.iter().any(|one| one.result.is_ok())) {
-            call.access.changed(format_args!("group:{} topic:{}", request.group_id.as_str(), topic.topic));
+            call.access.audit(format_args!("group:{} topic:{}", request.group_id.as_str(), topic.topic));
         }
         let answered = deleted.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| {

@@ -18,11 +18,11 @@ use millstream_types::{LeaderEpoch, Offset, TopicId};
 use std::time::Duration;
 
 /// First version with several groups per request.
-const BATCHED: i16 = 8;
+const BATCHED_SINCE: i16 = 8;
 /// First version that identifies topics by id.
-const TOPICS_BY_ID: i16 = 10;
+const TOPIC_IDS_SINCE: i16 = 10;
 /// First version with a group-level error code. Earlier versions report the error for every partition.
-const TELLS_GROUP_ERROR: i16 = 2;
+const GROUP_ERROR_SINCE: i16 = 2;
 /// An open transaction may still change the offset.
 const UNSTABLE: i16 = ResponseError::UnstableOffsetCommit.code();
 /// Time that a node waits for metadata that may make it the coordinator, before it answers NOT_COORDINATOR.
@@ -66,7 +66,7 @@ impl Broker {
 
     fn committed_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
         let OffsetFetchRequest { message: request, topic_ids } = request;
-        if call.version >= BATCHED {
+        if call.version >= BATCHED_SINCE {
             let image = self.image();
             let ids = topic_ids.into_iter().chain(std::iter::repeat(Vec::new()));
             let groups = request.groups.into_iter().zip(ids).map(|(group, ids)| {
@@ -77,17 +77,17 @@ impl Broker {
                     require_stable: request.require_stable,
                 };
                 let Some(topics) = group.topics else {
-                    return by_id(&image, self.group_offsets(call, group.group_id, fetch));
+                    return with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
                 };
-                let (known, unknown) = match call.version >= TOPICS_BY_ID {
-                    true => named(&image, topics, &ids),
+                let (known, unknown) = match call.version >= TOPIC_IDS_SINCE {
+                    true => resolve_topic_ids(&image, topics, &ids),
                     false => (topics, Vec::new()),
                 };
-                let asked = known.into_iter();
-                let asked =
-                    asked.map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes });
-                fetch.topics = Some(asked.collect());
-                let mut found = by_id(&image, self.group_offsets(call, group.group_id, fetch));
+                let requested = known.into_iter();
+                let requested = requested
+                    .map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes });
+                fetch.topics = Some(requested.collect());
+                let mut found = with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
                 if found.error_code == 0 {
                     found.topics.extend(unknown);
                 }
@@ -109,14 +109,15 @@ impl Broker {
         };
         match self.visible_offsets(call, fetch) {
             Ok(found) => OffsetFetchResponse::default()
-                .with_topics(found.into_iter().map(|(topic, code)| single(topic, code)).collect()),
+                .with_topics(found.into_iter().map(|(topic, code)| single_result(topic, code)).collect()),
             Err(failure) => {
                 let code = failure.code.code();
                 let response = OffsetFetchResponse::default().with_error_code(code);
-                if call.version >= TELLS_GROUP_ERROR {
+                if call.version >= GROUP_ERROR_SINCE {
                     return response;
                 }
-                let failed = topics.unwrap_or_default().into_iter().map(|topic| single(nothing(topic), code));
+                let failed =
+                    topics.unwrap_or_default().into_iter().map(|topic| single_result(without_offsets(topic), code));
                 OffsetFetchResponse::default().with_topics(failed.collect())
             }
         }
@@ -126,7 +127,7 @@ impl Broker {
         let response = OffsetFetchResponseGroup::default().with_group_id(id);
         match self.visible_offsets(call, fetch) {
             Ok(found) => {
-                response.with_topics(found.into_iter().map(|(topic, code)| one_of_many(topic, code)).collect())
+                response.with_topics(found.into_iter().map(|(topic, code)| batched_result(topic, code)).collect())
             }
             Err(failure) => response.with_error_code(failure.code.code()),
         }
@@ -142,15 +143,15 @@ impl Broker {
         let is_denied = |topic: &mut ByTopic<i32>| call.access.topic(Operation::Describe, &topic.topic).is_err();
         let denied = fetch.topics.iter_mut().flat_map(|topics| topics.extract_if(.., is_denied));
         let denied: Vec<_> =
-            denied.map(|topic| (nothing(topic), ResponseError::TopicAuthorizationFailed.code())).collect();
+            denied.map(|topic| (without_offsets(topic), ResponseError::TopicAuthorizationFailed.code())).collect();
         let found = self.coordinator.fetch(&fetch)?.into_iter();
-        let visible = found.filter(|topic| call.access.sees(Resource::topic(&topic.topic)));
+        let visible = found.filter(|topic| call.access.can_describe(Resource::topic(&topic.topic)));
         Ok(visible.map(|topic| (topic, 0)).chain(denied).collect())
     }
 }
 
 /// Resolves topic ids to names. The second list contains the errors for topics that do not exist.
-fn named(
+fn resolve_topic_ids(
     image: &Image,
     topics: Vec<OffsetFetchRequestTopics>,
     ids: &[uuid::Uuid],
@@ -160,8 +161,8 @@ fn named(
         match image.topic(TopicId(*id)) {
             Some(found) => known.push(topic.with_name(TopicName(found.name.to_string().into()))),
             None => {
-                let none = nothing(ByTopic { topic: String::new(), partitions: topic.partition_indexes });
-                unknown.push(one_of_many(none, ResponseError::UnknownTopicId.code()).with_topic_id(*id));
+                let none = without_offsets(ByTopic { topic: String::new(), partitions: topic.partition_indexes });
+                unknown.push(batched_result(none, ResponseError::UnknownTopicId.code()).with_topic_id(*id));
             }
         }
     }
@@ -169,7 +170,7 @@ fn named(
 }
 
 /// Adds the topics' ids. A deleted topic gets the zero id until its offsets are deleted too.
-fn by_id(image: &Image, group: OffsetFetchResponseGroup) -> OffsetFetchResponseGroup {
+fn with_topic_ids(image: &Image, group: OffsetFetchResponseGroup) -> OffsetFetchResponseGroup {
     let mut group = group;
     for topic in &mut group.topics {
         topic.topic_id = image.topic_id(&topic.name).unwrap_or(TopicId::ZERO).0;
@@ -177,7 +178,7 @@ fn by_id(image: &Image, group: OffsetFetchResponseGroup) -> OffsetFetchResponseG
     group
 }
 
-fn nothing(topic: ByTopic<i32>) -> ByTopic<FetchedOffset> {
+fn without_offsets(topic: ByTopic<i32>) -> ByTopic<FetchedOffset> {
     let none = |partition| FetchedOffset {
         partition,
         offset: Offset::NONE,
@@ -188,7 +189,7 @@ fn nothing(topic: ByTopic<i32>) -> ByTopic<FetchedOffset> {
     ByTopic { topic: topic.topic, partitions: topic.partitions.into_iter().map(none).collect() }
 }
 
-fn single(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopic {
+fn single_result(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|found| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(found.partition)
@@ -201,7 +202,7 @@ fn single(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopic 
     OffsetFetchResponseTopic::default().with_name(TopicName(topic.topic.into())).with_partitions(partitions)
 }
 
-fn one_of_many(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopics {
+fn batched_result(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopics {
     let partitions = topic.partitions.into_iter().map(|found| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(found.partition)

@@ -28,15 +28,15 @@ impl Broker {
         }
         let image = self.image();
         let responses = request.topics.into_iter().map(|topic| {
-            let tried = topic.partitions.into_iter().map(|wish| {
-                let response = ReassignablePartitionResponse::default().with_partition_index(wish.partition_index);
-                match reassign(&image, &topic.name, &wish) {
+            let results = topic.partitions.into_iter().map(|requested| {
+                let response = ReassignablePartitionResponse::default().with_partition_index(requested.partition_index);
+                match reassign(&image, &topic.name, &requested) {
                     Ok(()) => response,
                     Err(failure) => response.with_error_code(failure.code.code()).with_error_message(failure.text()),
                 }
             });
-            let tried = tried.collect();
-            ReassignableTopicResponse::default().with_name(topic.name).with_partitions(tried)
+            let results = results.collect();
+            ReassignableTopicResponse::default().with_name(topic.name).with_partitions(results)
         });
         let response = AlterPartitionReassignmentsResponse::default().with_responses(responses.collect());
         response.with_allow_replication_factor_change(request.allow_replication_factor_change)
@@ -51,13 +51,13 @@ impl Broker {
     }
 }
 
-fn reassign(image: &Image, topic: &str, wish: &ReassignablePartition) -> Result<(), Failure> {
-    let index = wish.partition_index;
+fn reassign(image: &Image, topic: &str, requested: &ReassignablePartition) -> Result<(), Failure> {
+    let index = requested.partition_index;
     let partition = topics::named(image, topic)?.partition(PartitionIndex(index)).ok_or_else(|| {
         let message = format!("unable to find partition {topic}:{index}");
         Failure::new(ResponseError::UnknownTopicOrPartition, message)
     })?;
-    match &wish.replicas {
+    match &requested.replicas {
         None => {
             let message = format!("{topic}-{index} has no reassignment in progress");
             Err(Failure::new(ResponseError::NoReassignmentInProgress, message))
@@ -77,8 +77,8 @@ fn check(image: &Image, partition: &Partition, replicas: &[WireBroker]) -> Resul
             "the manual partition assignment includes broker {unknown}, but no such broker is registered"
         ));
     }
-    if let Some(twice) = wanted.iter().enumerate().find(|(place, id)| wanted[..*place].contains(id)) {
-        return refuse(format!("the manual partition assignment includes the broker {} more than once", twice.1));
+    if let Some(duplicated) = wanted.iter().enumerate().find(|(place, id)| wanted[..*place].contains(id)) {
+        return refuse(format!("the manual partition assignment includes the broker {} more than once", duplicated.1));
     }
     if wanted != partition.replicas {
         return refuse("replicas can't be moved: this version keeps a partition where it was made".to_owned());

@@ -11,7 +11,7 @@ use crate::codes::Failure;
 use crate::endpoints;
 use crate::service::{Broker, Call};
 use crate::topics;
-use crate::transactions::{Joined, is_transactional};
+use crate::transactions::{VerifiedPartitions, is_transactional};
 use bytes::Bytes;
 use kafka_protocol::messages::BrokerId as WireBroker;
 use kafka_protocol::messages::TopicName;
@@ -35,11 +35,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// First version that identifies topics by id.
-const TOPICS_BY_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 /// First version with zstd, and thus with every codec.
-const TAKES_ZSTD: i16 = 7;
+const ZSTD_SINCE: i16 = 7;
 /// First version with the current leader in responses.
-const TELLS_LEADER: i16 = 10;
+const CURRENT_LEADER_SINCE: i16 = 10;
 /// Kafka's value for "no offset" and "no timestamp".
 const NONE: i64 = -1;
 
@@ -57,12 +57,12 @@ pub(crate) enum Produced {
 #[derive(Clone, Copy)]
 struct AppendParameters<'a> {
     options: Result<&'a AppendOptions, &'a Failure>,
-    joined: &'a Joined,
+    joined: &'a VerifiedPartitions,
     write: fn(&mut Appending),
 }
 
 /// A topic of a request with the appends that were started.
-struct BegunTopic {
+struct PendingTopic {
     name: TopicName,
     id: uuid::Uuid,
     partitions: Vec<(i32, Result<Appending, Refused>)>,
@@ -96,31 +96,31 @@ impl Broker {
         }
         let joined = match &request.transactional_id {
             Some(id) => Box::pin(self.join_transaction(call, &image, id, &request.topic_data)).await,
-            None => Joined::default(),
+            None => VerifiedPartitions::default(),
         };
         // With several partitions, the writers sync their logs in parallel. With a single partition, the waiting request syncs the log itself.
         let is_one = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() == 1;
         let write = if is_one { Appending::write_and_sync } else { Appending::write };
-        let how = AppendParameters { options: options.as_ref(), joined: &joined, write };
+        let parameters = AppendParameters { options: options.as_ref(), joined: &joined, write };
         let appends = self.append_gate.close();
-        let mut begun: Vec<BegunTopic> =
-            request.topic_data.into_iter().map(|topic| self.begin_topic(call, &image, topic, how)).collect();
+        let mut pending: Vec<PendingTopic> =
+            request.topic_data.into_iter().map(|topic| self.begin_topic(call, &image, topic, parameters)).collect();
         if call.more {
-            others_come().await;
-            let partitions = begun.iter_mut().flat_map(|topic| &mut topic.partitions);
+            yield_once().await;
+            let partitions = pending.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.filter_map(|(_, found)| found.as_mut().ok()).for_each(write);
         }
         drop(appends);
-        let mut responses = Vec::with_capacity(begun.len());
-        for topic in begun {
+        let mut responses = Vec::with_capacity(pending.len());
+        for topic in pending {
             responses.push(finish(topic).await);
         }
         if request.acks == 0 {
-            return without_answer(&responses);
+            return without_response(&responses);
         }
         let mut response = ProduceResponse::default().with_responses(responses);
-        if call.version >= TELLS_LEADER {
-            self.tell_leaders(call, &mut response);
+        if call.version >= CURRENT_LEADER_SINCE {
+            self.add_leader_hints(call, &mut response);
         }
         Produced::Answer(response)
     }
@@ -130,25 +130,25 @@ impl Broker {
         call: &Call<'_>,
         image: &Image,
         data: TopicProduceData,
-        how: AppendParameters<'_>,
-    ) -> BegunTopic {
-        let topic = match call.version >= TOPICS_BY_ID {
+        parameters: AppendParameters<'_>,
+    ) -> PendingTopic {
+        let topic = match call.version >= TOPIC_IDS_SINCE {
             true => call.access.of_id(Operation::Write, image, TopicId(data.topic_id)),
             false => call.access.named(Operation::Write, image, &data.name),
         };
         let partitions = data.partition_data.into_iter().map(|partition| {
             let index = partition.index;
-            let mut found = match (&topic, how.joined.of(&topic, index)) {
+            let mut found = match (&topic, parameters.joined.of(&topic, index)) {
                 (Err(failure), _) | (_, Err(failure)) => Err(Refused::from(failure.clone())),
-                (Ok(topic), Ok(guard)) => self.begin_partition(call, topic, partition, (how.options, guard)),
+                (Ok(topic), Ok(guard)) => self.begin_partition(call, topic, partition, (parameters.options, guard)),
             };
             if let (Ok(appending), false) = (&mut found, call.more) {
                 // The append starts right after validation, while the batch is in the CPU cache.
-                (how.write)(appending);
+                (parameters.write)(appending);
             }
             (index, found)
         });
-        BegunTopic { partitions: partitions.collect(), name: data.name, id: data.topic_id }
+        PendingTopic { partitions: partitions.collect(), name: data.name, id: data.topic_id }
     }
 
     fn begin_partition(
@@ -161,14 +161,14 @@ impl Broker {
         let handle = self.partition_of(topic, data.index)?;
         handle.meter().produce_requests.inc();
         let records = data.records.unwrap_or_default();
-        if call.version < TAKES_ZSTD && is_zstd(&records) {
-            let message = format!("the batch is compressed with zstd, which needs version {TAKES_ZSTD} of Produce");
+        if call.version < ZSTD_SINCE && is_zstd(&records) {
+            let message = format!("the batch is compressed with zstd, which needs version {ZSTD_SINCE} of Produce");
             return Err(Failure::new(ResponseError::UnsupportedCompressionType, message).into());
         }
         let checked = millstream_record::check(records, &handle.door_rules());
         let refuse_batch = |error: millstream_record::Error| {
             self.metrics.counter(&INVALID_BATCHES, &[&topic.name]).inc();
-            Refused { records: broken_records(&error), ..refuse(&handle, error.into()) }
+            Refused { records: record_errors(&error), ..refuse(&handle, error.into()) }
         };
         // As in Kafka, anything other than a single batch is refused before all other checks.
         if let Err(error) = &checked
@@ -191,11 +191,11 @@ impl Broker {
     }
 
     /// Adds the current leader for a producer that sent to the wrong broker (KIP-951).
-    fn tell_leaders(&self, call: &Call<'_>, response: &mut ProduceResponse) {
+    fn add_leader_hints(&self, call: &Call<'_>, response: &mut ProduceResponse) {
         let image = self.image();
         let mut endpoints = BTreeMap::new();
         for topic in &mut response.responses {
-            let known = match call.version >= TOPICS_BY_ID {
+            let known = match call.version >= TOPIC_IDS_SINCE {
                 true => image.topic(TopicId(topic.topic_id)),
                 false => image.topic_named(&topic.name),
             };
@@ -213,19 +213,19 @@ impl Broker {
                 }
             }
         }
-        let told = endpoints.into_values().map(|endpoint| {
+        let entries = endpoints.into_values().map(|endpoint| {
             NodeEndpoint::default()
                 .with_node_id(WireBroker(endpoint.broker.0))
                 .with_host(endpoint.host.to_owned().into())
                 .with_port(i32::from(endpoint.port))
                 .with_rack(endpoint.rack.map(|rack| rack.to_owned().into()))
         });
-        response.node_endpoints = told.collect();
+        response.node_endpoints = entries.collect();
     }
 }
 
 /// Yields once to the executor, so that requests that arrived together start their appends and share a write.
-async fn others_come() {
+async fn yield_once() {
     let mut has_waited = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {
@@ -238,7 +238,7 @@ async fn others_come() {
 }
 
 /// Awaits the appends of a topic and builds its response.
-async fn finish(topic: BegunTopic) -> TopicProduceResponse {
+async fn finish(topic: PendingTopic) -> TopicProduceResponse {
     let mut responses = Vec::with_capacity(topic.partitions.len());
     for (index, found) in topic.partitions {
         let found = match found {
@@ -256,19 +256,19 @@ async fn finish(topic: BegunTopic) -> TopicProduceResponse {
 /// Counts a failed request, and adds the log start offset where Kafka returns it.
 fn refuse(handle: &PartitionHandle, failure: Failure) -> Refused {
     handle.meter().failed_produce_requests.inc();
-    let log_start = tells_log_start(failure.code).then(|| handle.bounds().log_start);
+    let log_start = includes_log_start(failure.code).then(|| handle.bounds().log_start);
     Refused { log_start, ..failure.into() }
 }
 
 /// Returns the records of a batch that the topic refuses, each with the reason.
-fn broken_records(error: &millstream_record::Error) -> Vec<BatchIndexAndErrorMessage> {
+fn record_errors(error: &millstream_record::Error) -> Vec<BatchIndexAndErrorMessage> {
     let millstream_record::Error::Records(broken) = error else { return Vec::new() };
-    let told = broken.iter().map(|record| {
+    let entries = broken.iter().map(|record| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(i32::try_from(record.index()).unwrap_or(i32::MAX))
             .with_batch_index_error_message(Some(record.to_string().into()))
     });
-    told.collect()
+    entries.collect()
 }
 
 /// Returns whether any records of a topic belong to a transaction.
@@ -281,7 +281,7 @@ fn has_transactional(topic: &TopicProduceData) -> bool {
 fn refusal(call: &Call<'_>, request: &ProduceRequest) -> Option<Failure> {
     let mut records =
         request.topic_data.iter().flat_map(|topic| &topic.partition_data).filter_map(|one| one.records.as_ref());
-    if let Some(problem) = records.find_map(|records| unreadable(records)) {
+    if let Some(problem) = records.find_map(|records| header_error(records)) {
         return Some(Failure::new(ResponseError::CorruptMessage, problem));
     }
     if !request.topic_data.iter().any(has_transactional) {
@@ -295,7 +295,7 @@ fn refusal(call: &Call<'_>, request: &ProduceRequest) -> Option<Failure> {
 }
 
 /// Returns an error if the header of the first batch is invalid in every record format.
-fn unreadable(records: &[u8]) -> Option<String> {
+fn header_error(records: &[u8]) -> Option<String> {
     /// Minimum batch length in the oldest format, excluding the fields up to the length.
     const SIZE_MIN: i32 = 14;
     const MAGIC_MAX: u8 = 2;
@@ -320,14 +320,14 @@ const fn is_one_batch(error: &millstream_record::Error, version: i16) -> bool {
     use millstream_record::Error as E;
     match error {
         E::Truncated { .. } | E::Length { .. } | E::Magic { .. } | E::BatchCount { .. } => false,
-        E::UnknownCodec { .. } => version >= TAKES_ZSTD,
+        E::UnknownCodec { .. } => version >= ZSTD_SINCE,
         _ => true,
     }
 }
 
 /// Returns whether Kafka includes the log start offset with this error. Kafka omits the offset if the log is missing or
 /// has failed, or if the batch is too large or corrupt.
-const fn tells_log_start(code: ResponseError) -> bool {
+const fn includes_log_start(code: ResponseError) -> bool {
     !matches!(
         code,
         ResponseError::UnknownTopicOrPartition
@@ -351,7 +351,7 @@ fn refused(request: &ProduceRequest, failure: &Failure) -> Produced {
     });
     let responses: Vec<TopicProduceResponse> = responses.collect();
     match request.acks {
-        0 => without_answer(&responses),
+        0 => without_response(&responses),
         _ => Produced::Answer(ProduceResponse::default().with_responses(responses)),
     }
 }
@@ -387,7 +387,7 @@ fn answer(index: i32, found: Result<Appended, Refused>) -> PartitionProduceRespo
     }
 }
 
-fn without_answer(responses: &[TopicProduceResponse]) -> Produced {
+fn without_response(responses: &[TopicProduceResponse]) -> Produced {
     let partitions = responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.into_iter().find(|partition| partition.error_code != 0) {
         None => Produced::Nothing,

@@ -1,8 +1,8 @@
 //! Fetch of a follower: other brokers copy the partitions that this one leads. Only the listener `CLUSTER` accepts it.
 
-use crate::fetch::answer::Assembly;
 use crate::fetch::followers::{FollowerPosition, FollowerRequest, FollowerSession, Reported};
 use crate::fetch::pass::PartitionRead;
+use crate::fetch::response::FetchResponseBuilder;
 use crate::fetch::session::TopicKey;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::fetch_request::FetchRequest;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// First version that identifies topics by id.
-const TOPICS_BY_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 /// Longest time that a fetch with new records waits for Produce requests that are being written.
 const APPENDS_WAIT_MAX: Duration = Duration::from_millis(1);
 
@@ -42,11 +42,14 @@ impl Outcome {
 }
 
 impl Broker {
-    pub(crate) async fn replica_fetch(&self, call: &Call<'_>, request: FetchRequest) -> Assembly {
+    pub(crate) async fn replica_fetch(&self, call: &Call<'_>, request: FetchRequest) -> FetchResponseBuilder {
         let refused = |code: ResponseError| {
-            Assembly::new(FetchAnswer { error_code: code.code(), ..FetchAnswer::default() }, Isolation::LogEnd)
+            FetchResponseBuilder::new(
+                FetchAnswer { error_code: code.code(), ..FetchAnswer::default() },
+                Isolation::LogEnd,
+            )
         };
-        if call.version < TOPICS_BY_ID {
+        if call.version < TOPIC_IDS_SINCE {
             return refused(ResponseError::UnsupportedVersion);
         }
         let positive = |number: i32| usize::try_from(number).unwrap_or(0);
@@ -64,8 +67,8 @@ impl Broker {
             let bytes: usize = outcomes.values().map(|outcome| outcome.found.bytes()).sum();
             let has_news = outcomes.iter().any(|(id, outcome): (&TopicPartition, &Outcome)| {
                 let reported = outcome.reported();
-                let is_special = !matches!(outcome.found, PartitionRead::Read(_));
-                (is_special && session.is_news(*id, reported)) || session.has_deleted(*id, reported.log_start)
+                let is_mandatory = !matches!(outcome.found, PartitionRead::Read(_));
+                (is_mandatory && session.has_changed(*id, reported)) || session.has_deleted(*id, reported.log_start)
             });
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
             if bytes >= min_bytes.max(1) || has_news || left.is_zero() || !self.has_changes(&session, left).await {
@@ -73,18 +76,20 @@ impl Broker {
             }
             self.wait_for_appends().await;
         }
-        let mut assembly =
-            Assembly::new(FetchAnswer { session_id: session.id(), ..FetchAnswer::default() }, Isolation::LogEnd);
+        let mut builder = FetchResponseBuilder::new(
+            FetchAnswer { session_id: session.id(), ..FetchAnswer::default() },
+            Isolation::LogEnd,
+        );
         for (id, outcome) in outcomes {
             let (reported, needs_answer) = (outcome.reported(), outcome.needs_answer());
-            if is_first || needs_answer || session.is_news(id, reported) {
-                Self::add_outcome(&mut assembly, id, outcome);
+            if is_first || needs_answer || session.has_changed(id, reported) {
+                Self::add_outcome(&mut builder, id, outcome);
             }
-            session.answered(id, reported, needs_answer);
+            session.record_response(id, reported, needs_answer);
         }
         self.follower_sessions.put(call.connection, session);
-        self.metrics.counter(&REPLICATION_BYTES_OUT, &[]).add(assembly.records_len() as u64);
-        assembly
+        self.metrics.counter(&REPLICATION_BYTES_OUT, &[]).add(builder.records_len() as u64);
+        builder
     }
 
     /// Waits until there may be new records. Returns `false` when the wait time is over.
@@ -102,7 +107,7 @@ impl Broker {
     async fn wait_for_appends(&self) {
         tokio::select! {
             biased;
-            () = self.append_gate.opened() => {}
+            () = self.append_gate.wait_until_open() => {}
             () = async { self.runtime.clock.sleep(APPENDS_WAIT_MAX).await } => {}
         }
     }
@@ -160,10 +165,10 @@ impl Broker {
     /// Adds a partition to the response. An error includes the log start offset, where a follower restarts if the
     /// leader has deleted the records that it needs. Followers need no last stable offset, so that field carries the
     /// first offset on the leader's disk: followers delete the records that the leader keeps only in the object store.
-    fn add_outcome(assembly: &mut Assembly, id: TopicPartition, outcome: Outcome) {
+    fn add_outcome(builder: &mut FetchResponseBuilder, id: TopicPartition, outcome: Outcome) {
         let bounds = outcome.bounds;
-        assembly.add(&(TopicKey::Id(id.topic), id.partition.0), outcome.found);
-        let partition = assembly.answer.topics.last_mut().and_then(|topic| topic.partitions.last_mut());
+        builder.add(&(TopicKey::Id(id.topic), id.partition.0), outcome.found);
+        let partition = builder.answer.topics.last_mut().and_then(|topic| topic.partitions.last_mut());
         if let Some(partition) = partition {
             partition.log_start = bounds.map_or(Offset::NONE, |bounds| bounds.log_start);
             partition.last_stable = bounds.map_or(Offset::NONE, |bounds| bounds.local_start);

@@ -5,11 +5,11 @@
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use millstream_protocol::ResponseError;
 
-pub fn handshake_needless() -> SaslHandshakeResponse {
+pub fn unexpected_handshake() -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(ResponseError::IllegalSaslState.code())
 }
 
-pub fn authenticate_needless() -> SaslAuthenticateResponse {
+pub fn unexpected_authenticate() -> SaslAuthenticateResponse {
     let message = "unexpected authentication: the listener does not use SASL, or the client is already authenticated";
     SaslAuthenticateResponse::default()
         .with_error_code(ResponseError::IllegalSaslState.code())

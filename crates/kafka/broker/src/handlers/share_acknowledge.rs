@@ -31,27 +31,27 @@ pub(crate) struct PartitionAcknowledgements(BTreeMap<Partition, Vec<Acknowledgem
 impl PartitionAcknowledgements {
     /// Returns the acknowledgements within a fetch request. A partition without acknowledgements is only fetched.
     pub(crate) fn of_fetch(request: &ShareFetchRequest) -> Self {
-        let mut said = Self::default();
+        let mut acks = Self::default();
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let batches = partition.acknowledgement_batches.iter();
                 let batches = batches.map(|one| (one.first_offset, one.last_offset, one.acknowledge_types.clone()));
-                said.add((TopicId(topic.topic_id), partition.partition_index), batches);
+                acks.add((TopicId(topic.topic_id), partition.partition_index), batches);
             }
         }
-        if said.is_empty() { Self::default() } else { said }
+        if acks.is_empty() { Self::default() } else { acks }
     }
 
     fn of_acknowledge(request: &ShareAcknowledgeRequest) -> Self {
-        let mut said = Self::default();
+        let mut acks = Self::default();
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let batches = partition.acknowledgement_batches.iter();
                 let batches = batches.map(|one| (one.first_offset, one.last_offset, one.acknowledge_types.clone()));
-                said.add((TopicId(topic.topic_id), partition.partition_index), batches);
+                acks.add((TopicId(topic.topic_id), partition.partition_index), batches);
             }
         }
-        said
+        acks
     }
 
     fn add(&mut self, partition: Partition, batches: impl Iterator<Item = AcknowledgementBatch>) {
@@ -64,7 +64,7 @@ impl PartitionAcknowledgements {
     }
 
     /// Returns whether the partition is listed.
-    pub(crate) fn names(&self, partition: Partition) -> bool {
+    pub(crate) fn contains(&self, partition: Partition) -> bool {
         self.0.contains_key(&partition)
     }
 }
@@ -135,58 +135,58 @@ impl Broker {
         }
         let options = self.shares.options(&member.group);
         let renews = request.is_renew_ack && options.renews;
-        let said = PartitionAcknowledgements::of_acknowledge(&request);
-        let acknowledged = self.acknowledged(call, &member, said, renews).await;
+        let acks = PartitionAcknowledgements::of_acknowledge(&request);
+        let acknowledged = self.acknowledge_all(call, &member, acks, renews).await;
         if epoch == FINAL_EPOCH {
             self.end_share_session(&member).await;
         }
         let acquisition_lock_timeout_ms = i32::try_from(options.limits.lock_ms).unwrap_or(i32::MAX);
-        let message = self.told_acknowledged(call, acknowledged);
+        let message = self.acknowledge_response(call, acknowledged);
         ShareAcknowledgeResponse { message, acquisition_lock_timeout_ms }
     }
 
     /// Applies all acknowledgements, and returns after they are stored.
-    pub(crate) async fn acknowledged(
+    pub(crate) async fn acknowledge_all(
         &self,
         call: &Call<'_>,
         member: &Member,
-        said: PartitionAcknowledgements,
+        acks: PartitionAcknowledgements,
         renews: bool,
     ) -> BTreeMap<Partition, Result<(), Failure>> {
         let understood = |(partition, batches): (Partition, Vec<AcknowledgementBatch>)| {
-            let heard = self.understood(call, partition, &batches, renews);
-            (partition, heard)
+            let parsed = self.parse_acknowledgements(call, partition, &batches, renews);
+            (partition, parsed)
         };
-        let heard: Vec<_> = said.0.into_iter().map(understood).collect();
-        let hears_any = heard.iter().any(|(_, said)| said.as_ref().is_ok_and(|said| !said.is_empty()));
+        let parsed: Vec<_> = acks.0.into_iter().map(understood).collect();
+        let has_any = parsed.iter().any(|(_, acks)| acks.as_ref().is_ok_and(|acks| !acks.is_empty()));
         // Partitions listed without acknowledgements are in the response only if some existing partition has
         // acknowledgements.
-        let is_told =
-            |said: &Result<Vec<Acknowledgement>, Failure>| hears_any || !said.as_ref().is_ok_and(Vec::is_empty);
+        let is_reported =
+            |acks: &Result<Vec<Acknowledgement>, Failure>| has_any || !acks.as_ref().is_ok_and(Vec::is_empty);
         // All writes are started before the first is awaited, so that they are batched.
-        let begun: Vec<_> = heard
+        let pending: Vec<_> = parsed
             .into_iter()
-            .filter(|(_, said)| is_told(said))
-            .map(|(partition, said)| {
-                let begun = said.and_then(|said| match &*said {
+            .filter(|(_, acks)| is_reported(acks))
+            .map(|(partition, acks)| {
+                let pending = acks.and_then(|acks| match &*acks {
                     [] => Ok(None),
-                    said => self.acknowledge(member, partition, said),
+                    acks => self.acknowledge(member, partition, acks),
                 });
                 async move {
-                    let outcome = match begun {
+                    let outcome = match pending {
                         Ok(None) => Ok(()),
-                        Ok(Some(outcome)) => outcome.await.unwrap_or_else(|_| Err(stopped())),
+                        Ok(Some(outcome)) => outcome.await.unwrap_or_else(|_| Err(shutdown_failure())),
                         Err(failure) => Err(failure),
                     };
                     (partition, outcome)
                 }
             })
             .collect();
-        join_all(begun).await.into_iter().collect()
+        join_all(pending).await.into_iter().collect()
     }
 
     /// Parses the acknowledgements of an existing partition.
-    fn understood(
+    fn parse_acknowledgements(
         &self,
         call: &Call<'_>,
         partition: Partition,
@@ -195,15 +195,15 @@ impl Broker {
     ) -> Result<Vec<Acknowledgement>, Failure> {
         let image = self.image();
         topics::of_id(&image, partition.0)?;
-        let said = Acknowledgement::parse(batches, renews)?;
-        self.shared_log(call, &image, partition).map(|_| said)
+        let acks = Acknowledgement::parse(batches, renews)?;
+        self.share_log(call, &image, partition).map(|_| acks)
     }
 
     fn acknowledge(
         &self,
         member: &Member,
         partition: Partition,
-        said: &[Acknowledgement],
+        acks: &[Acknowledgement],
     ) -> Result<Option<tokio::sync::oneshot::Receiver<Result<(), Failure>>>, Failure> {
         let unknown = || {
             let ((topic, index), group) = (partition, &member.group);
@@ -211,7 +211,7 @@ impl Broker {
             Failure::new(ResponseError::UnknownTopicOrPartition, message)
         };
         let opened = self.shares.get(&member.key_of(partition)).ok_or_else(unknown)?;
-        self.shares.acknowledge(&opened, &member.id, said)
+        self.shares.acknowledge(&opened, &member.id, acks)
     }
 
     /// Ends a member's session and releases its records. Returns after the release is stored.
@@ -229,7 +229,7 @@ impl Broker {
         ended.iter().for_each(|member| drop(self.shares.release(member)));
     }
 
-    fn told_acknowledged(
+    fn acknowledge_response(
         &self,
         call: &Call<'_>,
         acknowledged: BTreeMap<Partition, Result<(), Failure>>,
@@ -273,7 +273,7 @@ fn node(found: &endpoints::Endpoint<'_>) -> NodeEndpoint {
 }
 
 /// Error for a write that the node's shutdown interrupted.
-fn stopped() -> Failure {
+fn shutdown_failure() -> Failure {
     Failure::new(
         ResponseError::UnknownServerError,
         "the node is stopping: it is unknown whether the acknowledgement was stored",

@@ -7,8 +7,8 @@ use crate::endpoints;
 use crate::handlers::share_acknowledge::{PartitionAcknowledgements, session_refused};
 use crate::service::{Broker, Call};
 use crate::shares::{
-    AcquireLimits, AcquireResult, FINAL_EPOCH, Member, Opened, Partition, SessionContext, SessionRequest,
-    ShareAssembly, ShareOptions, endpoint, leader,
+    AcquireLimits, AcquireResult, FINAL_EPOCH, Member, OpenPartition, Partition, SessionContext, SessionRequest,
+    ShareFetchResponseBuilder, ShareOptions, endpoint, leader,
 };
 use futures::future::select_all;
 use millstream_group::share::ShareKey;
@@ -28,11 +28,11 @@ struct Target {
     /// Index in the list of requested partitions.
     at: usize,
     partition: Partition,
-    opened: Result<Arc<Opened>, Failure>,
+    opened: Result<Arc<OpenPartition>, Failure>,
 }
 
 /// A partition of a share fetch whose share partition is not open yet.
-struct Closed {
+struct UnopenedPartition {
     at: usize,
     partition: Partition,
     key: ShareKey,
@@ -46,8 +46,8 @@ struct ShareFetchLimits {
     max_bytes: usize,
     records_max: i64,
     /// Set if the request only acknowledges records.
-    is_for_nothing: bool,
-    keeps_limit: bool,
+    only_acknowledges: bool,
+    is_limit_strict: bool,
     batch_records: i64,
 }
 
@@ -63,42 +63,46 @@ impl ShareFetchLimits {
             min_bytes: positive(request.min_bytes).min(max_bytes),
             max_bytes,
             records_max: i64::from(request.max_records.max(0)),
-            is_for_nothing: request.max_records == 0 || max_bytes == 0,
-            keeps_limit: request.share_acquire_mode == RECORD_LIMIT,
+            only_acknowledges: request.max_records == 0 || max_bytes == 0,
+            is_limit_strict: request.share_acquire_mode == RECORD_LIMIT,
             batch_records: i64::from(request.batch_size.max(1)),
         }
     }
 }
 
 impl Broker {
-    pub(crate) async fn share_fetch(&self, call: &Call<'_>, request: ShareFetchRequest) -> ShareAssembly {
+    pub(crate) async fn share_fetch(&self, call: &Call<'_>, request: ShareFetchRequest) -> ShareFetchResponseBuilder {
         let member =
             match Member::of(call, request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
                 Ok(member) => member,
-                Err(failure) => return ShareAssembly::refused(failure),
+                Err(failure) => return ShareFetchResponseBuilder::refused(failure),
             };
-        let asked = ShareFetchLimits::new(&request, self.fetch_max_bytes(call));
+        let limits = ShareFetchLimits::new(&request, self.fetch_max_bytes(call));
         let options = self.shares.options(&member.group);
-        let said = PartitionAcknowledgements::of_fetch(&request);
+        let acks = PartitionAcknowledgements::of_fetch(&request);
         if let Err(failure) = check_renewal(&request) {
-            return ShareAssembly::refused(failure);
+            return ShareFetchResponseBuilder::refused(failure);
         }
         let renews = request.is_renew_ack && options.renews;
-        let context = self.share_sessions.lock().fetch(&member, session_request(&request, &said), call.connection);
+        let context = self.share_sessions.lock().fetch(&member, session_request(&request, &acks), call.connection);
         let context = match context {
             Ok(context) => context,
             Err(refused) => {
-                return ShareAssembly::refused(session_refused(refused, &member, request.share_session_epoch));
+                return ShareFetchResponseBuilder::refused(session_refused(
+                    refused,
+                    &member,
+                    request.share_session_epoch,
+                ));
             }
         };
         let (mut acknowledged, found) = tokio::join!(
-            self.acknowledged(call, &member, said, renews),
-            self.share_gather(call, &asked, &context, (&member, &options))
+            self.acknowledge_all(call, &member, acks, renews),
+            self.acquire_until_available(call, &limits, &context, (&member, &options))
         );
         if context.ends {
             self.end_share_session(&member).await;
         }
-        let mut assembly = ShareAssembly::new(options.limits.lock_ms);
+        let mut builder = ShareFetchResponseBuilder::new(options.limits.lock_ms);
         let mut found: Vec<(Partition, AcquireResult)> = found;
         for partition in acknowledged.keys() {
             if !found.iter().any(|(known, _)| known == partition) {
@@ -109,20 +113,20 @@ impl Broker {
         found.sort_by_key(|(partition, _)| partition.0);
         let mut sessions = self.share_sessions.lock();
         for (partition, got) in found {
-            let said = acknowledged.remove(&partition);
+            let acks = acknowledged.remove(&partition);
             let (has_records, failed) = (got.bytes() > 0, matches!(got, AcquireResult::Failed(_)));
-            let is_new = sessions.answered(&member, partition, has_records, failed);
-            if is_new || said.is_some() || !context.incremental {
-                assembly.add(partition, got, said.and_then(Result::err));
+            let is_new = sessions.record_response(&member, partition, has_records, failed);
+            if is_new || acks.is_some() || !context.incremental {
+                builder.add(partition, got, acks.and_then(Result::err));
             }
         }
         drop(sessions);
-        self.tell_share_leaders(call, &mut assembly);
-        assembly
+        self.add_share_leader_hints(call, &mut builder);
+        builder
     }
 
     /// Returns the log of an existing partition.
-    pub(crate) fn shared_log(
+    pub(crate) fn share_log(
         &self,
         call: &Call<'_>,
         image: &Image,
@@ -132,28 +136,33 @@ impl Broker {
     }
 
     /// Returns the partitions that are open or failed, and those that must be opened first.
-    fn share_targets(&self, call: &Call<'_>, context: &SessionContext, member: &Member) -> (Vec<Target>, Vec<Closed>) {
+    fn share_targets(
+        &self,
+        call: &Call<'_>,
+        context: &SessionContext,
+        member: &Member,
+    ) -> (Vec<Target>, Vec<UnopenedPartition>) {
         let image = self.image();
-        let (mut targets, mut closed) = (Vec::with_capacity(context.partitions.len()), Vec::new());
+        let (mut targets, mut unopened) = (Vec::with_capacity(context.partitions.len()), Vec::new());
         for (at, partition) in context.partitions.iter().copied().enumerate() {
             let key = member.key_of(partition);
-            let log = self.shared_log(call, &image, partition);
+            let log = self.share_log(call, &image, partition);
             match log.map(|log| (self.shares.get(&key).filter(|opened| opened.is_of(&log)), log)) {
                 Ok((Some(opened), _)) => targets.push(Target { at, partition, opened: Ok(opened) }),
-                Ok((None, log)) => closed.push(Closed { at, partition, key, log }),
+                Ok((None, log)) => unopened.push(UnopenedPartition { at, partition, key, log }),
                 Err(failure) => targets.push(Target { at, partition, opened: Err(failure) }),
             }
         }
-        (targets, closed)
+        (targets, unopened)
     }
 
     /// Opens share partitions in a task that continues if the request ends, so that the next request finds them open.
-    fn share_open(&self, closed: Vec<Closed>, options: &ShareOptions) -> oneshot::Receiver<Vec<Target>> {
+    fn share_open(&self, unopened: Vec<UnopenedPartition>, options: &ShareOptions) -> oneshot::Receiver<Vec<Target>> {
         let (done, opened) = oneshot::channel();
         let (shares, options) = (self.shares.clone(), options.clone());
         self.runtime.tasks.spawn_until_stopped("opening share partitions", async move {
-            let mut targets = Vec::with_capacity(closed.len());
-            for Closed { at, partition, key, log } in closed {
+            let mut targets = Vec::with_capacity(unopened.len());
+            for UnopenedPartition { at, partition, key, log } in unopened {
                 targets.push(Target { at, partition, opened: shares.open(&key, &log, &options).await });
             }
             // The receiver is gone if the open partitions had enough records.
@@ -163,27 +172,27 @@ impl Broker {
     }
 
     /// Acquires records until there are some or the wait time is over.
-    async fn share_gather(
+    async fn acquire_until_available(
         &self,
         call: &Call<'_>,
-        asked: &ShareFetchLimits,
+        limits: &ShareFetchLimits,
         context: &SessionContext,
         (member, options): (&Member, &ShareOptions),
     ) -> Vec<(Partition, AcquireResult)> {
-        if asked.is_for_nothing {
+        if limits.only_acknowledges {
             // A request that fetches nothing gets only the errors of missing partitions.
             let image = self.image();
             let missing = context.partitions.iter().filter_map(|partition| {
-                let failure = self.shared_log(call, &image, *partition).err()?;
+                let failure = self.share_log(call, &image, *partition).err()?;
                 Some((*partition, AcquireResult::Failed(failure)))
             });
             return missing.collect();
         }
-        let deadline = self.runtime.clock.elapsed() + asked.max_wait;
-        let (mut targets, closed) = self.share_targets(call, context, member);
-        if !closed.is_empty() {
-            let opening = self.share_open(closed, options);
-            if let Some(found) = self.take_open(asked, &targets, options, member).await {
+        let deadline = self.runtime.clock.elapsed() + limits.max_wait;
+        let (mut targets, unopened) = self.share_targets(call, context, member);
+        if !unopened.is_empty() {
+            let opening = self.share_open(unopened, options);
+            if let Some(found) = self.acquire_open(limits, &targets, options, member).await {
                 return partitions(&targets).zip(found).collect();
             }
             targets.extend(opening.await.unwrap_or_default());
@@ -192,11 +201,11 @@ impl Broker {
         let mut is_stopping = false;
         loop {
             // Subscribes before it reads, so that no change in between is missed.
-            let moves = moves(&targets);
+            let wakeups = wakeups(&targets);
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
-            let is_last = is_stopping || left.is_zero() || moves.is_empty() || asked.min_bytes == 0;
-            let found = match is_last || self.has_enough(asked, &targets, options, member).await {
-                true => Some(self.take_all(asked, &targets, options, member).await),
+            let is_last = is_stopping || left.is_zero() || wakeups.is_empty() || limits.min_bytes == 0;
+            let found = match is_last || self.has_enough(limits, &targets, options, member).await {
+                true => Some(self.acquire_all(limits, &targets, options, member).await),
                 false => None,
             };
             if let Some(found) = found
@@ -204,48 +213,48 @@ impl Broker {
             {
                 return partitions(&targets).zip(found).collect();
             }
-            is_stopping = !self.share_moved(moves, left).await;
+            is_stopping = !self.wait_for_share_records(wakeups, left).await;
         }
     }
 
     /// Acquires records from the open partitions if these have enough data for the request. The response then does not
     /// wait for the other partitions and does not contain them.
-    async fn take_open(
+    async fn acquire_open(
         &self,
-        asked: &ShareFetchLimits,
+        limits: &ShareFetchLimits,
         targets: &[Target],
         options: &ShareOptions,
         member: &Member,
     ) -> Option<Vec<AcquireResult>> {
         let is_any_open = targets.iter().any(|target| target.opened.is_ok());
-        if !is_any_open || !self.has_enough(asked, targets, options, member).await {
+        if !is_any_open || !self.has_enough(limits, targets, options, member).await {
             return None;
         }
-        let found = self.take_all(asked, targets, options, member).await;
-        (asked.min_bytes == 0 || found.iter().any(|got| got.bytes() > 0)).then_some(found)
+        let found = self.acquire_all(limits, targets, options, member).await;
+        (limits.min_bytes == 0 || found.iter().any(|got| got.bytes() > 0)).then_some(found)
     }
 
     /// Returns whether `min_bytes` are available. If `min_bytes` is 1, trying to acquire records is cheaper than counting bytes.
     async fn has_enough(
         &self,
-        asked: &ShareFetchLimits,
+        limits: &ShareFetchLimits,
         targets: &[Target],
         options: &ShareOptions,
         member: &Member,
     ) -> bool {
-        if asked.min_bytes <= 1 {
+        if limits.min_bytes <= 1 {
             return true;
         }
         let mut bytes = 0;
         for target in targets {
             match &target.opened {
                 Ok(opened) => {
-                    let taking = taking(asked, member, asked.max_bytes, asked.records_max);
-                    bytes += self.shares.readable(opened, options, &taking).await;
+                    let acquire_limits = acquire_limits(limits, member, limits.max_bytes, limits.records_max);
+                    bytes += self.shares.readable(opened, options, &acquire_limits).await;
                 }
                 Err(_) => return true,
             }
-            if bytes >= asked.min_bytes {
+            if bytes >= limits.min_bytes {
                 return true;
             }
         }
@@ -253,22 +262,23 @@ impl Broker {
     }
 
     /// Makes one pass over the partitions, and divides the remaining bytes evenly among the remaining partitions.
-    async fn take_all(
+    async fn acquire_all(
         &self,
-        asked: &ShareFetchLimits,
+        limits: &ShareFetchLimits,
         targets: &[Target],
         options: &ShareOptions,
         member: &Member,
     ) -> Vec<AcquireResult> {
-        let (mut bytes_left, mut records_left) = (asked.max_bytes, asked.records_max);
+        let (mut bytes_left, mut records_left) = (limits.max_bytes, limits.records_max);
         let mut all = Vec::with_capacity(targets.len());
         for (at, target) in targets.iter().enumerate() {
             let got = match &target.opened {
                 Ok(_) if records_left <= 0 || (bytes_left == 0 && at > 0) => AcquireResult::Nothing,
                 Ok(opened) => {
-                    let mut taking = taking(asked, member, bytes_left / (targets.len() - at), records_left);
-                    taking.at_least_one = all.iter().all(|got: &AcquireResult| got.bytes() == 0);
-                    self.shares.take(opened, options, &taking).await
+                    let mut acquire_limits =
+                        acquire_limits(limits, member, bytes_left / (targets.len() - at), records_left);
+                    acquire_limits.at_least_one = all.iter().all(|got: &AcquireResult| got.bytes() == 0);
+                    self.shares.take(opened, options, &acquire_limits).await
                 }
                 Err(failure) => AcquireResult::Failed(failure.clone()),
             };
@@ -283,8 +293,8 @@ impl Broker {
     }
 
     /// Waits at most `limit` until new records may be available. Returns false if the node is stopping.
-    async fn share_moved(&self, moves: Vec<Moves>, limit: Duration) -> bool {
-        let waits = moves.into_iter().map(|moves| Box::pin(moves.any()));
+    async fn wait_for_share_records(&self, wakeups: Vec<Wakeups>, limit: Duration) -> bool {
+        let waits = wakeups.into_iter().map(|wakeups| Box::pin(wakeups.any()));
         let shutdown = self.runtime.tasks.shutdown();
         tokio::select! {
             biased;
@@ -295,19 +305,19 @@ impl Broker {
     }
 
     /// Adds the current leader for a member that asked the wrong broker or used an old leader epoch.
-    fn tell_share_leaders(&self, call: &Call<'_>, assembly: &mut ShareAssembly) {
+    fn add_share_leader_hints(&self, call: &Call<'_>, builder: &mut ShareFetchResponseBuilder) {
         let image = self.image();
-        let mut told = BTreeMap::new();
-        for (topic, partition) in assembly.partitions() {
+        let mut leaders = BTreeMap::new();
+        for (topic, partition) in builder.partitions() {
             let codes = [partition.error_code, partition.acknowledge_error_code];
             let found = endpoints::new_leader(&image, TopicId(topic), partition.partition_index, &codes);
             let Some((broker, epoch)) = found else { continue };
             partition.current_leader = leader(broker, epoch);
             if let Some(found) = endpoints::of(&image, call.listener, broker) {
-                told.insert(broker, endpoint(found.broker, found.host, found.port, found.rack));
+                leaders.insert(broker, endpoint(found.broker, found.host, found.port, found.rack));
             }
         }
-        assembly.set_endpoints(told.into_values().collect());
+        builder.set_endpoints(leaders.into_values().collect());
     }
 }
 
@@ -321,7 +331,7 @@ fn check_renewal(request: &ShareFetchRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-fn session_request(request: &ShareFetchRequest, said: &PartitionAcknowledgements) -> SessionRequest {
+fn session_request(request: &ShareFetchRequest, acks: &PartitionAcknowledgements) -> SessionRequest {
     let wanted = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), partition.partition_index))
     });
@@ -332,25 +342,32 @@ fn session_request(request: &ShareFetchRequest, said: &PartitionAcknowledgements
     let ends = request.share_session_epoch == FINAL_EPOCH;
     SessionRequest {
         epoch: request.share_session_epoch,
-        acknowledges: !said.is_empty(),
+        acknowledges: !acks.is_empty(),
         // The final request of a session lists the partitions that it acknowledges.
-        wanted: wanted.filter(|partition| !ends || !said.names(*partition)).collect(),
+        wanted: wanted.filter(|partition| !ends || !acks.names(*partition)).collect(),
         forgotten: forgotten.collect(),
     }
 }
 
-fn taking(asked: &ShareFetchLimits, member: &Member, bytes_max: usize, records_max: i64) -> AcquireLimits {
-    let ShareFetchLimits { keeps_limit, batch_records, .. } = *asked;
-    AcquireLimits { member: member.id.clone(), bytes_max, at_least_one: true, records_max, keeps_limit, batch_records }
+fn acquire_limits(limits: &ShareFetchLimits, member: &Member, bytes_max: usize, records_max: i64) -> AcquireLimits {
+    let ShareFetchLimits { is_limit_strict, batch_records, .. } = *limits;
+    AcquireLimits {
+        member: member.id.clone(),
+        bytes_max,
+        at_least_one: true,
+        records_max,
+        is_limit_strict,
+        batch_records,
+    }
 }
 
 /// Notifications that a partition may have new records.
-struct Moves {
+struct Wakeups {
     log: watch::Receiver<Offset>,
     share: watch::Receiver<u64>,
 }
 
-impl Moves {
+impl Wakeups {
     async fn any(mut self) {
         // An error means that the partition is closed. The next read reports that with a better message.
         tokio::select! {
@@ -364,9 +381,9 @@ fn partitions(targets: &[Target]) -> impl Iterator<Item = Partition> {
     targets.iter().map(|target| target.partition)
 }
 
-fn moves(targets: &[Target]) -> Vec<Moves> {
+fn wakeups(targets: &[Target]) -> Vec<Wakeups> {
     let opened = targets.iter().filter_map(|target| target.opened.as_ref().ok());
-    opened.map(|opened| Moves { log: opened.log.high_watermark(), share: opened.moves() }).collect()
+    opened.map(|opened| Wakeups { log: opened.log.high_watermark(), share: opened.wakeups() }).collect()
 }
 
 #[cfg(test)]
@@ -377,8 +394,8 @@ mod tests {
     fn a_lock_renewal_must_fetch_no_records() {
         for (records, is_refused) in [(0, false), (1, true), (-1, true)] {
             let mut request = ShareFetchRequest { is_renew_ack: true, ..ShareFetchRequest::default() };
-            let asked = &mut request.message;
-            (asked.max_wait_ms, asked.min_bytes, asked.max_bytes, asked.max_records) = (0, 0, 0, records);
+            let limits = &mut request.message;
+            (limits.max_wait_ms, limits.min_bytes, limits.max_bytes, limits.max_records) = (0, 0, 0, records);
             let refused = check_renewal(&request).err().map(|failure| failure.code);
             assert_eq!(refused, is_refused.then_some(ResponseError::InvalidRequest), "{records}");
         }

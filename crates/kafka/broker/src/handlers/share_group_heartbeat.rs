@@ -25,7 +25,7 @@ impl Broker {
             client_host: format!("/{}", call.peer),
         };
         match self.coordinator.share_heartbeat(heartbeat).await {
-            Ok(beaten) => accepted(beaten),
+            Ok(response) => success_response(response),
             Err(error) => {
                 let failure = Failure::from(error);
                 ShareGroupHeartbeatResponse::default()
@@ -36,16 +36,16 @@ impl Broker {
     }
 }
 
-fn accepted(beaten: HeartbeatResponse) -> ShareGroupHeartbeatResponse {
-    let assignment = beaten.assignment.map(|assignment| {
+fn success_response(response: HeartbeatResponse) -> ShareGroupHeartbeatResponse {
+    let assignment = response.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
             TopicPartitions::default().with_topic_id(topic.0).with_partitions(partitions.into_iter().collect())
         });
         Assignment::default().with_topic_partitions(topics.collect())
     });
     ShareGroupHeartbeatResponse::default()
-        .with_member_id(Some(beaten.member.into()))
-        .with_member_epoch(beaten.epoch)
-        .with_heartbeat_interval_ms(beaten.interval_ms)
+        .with_member_id(Some(response.member.into()))
+        .with_member_epoch(response.epoch)
+        .with_heartbeat_interval_ms(response.interval_ms)
         .with_assignment(assignment)
 }

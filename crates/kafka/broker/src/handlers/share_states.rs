@@ -26,7 +26,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 /// Result of each partition, by topic.
-type Answered<T> = Vec<(uuid::Uuid, Vec<(i32, Result<T, Failure>)>)>;
+type PartitionResults<T> = Vec<(uuid::Uuid, Vec<(i32, Result<T, Failure>)>)>;
 
 impl Broker {
     pub(crate) async fn initialize_share_states(
@@ -38,17 +38,17 @@ impl Broker {
         let is_refused = !call.access.allows(Operation::ClusterAction, Resource::CLUSTER);
         let named = request.topics.into_iter().filter(|topic| is_refused || !topic.partitions.is_empty());
         let topics = named.map(|topic| (topic.topic_id, topic.partitions));
-        let answered = each(
+        let results = for_each_partition(
             call,
             &request.group_id,
             topics,
             |partition| partition.partition,
-            |key, asked| async move {
-                self.check_shared(&key)?;
-                Ok(self.coordinator.initialize_share(&key, asked.state_epoch, asked.start_offset).await?)
+            |key, requested| async move {
+                self.check_share_partition(&key)?;
+                Ok(self.coordinator.initialize_share(&key, requested.state_epoch, requested.start_offset).await?)
             },
         );
-        let results = answered.await.into_iter().map(|(topic, partitions)| {
+        let results = results.await.into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(|(partition, outcome)| {
                 let (code, message) = refusal(outcome.err());
                 let result = initialized::PartitionResult::default().with_partition(partition);
@@ -70,18 +70,18 @@ impl Broker {
             let partitions = topic.partitions.into_iter().zip(complete.by_ref());
             (topic.topic_id, partitions.collect())
         });
-        let answered = each(
+        let results = for_each_partition(
             call,
             &message.group_id,
             topics,
             |(partition, _)| partition.partition,
-            |key, (asked, complete)| async move {
-                check_named(&key)?;
-                self.coordinator.write_share(&key, &write_state(&asked, complete)?).await?;
-                self.check_shared(&key)
+            |key, (requested, complete)| async move {
+                check_partition_index(&key)?;
+                self.coordinator.write_share(&key, &write_state(&requested, complete)?).await?;
+                self.check_share_partition(&key)
             },
         );
-        let results = answered.await.into_iter().map(|(topic, partitions)| {
+        let results = results.await.into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(|(partition, outcome)| {
                 let (code, message) = refusal(outcome.err());
                 let result = written::PartitionResult::default().with_partition(partition);
@@ -100,17 +100,17 @@ impl Broker {
         request: DeleteShareGroupStateRequest,
     ) -> DeleteShareGroupStateResponse {
         let topics = request.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
-        let answered = each(
+        let results = for_each_partition(
             call,
             &request.group_id,
             topics,
             |partition| partition.partition,
             |key, _| async move {
-                self.check_shared(&key)?;
+                self.check_share_partition(&key)?;
                 Ok(self.coordinator.delete_share(&key).await?)
             },
         );
-        let results = answered.await.into_iter().map(|(topic, partitions)| {
+        let results = results.await.into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(|(partition, outcome)| {
                 let (code, message) = refusal(outcome.err());
                 let result = deleted::PartitionResult::default().with_partition(partition);
@@ -127,25 +127,25 @@ impl Broker {
         request: ReadShareGroupStateRequest,
     ) -> ReadShareGroupStateResponse {
         let topics = request.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
-        let answered = each(
+        let results = for_each_partition(
             call,
             &request.group_id,
             topics,
             |partition| partition.partition,
-            |key, asked| async move {
-                check_named(&key)?;
-                let state = self.coordinator.read_share(&key, asked.leader_epoch).await?;
-                self.check_shared(&key).map(|()| state)
+            |key, requested| async move {
+                check_partition_index(&key)?;
+                let state = self.coordinator.read_share(&key, requested.leader_epoch).await?;
+                self.check_share_partition(&key).map(|()| state)
             },
         );
-        let results = answered.await.into_iter().map(|(topic, partitions)| {
+        let results = results.await.into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(|(partition, outcome)| {
                 let result = read::PartitionResult::default().with_partition(partition);
                 match outcome {
                     Ok(state) => result
                         .with_state_epoch(state.state_epoch)
                         .with_start_offset(state.start)
-                        .with_state_batches(state.batches.iter().map(told).collect()),
+                        .with_state_batches(state.batches.iter().map(summary).collect()),
                     Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
                 }
             });
@@ -161,26 +161,26 @@ impl Broker {
     ) -> ReadShareGroupStateSummaryResponse {
         let message = request.message;
         let topics = message.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
-        let answered = each(
+        let results = for_each_partition(
             call,
             &message.group_id,
             topics,
             |partition| partition.partition,
             |key, _| async move {
-                self.check_shared(&key)?;
+                self.check_share_partition(&key)?;
                 Ok(self.coordinator.share_summary(&key)?)
             },
         );
         let mut complete = Vec::new();
-        let results = answered.await.into_iter().map(|(topic, partitions)| {
+        let results = results.await.into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(|(partition, outcome)| {
-                complete.push(outcome.as_ref().map_or(-1, |told| told.complete));
+                complete.push(outcome.as_ref().map_or(-1, |summary| summary.complete));
                 let result = summary::PartitionResult::default().with_partition(partition);
                 match outcome {
-                    Ok(told) => result
-                        .with_state_epoch(told.state_epoch)
-                        .with_leader_epoch(told.leader_epoch)
-                        .with_start_offset(told.start),
+                    Ok(summary) => result
+                        .with_state_epoch(summary.state_epoch)
+                        .with_leader_epoch(summary.leader_epoch)
+                        .with_start_offset(summary.start),
                     Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
                 }
             });
@@ -192,8 +192,8 @@ impl Broker {
     }
 
     /// Checks that this broker stores the state of the share partition, and that the partition exists.
-    fn check_shared(&self, key: &ShareKey) -> Result<(), Failure> {
-        check_named(key)?;
+    fn check_share_partition(&self, key: &ShareKey) -> Result<(), Failure> {
+        check_partition_index(key)?;
         self.coordinator.share_summary(key)?;
         let image = self.image();
         if image.topic(key.topic).is_some_and(|topic| topics::has_partition(&image, &topic.name, key.partition)) {
@@ -204,17 +204,17 @@ impl Broker {
     }
 }
 
-/// Calls `ask` for all partitions concurrently, and returns the results in the order of the request. The result is
+/// Calls `handle` for all partitions concurrently, and returns the results in the order of the request. The result is
 /// empty if the group id is empty or if any topic lists no partitions.
-async fn each<P, T, F: Future<Output = Result<T, Failure>>>(
+async fn for_each_partition<P, T, F: Future<Output = Result<T, Failure>>>(
     call: &Call<'_>,
     group: &str,
     topics: impl Iterator<Item = (uuid::Uuid, Vec<P>)>,
     index: impl Fn(&P) -> i32,
-    ask: impl Fn(ShareKey, P) -> F,
-) -> Answered<T> {
+    handle: impl Fn(ShareKey, P) -> F,
+) -> PartitionResults<T> {
     if let Err(failure) = call.access.cluster(Operation::ClusterAction) {
-        let refused = |asked: &P| (index(asked), Err(failure.clone()));
+        let refused = |requested: &P| (index(requested), Err(failure.clone()));
         return topics.map(|(topic, partitions)| (topic, partitions.iter().map(refused).collect())).collect();
     }
     let topics: Vec<(uuid::Uuid, Vec<P>)> = topics.collect();
@@ -222,22 +222,22 @@ async fn each<P, T, F: Future<Output = Result<T, Failure>>>(
         return Vec::new();
     }
     let group: Arc<str> = Arc::from(group);
-    let (index, ask) = (&index, &ask);
-    let asking = topics.into_iter().map(|(topic, partitions)| {
-        let asking = partitions.into_iter().map(|asked| {
-            let partition = index(&asked);
+    let (index, handle) = (&index, &handle);
+    let pending = topics.into_iter().map(|(topic, partitions)| {
+        let pending = partitions.into_iter().map(|requested| {
+            let partition = index(&requested);
             let key = ShareKey { group: group.clone(), topic: TopicId(topic), partition };
-            let answer = ask(key, asked);
+            let answer = handle(key, requested);
             async move { (partition, answer.await) }
         });
-        let asking: Vec<_> = asking.collect();
-        async move { (topic, join_all(asking).await) }
+        let pending: Vec<_> = pending.collect();
+        async move { (topic, join_all(pending).await) }
     });
-    let asking: Vec<_> = asking.collect();
-    join_all(asking).await
+    let pending: Vec<_> = pending.collect();
+    join_all(pending).await
 }
 
-fn check_named(key: &ShareKey) -> Result<(), Failure> {
+fn check_partition_index(key: &ShareKey) -> Result<(), Failure> {
     if key.partition >= 0 {
         return Ok(());
     }
@@ -248,7 +248,7 @@ fn refusal(failure: Option<Failure>) -> (i16, Option<StrBytes>) {
     failure.map_or((0, None), |failure| (failure.code.code(), failure.text()))
 }
 
-fn write_state(asked: &write_request::PartitionData, complete: i32) -> Result<WriteState, Failure> {
+fn write_state(requested: &write_request::PartitionData, complete: i32) -> Result<WriteState, Failure> {
     let batch = |batch: &write_request::StateBatch| {
         let (first, last, count) = (batch.first_offset, batch.last_offset, batch.delivery_count);
         let delivery = Delivery::of_id(batch.delivery_state).filter(|_| first >= 0 && first <= last && last < i64::MAX);
@@ -257,15 +257,15 @@ fn write_state(asked: &write_request::PartitionData, complete: i32) -> Result<Wr
         Ok(StateBatch { first, last, delivery, count })
     };
     Ok(WriteState {
-        state_epoch: asked.state_epoch,
-        leader_epoch: asked.leader_epoch,
-        start: asked.start_offset,
+        state_epoch: requested.state_epoch,
+        leader_epoch: requested.leader_epoch,
+        start: requested.start_offset,
         complete,
-        batches: asked.state_batches.iter().map(batch).collect::<Result<_, Failure>>()?,
+        batches: requested.state_batches.iter().map(batch).collect::<Result<_, Failure>>()?,
     })
 }
 
-fn told(batch: &StateBatch) -> read::StateBatch {
+fn wire_batch(batch: &StateBatch) -> read::StateBatch {
     read::StateBatch::default()
         .with_first_offset(batch.first)
         .with_last_offset(batch.last)

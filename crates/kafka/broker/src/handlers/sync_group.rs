@@ -10,13 +10,13 @@ use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 
 /// First version with the protocol type and name in the request (KIP-559).
-const NAMES_PROTOCOL: i16 = 5;
+const PROTOCOL_NAME_SINCE: i16 = 5;
 
 impl Broker {
     /// Responds when the leader has sent the assignment.
     pub(crate) async fn sync_group(&self, call: &Call<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
         let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
-        if call.version >= NAMES_PROTOCOL && !names_protocol {
+        if call.version >= PROTOCOL_NAME_SINCE && !names_protocol {
             return SyncGroupResponse::default().with_error_code(ResponseError::InconsistentGroupProtocol.code());
         }
         if let Err(failure) = call.access.group(Operation::Read, &request.group_id) {

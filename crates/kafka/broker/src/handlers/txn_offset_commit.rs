@@ -1,10 +1,10 @@
 //! TxnOffsetCommit: commits offsets as part of a transaction.
 
-use super::offset_commit::wanted;
+use super::offset_commit::topic_offsets;
 use crate::codes;
 use crate::service::{Broker, Call};
 use crate::topics;
-use crate::transactions::{code, transactor};
+use crate::transactions::{code, transactional_producer};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -21,9 +21,9 @@ use millstream_protocol::ResponseError;
 use millstream_txn::Version;
 
 /// First version with TRANSACTION_ABORTABLE.
-const TELLS_ABORTABLE: i16 = 4;
+const ABORTABLE_SINCE: i16 = 4;
 /// First version in which the broker adds the group's partition to the transaction (KIP-890).
-const BUMPS: i16 = 5;
+const TRANSACTION_V2_SINCE: i16 = 5;
 
 impl Broker {
     /// Responds after the offsets are written.
@@ -33,13 +33,13 @@ impl Broker {
         request: TxnOffsetCommitRequest,
     ) -> TxnOffsetCommitResponse {
         let image = self.image();
-        let (known, mut topics) = there(call, &image, request.topics);
+        let (known, mut topics) = split_existing(call, &image, request.topics);
         if known.is_empty() {
             return TxnOffsetCommitResponse::default().with_topics(topics);
         }
         // This check precedes those of the producer, as in Kafka.
         if request.group_id.is_empty() {
-            known.iter().for_each(|topic| add(&mut topics, all(topic, ResponseError::InvalidGroupId.code())));
+            known.iter().for_each(|topic| add(&mut topics, topic_result(topic, ResponseError::InvalidGroupId.code())));
             return TxnOffsetCommitResponse::default().with_topics(topics);
         }
         let commit = CommitRequest {
@@ -47,25 +47,25 @@ impl Broker {
             member: request.member_id.to_string(),
             instance: request.group_instance_id.map(|instance| instance.to_string()),
             generation: request.generation_id,
-            speaks_epochs: true,
+            has_member_epoch: true,
             retention_ms: None,
             topics: known
                 .iter()
-                .map(|topic| wanted((&topic.name, image.topic_id(&topic.name)), &topic.partitions, fields))
+                .map(|topic| topic_offsets((&topic.name, image.topic_id(&topic.name)), &topic.partitions, fields))
                 .collect(),
         };
-        let version = if call.version >= BUMPS { Version::Bumping } else { Version::Classic };
+        let version = if call.version >= TRANSACTION_V2_SINCE { Version::Bumping } else { Version::Classic };
         let identity = (request.producer_id, request.producer_epoch);
-        let transactor = transactor(&request.transactional_id, identity, version);
-        match self.coordinator.commit_in_transaction(&transactor, commit).await {
+        let transactional_producer = transactional_producer(&request.transactional_id, identity, version);
+        match self.coordinator.commit_in_transaction(&transactional_producer, commit).await {
             Err(error) => {
                 let code = refusal(error, call.version);
-                known.iter().for_each(|topic| add(&mut topics, all(topic, code)));
+                known.iter().for_each(|topic| add(&mut topics, topic_result(topic, code)));
             }
             Ok(answers) => answers.into_iter().for_each(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
-                    one(partition.partition, code)
+                    partition_result(partition.partition, code)
                 });
                 let partitions = partitions.collect();
                 let name = TopicName(topic.topic.into());
@@ -78,7 +78,7 @@ impl Broker {
 }
 
 /// Splits the offsets into those of existing partitions and the error responses for all others.
-fn there(
+fn split_existing(
     call: &Call<'_>,
     image: &Image,
     topics: Vec<TxnOffsetCommitRequestTopic>,
@@ -87,7 +87,7 @@ fn there(
     let mut unknown = Vec::new();
     for topic in topics {
         if let Err(failure) = call.access.topic(Operation::Read, &topic.name) {
-            unknown.push(all(&topic, failure.code.code()));
+            unknown.push(topic_result(&topic, failure.code.code()));
             continue;
         }
         let (here, elsewhere): (Vec<_>, Vec<_>) = topic
@@ -99,7 +99,7 @@ fn there(
         };
         // A missing topic appears in the response even if the request lists no partitions for it.
         if !elsewhere.is_empty() || image.topic_named(&topic.name).is_none() {
-            unknown.push(all(&part(elsewhere), ResponseError::UnknownTopicOrPartition.code()));
+            unknown.push(topic_result(&part(elsewhere), ResponseError::UnknownTopicOrPartition.code()));
         }
         if !here.is_empty() {
             known.push(part(here));
@@ -120,7 +120,7 @@ fn add(topics: &mut Vec<TxnOffsetCommitResponseTopic>, topic: TxnOffsetCommitRes
 /// ILLEGAL_GENERATION instead.
 fn refusal(error: Error, version: i16) -> i16 {
     match error {
-        Error::Transaction(millstream_txn::Error::NotAdded { .. }) if version < TELLS_ABORTABLE => {
+        Error::Transaction(millstream_txn::Error::NotAdded { .. }) if version < ABORTABLE_SINCE => {
             ResponseError::InvalidTxnState.code()
         }
         Error::Group(
@@ -134,11 +134,11 @@ fn fields(sent: &TxnOffsetCommitRequestPartition) -> (i32, i64, i32, Option<&Str
     (sent.partition_index, sent.committed_offset, sent.committed_leader_epoch, sent.committed_metadata.as_ref())
 }
 
-fn one(index: i32, code: i16) -> TxnOffsetCommitResponsePartition {
+fn partition_result(index: i32, code: i16) -> TxnOffsetCommitResponsePartition {
     TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
 }
 
-pub(crate) fn all(topic: &TxnOffsetCommitRequestTopic, code: i16) -> TxnOffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().map(|partition| one(partition.partition_index, code));
+pub(crate) fn topic_result(topic: &TxnOffsetCommitRequestTopic, code: i16) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| partition_result(partition.partition_index, code));
     TxnOffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
 }

@@ -15,7 +15,7 @@ impl Broker {
         let broker = BrokerId(request.broker_id.0);
         match self.quorum.ask(Unregister { broker }).await {
             Ok(()) => {
-                call.access.changed(format_args!("broker:{broker}"));
+                call.access.audit(format_args!("broker:{broker}"));
                 UnregisterBrokerResponse::default().with_error_message(None)
             }
             Err(error) => {

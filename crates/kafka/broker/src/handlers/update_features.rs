@@ -14,9 +14,9 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 /// First version with an upgrade type. Earlier versions only have a flag that allows a downgrade.
-const SAYS_KIND: i16 = 1;
+const UPGRADE_TYPE_SINCE: i16 = 1;
 /// First version without a result per feature in the response (KIP-1022).
-const ONE_RESULT: i16 = 2;
+const SINGLE_RESULT_SINCE: i16 = 2;
 
 impl Broker {
     /// Applies all of the changes or none.
@@ -27,7 +27,7 @@ impl Broker {
             return UpdateFeaturesResponse::default().with_error_code(code).with_error_message(failure.text());
         }
         let response = UpdateFeaturesResponse::default().with_error_message(None);
-        if call.version >= ONE_RESULT {
+        if call.version >= SINGLE_RESULT_SINCE {
             return response;
         }
         let done = request.feature_updates.into_iter().map(|update| {
@@ -48,7 +48,7 @@ fn check(version: i16, update: &FeatureUpdateKey) -> Result<(), Failure> {
         return refuse("this node does not know the feature; ApiVersions lists the known ones".to_owned());
     };
     let kind = match version {
-        SAYS_KIND.. => update.upgrade_type,
+        UPGRADE_TYPE_SINCE.. => update.upgrade_type,
         _ if update.allow_downgrade => SAFE_DOWNGRADE,
         _ => UPGRADE,
     };

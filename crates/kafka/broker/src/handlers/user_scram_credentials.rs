@@ -50,17 +50,17 @@ impl Broker {
     ) -> AlterUserScramCredentialsResponse {
         let deletions = request.deletions.iter();
         let deletions: Vec<Deletion> =
-            deletions.map(|wish| Deletion { user: wish.name.to_string(), mechanism: wish.mechanism }).collect();
-        let upsertions = request.upsertions.iter().map(|wish| Upsertion {
-            user: wish.name.to_string(),
-            mechanism: wish.mechanism,
-            iterations: wish.iterations,
-            salt: wish.salt.to_vec(),
-            salted_password: wish.salted_password.to_vec(),
+            deletions.map(|entry| Deletion { user: entry.name.to_string(), mechanism: entry.mechanism }).collect();
+        let upsertions = request.upsertions.iter().map(|entry| Upsertion {
+            user: entry.name.to_string(),
+            mechanism: entry.mechanism,
+            iterations: entry.iterations,
+            salt: entry.salt.to_vec(),
+            salted_password: entry.salted_password.to_vec(),
         });
         let upsertions: Vec<Upsertion> = upsertions.collect();
-        let mut users: Vec<String> = deletions.iter().map(|wish| wish.user.clone()).collect();
-        users.extend(upsertions.iter().map(|wish| wish.user.clone()));
+        let mut users: Vec<String> = deletions.iter().map(|entry| entry.user.clone()).collect();
+        users.extend(upsertions.iter().map(|entry| entry.user.clone()));
         let altered = match call.access.cluster(Operation::Alter) {
             Ok(()) => self.quorum.ask(AlterCredentials { deletions, upsertions }).await.map_err(Failure::from),
             Err(failure) => Err(failure),
@@ -75,7 +75,7 @@ impl Broker {
         };
         let results = outcomes.into_iter().map(|(user, done)| {
             if done.is_ok() {
-                call.access.changed(format_args!("user:{user}"));
+                call.access.audit(format_args!("user:{user}"));
             }
             let altered = Altered::default().with_user(StrBytes::from_string(user));
             match done {

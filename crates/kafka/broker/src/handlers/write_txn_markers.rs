@@ -8,7 +8,7 @@ use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use millstream_coordinator::MarkError;
+use millstream_coordinator::MarkerError;
 use millstream_protocol::ResponseError;
 use millstream_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use millstream_txn::{Marker, Outcome, Partition, Version};
@@ -16,7 +16,7 @@ use millstream_types::{ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 
 /// Converts the transaction version of a marker.
-const fn rules(transaction_version: i8) -> Version {
+const fn marker_version(transaction_version: i8) -> Version {
     if transaction_version >= 2 { Version::Bumping } else { Version::Classic }
 }
 
@@ -32,11 +32,12 @@ impl Broker {
     ) -> WriteTxnMarkersResponse {
         let mut results = Results::new();
         // Markers are written sequentially, because two markers of one producer must stay in order.
-        let versions = request.transaction_versions.into_iter().map(rules).chain(std::iter::repeat(Version::Classic));
+        let versions =
+            request.transaction_versions.into_iter().map(marker_version).chain(std::iter::repeat(Version::Classic));
         for (marker, version) in request.message.markers.into_iter().zip(versions) {
             self.write_one(call, marker, version, &mut results).await;
         }
-        let markers = results.into_iter().map(told).collect();
+        let markers = results.into_iter().map(marker_result).collect();
         kafka_protocol::messages::WriteTxnMarkersResponse::default().with_markers(markers).into()
     }
 
@@ -62,7 +63,7 @@ impl Broker {
         });
         for (name, index, code) in join_all(marked).await {
             if code == 0 {
-                call.access.changed(format_args!("topic:{} partition {index}", name.as_str()));
+                call.access.audit(format_args!("topic:{} partition {index}", name.as_str()));
             }
             let topics = results.entry(marker.producer.0).or_default();
             topics.entry(name).or_default().insert(index, code);
@@ -76,15 +77,17 @@ impl Broker {
         let Err(error) = self.coordinator.write_marker(partition, marker, version).await else { return 0 };
         tracing::warn!(topic = partition.topic, partition = partition.index, %error, "could not write a transaction marker");
         let code = match error {
-            MarkError::Refused(_) => ResponseError::InvalidProducerEpoch,
-            MarkError::Superseded(_) => ResponseError::TransactionCoordinatorFenced,
-            MarkError::Retry(_) => ResponseError::NotLeaderOrFollower,
+            MarkerError::Refused(_) => ResponseError::InvalidProducerEpoch,
+            MarkerError::Superseded(_) => ResponseError::TransactionCoordinatorFenced,
+            MarkerError::Retry(_) => ResponseError::NotLeaderOrFollower,
         };
         code.code()
     }
 }
 
-pub(crate) fn told((producer, topics): (i64, BTreeMap<TopicName, BTreeMap<i32, i16>>)) -> WritableTxnMarkerResult {
+pub(crate) fn marker_result(
+    (producer, topics): (i64, BTreeMap<TopicName, BTreeMap<i32, i16>>),
+) -> WritableTxnMarkerResult {
     let topics = topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, code)| {
             WritableTxnMarkerPartitionResult::default().with_partition_index(index).with_error_code(code)

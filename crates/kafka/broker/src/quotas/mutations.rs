@@ -5,7 +5,7 @@
 //! negative, the next request is refused (THROTTLING_QUOTA_EXCEEDED), or admitted and throttled if its version does not
 //! know that error.
 
-use super::{Charge, Client, Quotas, SENSORS_MAX, Used, whose};
+use super::{Charge, Client, QuotaType, Quotas, SENSORS_MAX, quota_entity};
 use millstream_metadata::quotas::CONTROLLER_MUTATION_RATE;
 use millstream_metadata::{Error, Image};
 use millstream_runtime::Clock;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Capacity of a bucket in seconds of its rate (Kafka's `controller.quota.window.num` times
 /// `controller.quota.window.size.seconds`).
-const HELD_SECONDS: f64 = 11.0;
+const BURST_SECONDS: f64 = 11.0;
 /// Maximum throttle time. Without it, a quota close to zero would throttle a client forever.
 const WAIT_MAX_SECONDS: f64 = 3_600.0 * 24.0;
 
@@ -22,18 +22,18 @@ const WAIT_MAX_SECONDS: f64 = 3_600.0 * 24.0;
 #[derive(Debug)]
 pub(super) struct Bucket {
     tokens: f64,
-    filled: Duration,
+    refilled_at: Duration,
 }
 
 impl Bucket {
     const fn full(rate: f64, now: Duration) -> Self {
-        Self { tokens: rate * HELD_SECONDS, filled: now }
+        Self { tokens: rate * BURST_SECONDS, refilled_at: now }
     }
 
-    fn fill(&mut self, rate: f64, now: Duration) {
-        let came = now.saturating_sub(self.filled).as_secs_f64() * rate;
-        self.tokens = (self.tokens + came).min(rate * HELD_SECONDS);
-        self.filled = now;
+    fn refill(&mut self, rate: f64, now: Duration) {
+        let refill = now.saturating_sub(self.refilled_at).as_secs_f64() * rate;
+        self.tokens = (self.tokens + refill).min(rate * BURST_SECONDS);
+        self.refilled_at = now;
     }
 
     /// Returns the time until the balance is no longer negative.
@@ -47,8 +47,8 @@ impl Bucket {
     /// Returns whether the bucket was unused for long enough to be full.
     pub(super) fn is_full(&self, now: Duration) -> bool {
         // The rate does not matter: the longest throttle time also bounds the time to repay a debt.
-        now.saturating_sub(self.filled).as_secs_f64() > WAIT_MAX_SECONDS + HELD_SECONDS
-            || (self.tokens >= 0.0 && now.saturating_sub(self.filled).as_secs_f64() >= HELD_SECONDS)
+        now.saturating_sub(self.refilled_at).as_secs_f64() > WAIT_MAX_SECONDS + BURST_SECONDS
+            || (self.tokens >= 0.0 && now.saturating_sub(self.refilled_at).as_secs_f64() >= BURST_SECONDS)
     }
 }
 
@@ -56,8 +56,8 @@ impl Quotas {
     /// Takes one token for each of `partitions` from the client's bucket. If `is_strict`, it takes none while the
     /// balance is negative.
     fn mutate(&self, image: &Image, client: Client<'_>, (partitions, is_strict): (f64, bool), now: Duration) -> Charge {
-        let Some(limit) = client.limit(image, Used::Mutations) else { return Charge::None };
-        let whose = whose(Used::Mutations, client, limit);
+        let Some(limit) = client.limit(image, QuotaType::Mutations) else { return Charge::None };
+        let whose = quota_entity(QuotaType::Mutations, client, limit);
         let mut buckets = self.buckets.lock();
         if !buckets.contains_key(&whose) && buckets.len() >= SENSORS_MAX {
             buckets.retain(|_, bucket| !bucket.is_full(now));
@@ -66,7 +66,7 @@ impl Quotas {
             }
         }
         let bucket = buckets.entry(whose).or_insert_with(|| Bucket::full(limit.value, now));
-        bucket.fill(limit.value, now);
+        bucket.refill(limit.value, now);
         let wait = bucket.wait(limit.value);
         if is_strict && !wait.is_zero() {
             return Charge::Throttle(wait);
@@ -106,7 +106,7 @@ impl<'a> Mutations<'a> {
         is_strict: bool,
         count: impl FnOnce(&Image) -> Option<usize>,
     ) -> Result<(), Error> {
-        if self.client.limit(image, Used::Mutations).is_none() {
+        if self.client.limit(image, QuotaType::Mutations).is_none() {
             return Ok(());
         }
         count(image).map_or(Ok(()), |partitions| self.take(image, partitions, is_strict))
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_knows_no_refusal_is_served_and_waits() {
+    fn old_client_is_throttled_instead_of_refused() {
         let (image, quotas) = (image(&[(&[("user", None)], CONTROLLER_MUTATION_RATE, 1.0)]), Quotas::default());
         let take = |partitions| seconds(quotas.mutate(&image, client("u", "c"), (partitions, false), at(100)));
         assert_eq!([take(11.0), take(1.0), take(5.0)], [0.0, 1.0, 6.0]);
     }
 
     #[test]
-    fn without_a_quota_nothing_is_kept_and_full_buckets_make_room() {
+    fn buckets_exist_only_with_a_quota_and_are_evicted() {
         let quotas = Quotas::default();
         assert_eq!(quotas.mutate(&Image::default(), client("u", "c"), (1e9, true), at(1)), Charge::None);
         assert!(quotas.buckets.lock().is_empty());

@@ -95,7 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
     }
 
     /// Ends the session, so that the next request names all partitions.
-    fn begin_again(&mut self) {
+    fn reset(&mut self) {
         (self.id, self.epoch) = (0, FULL_FETCH);
         self.known.clear();
     }
@@ -108,7 +108,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
                 | ResponseError::InvalidFetchSessionEpoch
                 | ResponseError::FetchSessionTopicIdError,
             ) => {
-                self.begin_again();
+                self.reset();
                 return Ok(Vec::new());
             }
             Some(error) => return Err(format!("the leader refused the fetch: {error}")),
@@ -116,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
         self.id = response.session_id;
         if self.id == 0 {
             // The leader has no room for another session.
-            self.begin_again();
+            self.reset();
         } else {
             // Epoch 0 stands for a full fetch, also after an overflow.
             self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };

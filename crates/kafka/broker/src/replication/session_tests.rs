@@ -68,18 +68,18 @@ fn offsets(partition: i32, code: ResponseError) -> PartitionAnswer {
     PartitionAnswer { high_watermark: Offset(40), log_start: Offset(7), ..answer }
 }
 
-fn sound(partition: i32) -> PartitionAnswer {
+fn successful(partition: i32) -> PartitionAnswer {
     PartitionAnswer { error_code: 0, ..offsets(partition, ResponseError::NotLeaderOrFollower) }
 }
 
 #[tokio::test]
-async fn answers_are_understood() {
+async fn responses_are_decoded() {
     let (mut session, mut leader) = pair();
     let diverging_epoch = Some(DivergingEpoch { epoch: LeaderEpoch(1), end_offset: Offset(6) });
     let answers = vec![
-        (sound(0), &b"some records"[..]),
-        (sound(1), b""),
-        (PartitionAnswer { diverging_epoch, ..sound(2) }, b""),
+        (successful(0), &b"some records"[..]),
+        (successful(1), b""),
+        (PartitionAnswer { diverging_epoch, ..successful(2) }, b""),
         (offsets(3, ResponseError::OffsetOutOfRange), b""),
         (offsets(4, ResponseError::NotLeaderOrFollower), b""),
         (offsets(5, ResponseError::FencedLeaderEpoch), b""),
@@ -94,8 +94,8 @@ async fn answers_are_understood() {
     let (fetched, request) = tokio::join!(session.fetch(fetch(&partitions)), serve);
     let state = &request.replica_state;
     assert_eq!((state.replica_id.0, state.replica_epoch, request.session_id, request.session_epoch), (5, 9, 0, 0));
-    let asked = &request.topics[0].partitions[1];
-    assert_eq!((asked.fetch_offset, asked.current_leader_epoch, asked.last_fetched_epoch), (10, 3, 2));
+    let requested = &request.topics[0].partitions[1];
+    assert_eq!((requested.fetch_offset, requested.current_leader_epoch, requested.last_fetched_epoch), (10, 3, 2));
     let fetched: Vec<_> = fetched.unwrap().into_iter().map(|fetched| fetched.result).collect();
     let records = fetched[0].as_ref().unwrap();
     assert_eq!(
@@ -144,7 +144,7 @@ async fn requests_name_only_what_has_changed() {
 }
 
 #[tokio::test]
-async fn a_session_that_the_leader_has_dropped_begins_again() {
+async fn evicted_session_restarts() {
     let (mut session, mut leader) = pair();
     let partitions = [position(0, 1)];
     for (code, expected) in [(0, 1), (ResponseError::FetchSessionIdNotFound.code(), 0), (0, 1)] {

@@ -7,8 +7,8 @@
 
 use crate::codes::Failure;
 use crate::shares::dead_letters::DeadLetterWriter;
-use crate::shares::opened::{Opened, Outcome};
-use crate::shares::options::DeadLetters;
+use crate::shares::open_partition::{OpenPartition, Outcome};
+use crate::shares::options::DeadLetterOptions;
 use crate::shares::registry::Registry;
 use millstream_group::share::DeadLetterRange;
 use millstream_metadata::topics::{Create, Ensure, Layout};
@@ -26,11 +26,15 @@ const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 /// Maximum size of one read in bytes.
 const READ_BYTES: usize = 1 << 20;
 /// Time limit for a new topic to open.
-const OPEN_LIMIT: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Writes dead letters for the archived records in `buried`. Returns after they are stored.
-pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[DeadLetterRange]) -> Outcome {
-    if buried.is_empty() {
+/// Writes dead letters for the archived records in `dead_letters`. Returns after they are stored.
+pub(super) async fn write_dead_letters(
+    registry: &Registry,
+    opened: &OpenPartition,
+    dead_letters: &[DeadLetterRange],
+) -> Outcome {
+    if dead_letters.is_empty() {
         return Ok(());
     }
     let group = &opened.key.group;
@@ -43,7 +47,7 @@ pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[DeadLet
             return Ok(());
         }
     };
-    for one in buried {
+    for one in dead_letters {
         let mut on_their_way = DeadLetterWriter::new(opened, &target, registry.runtime.clock.now().0);
         write(&mut on_their_way, &opened.log, one, letters.copies).await?;
     }
@@ -53,11 +57,11 @@ pub(super) async fn bury(registry: &Registry, opened: &Opened, buried: &[DeadLet
 /// Returns the partition for dead letters. The inner error describes a configuration mistake.
 async fn target(
     registry: &Registry,
-    opened: &Opened,
-    letters: &DeadLetters,
+    opened: &OpenPartition,
+    letters: &DeadLetterOptions,
 ) -> Result<Result<PartitionHandle, String>, Failure> {
     let name = &letters.topic;
-    let prefix = registry.letters_prefix();
+    let prefix = registry.dead_letter_topic_prefix();
     if !name.starts_with(&prefix) {
         return Ok(Err(format!(
             "the name of the topic {name:?} must start with {prefix:?} (errors.deadletterqueue.topic.name.prefix)"
@@ -66,7 +70,7 @@ async fn target(
     let known = registry.quorum.image().topic_named(name).cloned();
     let topic = match known {
         Some(topic) => topic,
-        None if registry.makes_letters_topics() => made(registry, name).await?,
+        None if registry.auto_creates_dead_letter_topics() => create_topic(registry, name).await?,
         None => return Ok(Err(format!("topic {name:?} does not exist: create it with {ALLOWED}=true"))),
     };
     if topic.overrides.get(ALLOWED).is_none_or(|value| !value.trim().eq_ignore_ascii_case("true")) {
@@ -74,10 +78,10 @@ async fn target(
     }
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let index = PartitionIndex(opened.key.partition.rem_euclid(partitions));
-    Ok(Ok(registry.partitions.ready(TopicPartition::new(topic.id, index), OPEN_LIMIT).await?))
+    Ok(Ok(registry.partitions.ready(TopicPartition::new(topic.id, index), OPEN_TIMEOUT).await?))
 }
 
-async fn made(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
+async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
     let random = &registry.runtime.random;
     let create_it = Create {
         name: name.to_owned(),
@@ -91,20 +95,20 @@ async fn made(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
     registry.quorum.image().topic_named(name).cloned().ok_or_else(gone)
 }
 
-/// Writes a dead letter for each record of `buried` that still exists. The dead letter of an unreadable record contains
+/// Writes a dead letter for each record of `dead_letters` that still exists. The dead letter of an unreadable record contains
 /// only its position.
 async fn write(
     letters: &mut DeadLetterWriter<'_>,
     log: &PartitionHandle,
-    buried: &DeadLetterRange,
+    dead_letters: &DeadLetterRange,
     copies: bool,
 ) -> Outcome {
-    let mut next = Offset(buried.first).max(log.bounds().log_start);
-    while next.0 <= buried.last {
+    let mut next = Offset(dead_letters.first).max(log.bounds().log_start);
+    while next.0 <= dead_letters.last {
         let batches = match read(log, next).await {
             Ok(batches) => batches,
             Err(failure) if failure.code == ResponseError::CorruptMessage => {
-                without_records(letters, next..Offset(buried.last + 1), buried).await?;
+                without_records(letters, next..Offset(dead_letters.last + 1), dead_letters).await?;
                 break;
             }
             Err(failure) => return Err(failure),
@@ -118,12 +122,12 @@ async fn write(
                 continue;
             }
             let Ok(records) = batch.records(&Limits::default()) else {
-                without_records(letters, batch.base_offset()..next, buried).await?;
+                without_records(letters, batch.base_offset()..next, dead_letters).await?;
                 continue;
             };
             for (at, offset) in records.offsets.iter().enumerate() {
-                if (buried.first..=buried.last).contains(offset) {
-                    letters.add(*offset, copies.then_some((&records, at)), buried).await?;
+                if (dead_letters.first..=dead_letters.last).contains(offset) {
+                    letters.add(*offset, copies.then_some((&records, at)), dead_letters).await?;
                 }
             }
         }
@@ -135,10 +139,10 @@ async fn write(
 async fn without_records(
     letters: &mut DeadLetterWriter<'_>,
     range: Range<Offset>,
-    buried: &DeadLetterRange,
+    dead_letters: &DeadLetterRange,
 ) -> Outcome {
-    for offset in range.start.0.max(buried.first)..range.end.0.min(buried.last + 1) {
-        letters.add(offset, None, buried).await?;
+    for offset in range.start.0.max(dead_letters.first)..range.end.0.min(dead_letters.last + 1) {
+        letters.add(offset, None, dead_letters).await?;
     }
     Ok(())
 }

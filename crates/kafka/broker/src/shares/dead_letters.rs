@@ -6,7 +6,7 @@
 //! the group.
 
 use crate::codes::Failure;
-use crate::shares::opened::{Opened, Outcome};
+use crate::shares::open_partition::{OpenPartition, Outcome};
 use millstream_group::share::{Cause, DeadLetterRange};
 use millstream_partition::{AppendOptions, Origin, PartitionHandle};
 use millstream_record::{BATCH_HEADER_BYTES, Codec, Columns, check, encode};
@@ -22,7 +22,7 @@ const ORIGIN: usize = 6;
 
 /// Writer of dead letters for one share partition.
 pub(super) struct DeadLetterWriter<'a> {
-    opened: &'a Opened,
+    opened: &'a OpenPartition,
     target: &'a PartitionHandle,
     now_ms: i64,
     /// Dead letters that are not written yet.
@@ -32,7 +32,7 @@ pub(super) struct DeadLetterWriter<'a> {
 }
 
 impl<'a> DeadLetterWriter<'a> {
-    pub(super) fn new(opened: &'a Opened, target: &'a PartitionHandle, now_ms: i64) -> Self {
+    pub(super) fn new(opened: &'a OpenPartition, target: &'a PartitionHandle, now_ms: i64) -> Self {
         let bytes_max = target.door_rules().batch_bytes_max.min(BATCH_BYTES);
         Self { opened, target, now_ms, waiting: Columns::default(), bytes: BATCH_HEADER_BYTES, bytes_max }
     }
@@ -43,10 +43,10 @@ impl<'a> DeadLetterWriter<'a> {
         &mut self,
         offset: i64,
         copy: Option<(&Columns, usize)>,
-        buried: &DeadLetterRange,
+        dead_letters: &DeadLetterRange,
     ) -> Outcome {
         let partition = self.opened.key.partition.to_string();
-        let (place, count) = (offset.to_string(), buried.count.to_string());
+        let (place, count) = (offset.to_string(), dead_letters.count.to_string());
         // Header names and values of Kafka 4.4.
         let origin: [(&str, &str); ORIGIN] = [
             ("__dlq.errors.topic", self.opened.log.topic()),
@@ -54,7 +54,7 @@ impl<'a> DeadLetterWriter<'a> {
             ("__dlq.errors.offset", &place),
             ("__dlq.errors.group", &self.opened.key.group),
             ("__dlq.errors.delivery.count", &count),
-            ("__dlq.errors.message", reason(buried.cause)),
+            ("__dlq.errors.message", reason(dead_letters.cause)),
         ];
         let origin = origin.into_iter().map(|(name, value)| (name, Some(value.as_bytes())));
         let mut letter = Columns::default();
@@ -83,12 +83,12 @@ impl<'a> DeadLetterWriter<'a> {
         }
         // Retry each dead letter separately, because the topic may refuse only a few of them.
         for at in 0..letters.len() {
-            self.write_alone(&letters, at).await?;
+            self.write_single(&letters, at).await?;
         }
         Ok(())
     }
 
-    async fn write_alone(&self, letters: &Columns, at: usize) -> Outcome {
+    async fn write_single(&self, letters: &Columns, at: usize) -> Outcome {
         let headers: Vec<_> = letters.headers.get(at).collect();
         let mut letter = Columns::default();
         letter.push(self.now_ms, letters.keys.get(at), letters.values.get(at), headers.iter().copied());
@@ -130,6 +130,6 @@ impl<'a> DeadLetterWriter<'a> {
 const fn reason(cause: Cause) -> &'static str {
     match cause {
         Cause::Rejected => "Offset rejected by client.",
-        Cause::DeliveredTooOften => "Offset delivery count exceeded the threshold.",
+        Cause::DeliveryCountExceeded => "Offset delivery count exceeded the threshold.",
     }
 }

@@ -1,7 +1,7 @@
 //! Reads a share partition for a member and acquires records.
 
 use crate::codes::Failure;
-use crate::shares::opened::Opened;
+use crate::shares::open_partition::OpenPartition;
 use crate::shares::options::ShareOptions;
 use crate::shares::registry::Registry;
 use crate::shares::scan::Scanned;
@@ -26,7 +26,7 @@ pub(crate) struct AcquireLimits {
     /// Maximum number of records. Batches are not split to meet this limit.
     pub(crate) records_max: i64,
     /// Set if `records_max` is strict, so that batches are split (KIP-1206).
-    pub(crate) keeps_limit: bool,
+    pub(crate) is_limit_strict: bool,
     /// Preferred number of records per acquired batch, which are acknowledged together.
     pub(crate) batch_records: i64,
 }
@@ -62,9 +62,14 @@ impl AcquireResult {
 
 impl Registry {
     /// Acquires the available records of a partition for a member.
-    pub(crate) async fn take(&self, opened: &Opened, options: &ShareOptions, taking: &AcquireLimits) -> AcquireResult {
-        let _turn = opened.turn.lock().await;
-        match self.take_in_turn(opened, options, taking).await {
+    pub(crate) async fn take(
+        &self,
+        opened: &OpenPartition,
+        options: &ShareOptions,
+        acquire_limits: &AcquireLimits,
+    ) -> AcquireResult {
+        let _turn = opened.read_lock.lock().await;
+        match self.acquire_serially(opened, options, acquire_limits).await {
             Ok(got) => got,
             Err(failure) => {
                 opened.log.meter().failed_fetch_requests.inc();
@@ -73,15 +78,15 @@ impl Registry {
         }
     }
 
-    async fn take_in_turn(
+    async fn acquire_serially(
         &self,
-        opened: &Opened,
+        opened: &OpenPartition,
         options: &ShareOptions,
-        taking: &AcquireLimits,
+        acquire_limits: &AcquireLimits,
     ) -> Result<AcquireResult, Failure> {
         for _ in 0..READS_MAX {
             let Some(from) = next_offset(opened, options) else { return Ok(AcquireResult::Nothing) };
-            let read = match read(opened, options, from, taking).await {
+            let read = match read(opened, options, from, acquire_limits).await {
                 Ok(read) => read,
                 // Retention has deleted these records in the meantime.
                 Err(failure)
@@ -103,7 +108,7 @@ impl Registry {
             let scanned = Scanned::new(read.records).await.map_err(failed)?;
             let (ranges, aborted) = (scanned.ranges(), scanned.aborted(&read.aborted));
             let shared = Shared { from: from.0, batches: &ranges, aborted: &aborted };
-            let (acquired, goes_on) = self.acquire(opened, taking, &shared);
+            let (acquired, goes_on) = self.acquire(opened, acquire_limits, &shared);
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let (chunks, len) = scanned.slice(first.first, last.last);
                 return Ok(AcquireResult::Records { chunks, len, acquired });
@@ -116,46 +121,61 @@ impl Registry {
     }
 
     /// Acquires records. Also returns whether it is worth reading further now.
-    fn acquire(&self, opened: &Opened, taking: &AcquireLimits, read: &Shared<'_>) -> (Vec<Acquired>, bool) {
-        let wish = AcquireRequest {
-            member: taking.member.clone(),
-            records_max: taking.records_max,
-            keeps_limit: taking.keeps_limit,
-            batch_records: taking.batch_records,
+    fn acquire(
+        &self,
+        opened: &OpenPartition,
+        acquire_limits: &AcquireLimits,
+        read: &Shared<'_>,
+    ) -> (Vec<Acquired>, bool) {
+        let request = AcquireRequest {
+            member: acquire_limits.member.clone(),
+            records_max: acquire_limits.records_max,
+            is_limit_strict: acquire_limits.is_limit_strict,
+            batch_records: acquire_limits.batch_records,
         };
         let mut state = opened.state.lock();
-        let acquired = state.partition.acquire(&wish, read, self.now_ms());
+        let acquired = state.partition.acquire(&request, read, self.now_ms());
         let goes_on = state.partition.has_room() && state.partition.next_fetch_offset() > read.from;
         let deadline = state.partition.next_deadline();
         drop(state);
-        self.locked_until(deadline);
+        self.note_lock_expiry(deadline);
         (acquired, goes_on)
     }
 
     /// Returns the number of bytes that [`Self::take`] would read now.
-    pub(crate) async fn readable(&self, opened: &Opened, options: &ShareOptions, taking: &AcquireLimits) -> usize {
+    pub(crate) async fn readable(
+        &self,
+        opened: &OpenPartition,
+        options: &ShareOptions,
+        acquire_limits: &AcquireLimits,
+    ) -> usize {
         let Some(from) = next_offset(opened, options) else { return 0 };
-        read(opened, options, from, taking).await.map_or(0, |read| read.len)
+        read(opened, options, from, acquire_limits).await.map_or(0, |read| read.len)
     }
 }
 
 /// Returns the next offset to read, or `None` if no more records may be acquired now.
-fn next_offset(opened: &Opened, options: &ShareOptions) -> Option<Offset> {
+fn next_offset(opened: &OpenPartition, options: &ShareOptions) -> Option<Offset> {
     let log_start = opened.log.bounds().log_start;
     let mut state = opened.state.lock();
     state.partition.limit(options.limits);
-    state.partition.log_starts_at(log_start.0);
+    state.partition.update_log_start(log_start.0);
     if !state.partition.has_room() {
         return None;
     }
     Some(Offset(state.partition.next_fetch_offset()))
 }
 
-async fn read(opened: &Opened, options: &ShareOptions, from: Offset, taking: &AcquireLimits) -> Result<Read, Failure> {
+async fn read(
+    opened: &OpenPartition,
+    options: &ShareOptions,
+    from: Offset,
+    acquire_limits: &AcquireLimits,
+) -> Result<Read, Failure> {
     let request = ReadRequest {
         from,
-        max_bytes: taking.bytes_max,
-        at_least_one: taking.at_least_one,
+        max_bytes: acquire_limits.bytes_max,
+        at_least_one: acquire_limits.at_least_one,
         leader_epoch: opened.leader_epoch,
         isolation: options.isolation,
     };

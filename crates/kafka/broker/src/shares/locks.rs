@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Granularity in milliseconds. Locks that expire within this time are released together.
-const GRAIN_MS: u64 = 20;
+const GRANULARITY_MS: u64 = 20;
 /// Maximum time in milliseconds between two passes.
 const SLEEP_MAX_MS: u64 = 60_000;
 
@@ -19,15 +19,15 @@ pub(crate) async fn watch_locks(registry: Arc<Registry>, sessions: Arc<Mutex<Ses
     let open = registry.metrics.gauge(&SHARE_PARTITIONS, &[]);
     loop {
         // From here on, every new lock sends a notification.
-        registry.next_end.store(u64::MAX, Ordering::Release);
+        registry.next_expiry.store(u64::MAX, Ordering::Release);
         let now_ms = registry.now_ms();
         let mut next = u64::MAX;
-        let left = registry.let_go(now_ms, |group| sessions.lock().has_member_of(group));
+        let left = registry.close_idle(now_ms, |group| sessions.lock().has_member_of(group));
         open.set(i64::try_from(left).unwrap_or(i64::MAX));
         let all = registry.all();
         let is_empty = all.is_empty();
         for opened in all {
-            if opened.is_over() {
+            if opened.is_obsolete() {
                 registry.close(&opened);
                 continue;
             }
@@ -37,16 +37,16 @@ pub(crate) async fn watch_locks(registry: Arc<Registry>, sessions: Arc<Mutex<Ses
             }
             next = next.min(deadline);
         }
-        registry.next_end.store(next, Ordering::Release);
+        registry.next_expiry.store(next, Ordering::Release);
         if is_empty {
-            registry.earlier.notified().await;
+            registry.expiry_changed.notified().await;
             continue;
         }
-        let nap = next.saturating_sub(now_ms).clamp(GRAIN_MS, SLEEP_MAX_MS);
+        let pause = next.saturating_sub(now_ms).clamp(GRANULARITY_MS, SLEEP_MAX_MS);
         tokio::select! {
             biased;
-            () = registry.earlier.notified() => {}
-            () = registry.runtime.clock.sleep(Duration::from_millis(nap)) => {}
+            () = registry.expiry_changed.notified() => {}
+            () = registry.runtime.clock.sleep(Duration::from_millis(pause)) => {}
         }
     }
 }

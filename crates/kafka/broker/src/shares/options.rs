@@ -17,14 +17,14 @@ pub(crate) struct ShareOptions {
     /// `share.isolation.level`.
     pub(crate) isolation: Isolation,
     /// `share.auto.offset.reset`.
-    pub(crate) begins: InitialPosition,
+    pub(crate) initial_position: InitialPosition,
     /// Dead-letter queue, or `None` if archived records are not copied.
-    pub(crate) dead_letters: Option<DeadLetters>,
+    pub(crate) dead_letters: Option<DeadLetterOptions>,
 }
 
 /// Dead-letter queue of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DeadLetters {
+pub(crate) struct DeadLetterOptions {
     /// `errors.deadletterqueue.topic.name`.
     pub(crate) topic: Arc<str>,
     /// `errors.deadletterqueue.copy.record.enable`: dead letters contain key, value and headers of the record.
@@ -60,8 +60,9 @@ impl Registry {
         let options = Options { registry: self, image: &image, group };
         let topic = options.text("errors.deadletterqueue.topic.name", None);
         let copies = || options.number("errors.deadletterqueue.copy.record.enable", None).unwrap_or(false);
-        let dead_letters =
-            topic.filter(|topic| !topic.is_empty()).map(|topic| DeadLetters { topic: topic.into(), copies: copies() });
+        let dead_letters = topic
+            .filter(|topic| !topic.is_empty())
+            .map(|topic| DeadLetterOptions { topic: topic.into(), copies: copies() });
         let defaults = Limits::default();
         let limits = Limits {
             in_flight_max: options
@@ -73,26 +74,27 @@ impl Registry {
             lock_ms: options
                 .number("share.record.lock.duration.ms", Some("group.share.record.lock.duration.ms"))
                 .unwrap_or(defaults.lock_ms),
-            buries: dead_letters.is_some(),
+            has_dead_letter_queue: dead_letters.is_some(),
         };
         let isolation = match options.text("share.isolation.level", None) {
             Some("read_committed") => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         };
-        let begins = options.text("share.auto.offset.reset", None).map_or(InitialPosition::Latest, begins);
+        let initial_position =
+            options.text("share.auto.offset.reset", None).map_or(InitialPosition::Latest, initial_position);
         let renews = options.number("share.renew.acknowledge.enable", None).unwrap_or(true);
-        ShareOptions { limits, renews, isolation, begins, dead_letters }
+        ShareOptions { limits, renews, isolation, initial_position, dead_letters }
     }
 
     /// `errors.deadletterqueue.auto.create.topics.enable`.
-    pub(super) fn makes_letters_topics(&self) -> bool {
+    pub(super) fn auto_creates_dead_letter_topics(&self) -> bool {
         let image = self.quorum.image();
         let options = Options { registry: self, image: &image, group: "" };
         options.number("", Some("errors.deadletterqueue.auto.create.topics.enable")).unwrap_or(false)
     }
 
     /// Required prefix of dead-letter topic names (`errors.deadletterqueue.topic.name.prefix`).
-    pub(super) fn letters_prefix(&self) -> String {
+    pub(super) fn dead_letter_topic_prefix(&self) -> String {
         let image = self.quorum.image();
         let options = Options { registry: self, image: &image, group: "" };
         options.text("", Some("errors.deadletterqueue.topic.name.prefix")).unwrap_or_default().to_owned()
@@ -127,7 +129,7 @@ impl<'a> Options<'a> {
 }
 
 /// Parses the initial position. Invalid values were refused when they were set.
-fn begins(text: &str) -> InitialPosition {
+fn parse_initial_position(text: &str) -> InitialPosition {
     match text.parse() {
         Ok(OffsetReset::Earliest) => InitialPosition::Earliest,
         Ok(OffsetReset::ByDuration(ms)) => InitialPosition::Ago(ms),
@@ -140,9 +142,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_begins_where_it_says() {
-        assert_eq!(begins("earliest"), InitialPosition::Earliest);
-        assert_eq!(begins("latest"), InitialPosition::Latest);
-        assert_eq!(begins("by_duration:PT1M"), InitialPosition::Ago(60_000));
+    fn initial_position_is_parsed() {
+        assert_eq!(parse_initial_position("earliest"), InitialPosition::Earliest);
+        assert_eq!(parse_initial_position("latest"), InitialPosition::Latest);
+        assert_eq!(parse_initial_position("by_duration:PT1M"), InitialPosition::Ago(60_000));
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::codes::Failure;
 use crate::config::Settings;
-use crate::shares::opened::{Opened, Outcome};
+use crate::shares::open_partition::{OpenPartition, Outcome};
 use crate::shares::options::ShareOptions;
 use crate::shares::session::Member;
 use millstream_coordinator::{Error as CoordinatorError, Handle as Coordinator};
@@ -25,7 +25,7 @@ use tokio::sync::{Notify, OnceCell, oneshot};
 const IDLE_MS: u64 = 60_000;
 
 /// Concurrent requests wait for the same initialization.
-type Cell = Arc<OnceCell<Arc<Opened>>>;
+type Cell = Arc<OnceCell<Arc<OpenPartition>>>;
 
 /// Registry of open share partitions.
 pub(crate) struct Registry {
@@ -39,9 +39,9 @@ pub(crate) struct Registry {
     pub(super) given: BTreeMap<String, String>,
     opened: Mutex<BTreeMap<ShareKey, Cell>>,
     /// Next lock expiry known to the task that releases locks, in elapsed milliseconds.
-    pub(super) next_end: AtomicU64,
+    pub(super) next_expiry: AtomicU64,
     /// Wakes that task if a lock expires earlier or a share partition was opened.
-    pub(super) earlier: Notify,
+    pub(super) expiry_changed: Notify,
 }
 
 /// Dependencies of the registry.
@@ -56,8 +56,8 @@ pub(crate) struct RegistryPorts {
 
 impl Registry {
     /// Creates an empty registry.
-    pub(crate) fn new(around: RegistryPorts) -> Arc<Self> {
-        let RegistryPorts { runtime, metrics, coordinator, partitions, quorum, settings } = around;
+    pub(crate) fn new(ports: RegistryPorts) -> Arc<Self> {
+        let RegistryPorts { runtime, metrics, coordinator, partitions, quorum, settings } = ports;
         Arc::new(Self {
             runtime,
             metrics,
@@ -67,8 +67,8 @@ impl Registry {
             node: settings.node,
             given: settings.given,
             opened: Mutex::default(),
-            next_end: AtomicU64::new(u64::MAX),
-            earlier: Notify::new(),
+            next_expiry: AtomicU64::new(u64::MAX),
+            expiry_changed: Notify::new(),
         })
     }
 
@@ -82,7 +82,7 @@ impl Registry {
         key: &ShareKey,
         log: &PartitionHandle,
         options: &ShareOptions,
-    ) -> Result<Arc<Opened>, Failure> {
+    ) -> Result<Arc<OpenPartition>, Failure> {
         loop {
             let cell = self.opened.lock().entry(key.clone()).or_default().clone();
             match cell.get_or_try_init(|| self.load(key, log, options)).await {
@@ -100,28 +100,28 @@ impl Registry {
     }
 
     /// Returns the share partition of `key` if it is open and its log is still led by this broker.
-    pub(crate) fn get(&self, key: &ShareKey) -> Option<Arc<Opened>> {
+    pub(crate) fn get(&self, key: &ShareKey) -> Option<Arc<OpenPartition>> {
         let opened = self.opened.lock().get(key)?.get().cloned();
-        let opened = opened.filter(|opened| !opened.is_over())?;
+        let opened = opened.filter(|opened| !opened.is_obsolete())?;
         opened.touch(self.now_ms());
         Some(opened)
     }
 
     /// Closes idle share partitions whose state is fully stored, unless `is_read` reports that their group has
     /// sessions. Returns the number of share partitions that stay open.
-    pub(super) fn let_go(&self, now_ms: u64, is_read: impl Fn(&Arc<str>) -> bool) -> usize {
+    pub(super) fn close_idle(&self, now_ms: u64, is_read: impl Fn(&Arc<str>) -> bool) -> usize {
         let mut known = self.opened.lock();
         known.retain(|key, cell| {
             // Every user holds a reference to the share partition or its cell, and new references require this lock.
-            let is_free = |opened: &Arc<Opened>| Arc::strong_count(cell) == 1 && Arc::strong_count(opened) == 1;
-            let is_idle = |opened: &Arc<Opened>| is_free(opened) && opened.is_idle(now_ms, IDLE_MS);
+            let is_free = |opened: &Arc<OpenPartition>| Arc::strong_count(cell) == 1 && Arc::strong_count(opened) == 1;
+            let is_idle = |opened: &Arc<OpenPartition>| is_free(opened) && opened.is_idle(now_ms, IDLE_MS);
             !cell.get().is_some_and(|opened| is_idle(opened) && !is_read(&key.group))
         });
         known.len()
     }
 
     /// Returns all open share partitions.
-    pub(super) fn all(&self) -> Vec<Arc<Opened>> {
+    pub(super) fn all(&self) -> Vec<Arc<OpenPartition>> {
         self.opened.lock().values().filter_map(|cell| cell.get().cloned()).collect()
     }
 
@@ -129,27 +129,27 @@ impl Registry {
     /// nothing to store.
     pub(crate) fn acknowledge(
         self: &Arc<Self>,
-        opened: &Arc<Opened>,
+        opened: &Arc<OpenPartition>,
         member: &str,
-        said: &[Acknowledgement],
+        acks: &[Acknowledgement],
     ) -> Result<Option<oneshot::Receiver<Outcome>>, Failure> {
-        let begun = opened.acknowledge(member, said, self.now_ms())?;
+        let pending = opened.acknowledge(member, acks, self.now_ms())?;
         self.write(opened);
-        Ok(begun)
+        Ok(pending)
     }
 
     /// Releases the records that a member has acquired. The receivers return when that is stored.
     pub(crate) fn release(self: &Arc<Self>, member: &Member) -> Vec<oneshot::Receiver<Outcome>> {
-        let mut begun = Vec::new();
+        let mut pending = Vec::new();
         for opened in self.all().iter().filter(|opened| opened.key.group == member.group) {
-            begun.extend(opened.release(&member.id));
+            pending.extend(opened.release(&member.id));
             self.write(opened);
         }
-        begun
+        pending
     }
 
     /// Closes a share partition. The next use opens it from its stored state.
-    pub(super) fn close(&self, opened: &Opened) {
+    pub(super) fn close(&self, opened: &OpenPartition) {
         opened.fence();
         let mut known = self.opened.lock();
         let is_same = |cell: &Cell| cell.get().is_some_and(|known| std::ptr::eq(&**known, opened));
@@ -177,40 +177,45 @@ impl Registry {
         key: &ShareKey,
         log: &PartitionHandle,
         options: &ShareOptions,
-    ) -> Result<Arc<Opened>, Failure> {
+    ) -> Result<Arc<OpenPartition>, Failure> {
         let leader_epoch = log.bounds().leader_epoch;
-        self.coordinator.wait_for_share(key).await.map_err(persister)?;
-        let state = self.coordinator.read_share(key, leader_epoch.0).await.map_err(persister)?;
+        self.coordinator.wait_for_share(key).await.map_err(persister_failure)?;
+        let state = self.coordinator.read_share(key, leader_epoch.0).await.map_err(persister_failure)?;
         let start = match state.start {
-            UNKNOWN => self.first(log, leader_epoch, options).await?,
+            UNKNOWN => self.initial_offset(log, leader_epoch, options).await?,
             start => start,
         };
         let mut partition = SharePartition::loaded(start, &state.batches, options.limits)?;
-        partition.log_starts_at(log.bounds().log_start.0);
+        partition.update_log_start(log.bounds().log_start.0);
         let epochs = (leader_epoch, state.state_epoch);
-        let opened = Opened::new(key.clone(), log.clone(), epochs, (partition, state.start != UNKNOWN));
-        self.earlier.notify_one();
+        let opened = OpenPartition::new(key.clone(), log.clone(), epochs, (partition, state.start != UNKNOWN));
+        self.expiry_changed.notify_one();
         Ok(Arc::new(opened))
     }
 
     /// Returns the initial offset for a group that has no stored start offset.
-    async fn first(&self, log: &PartitionHandle, epoch: LeaderEpoch, options: &ShareOptions) -> Result<i64, Failure> {
-        let query = options.begins.query(self.runtime.clock.now());
+    async fn initial_offset(
+        &self,
+        log: &PartitionHandle,
+        epoch: LeaderEpoch,
+        options: &ShareOptions,
+    ) -> Result<i64, Failure> {
+        let query = options.initial_position.query(self.runtime.clock.now());
         let found = log.offset_for_time(query, epoch).await?;
         // No record is young enough.
         Ok(found.map_or_else(|| log.bounds().high_watermark.0, |at| at.offset.0))
     }
 
     /// Wakes the task that releases locks if `deadline` is earlier than the expiry it waits for.
-    pub(super) fn locked_until(&self, deadline: u64) {
-        if deadline < self.next_end.load(Ordering::Acquire) {
-            self.earlier.notify_one();
+    pub(super) fn note_lock_expiry(&self, deadline: u64) {
+        if deadline < self.next_expiry.load(Ordering::Acquire) {
+            self.expiry_changed.notify_one();
         }
     }
 }
 
 /// Converts an error of the share coordinator to the error that members get, as in Kafka.
-pub(super) fn persister(error: CoordinatorError) -> Failure {
+pub(super) fn persister_failure(error: CoordinatorError) -> Failure {
     let code = match &error {
         CoordinatorError::Group(GroupError::FencedShareLeader { .. } | GroupError::FencedStateEpoch { .. }) => {
             ResponseError::NotLeaderOrFollower

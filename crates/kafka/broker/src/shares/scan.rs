@@ -70,13 +70,13 @@ impl Scanned {
 
     /// Returns the offset ranges of batches that belong to the aborted `transactions`, without control batches.
     pub(super) fn aborted(&self, transactions: &[AbortedTxn]) -> Vec<Range<i64>> {
-        let mut begins: BTreeMap<ProducerId, Vec<(Offset, Offset)>> = BTreeMap::new();
+        let mut initial_position: BTreeMap<ProducerId, Vec<(Offset, Offset)>> = BTreeMap::new();
         for transaction in transactions {
-            let of = begins.entry(transaction.producer).or_default();
+            let of = initial_position.entry(transaction.producer).or_default();
             of.push((transaction.first_offset, transaction.last_offset));
         }
         let is_aborted = |seen: &&ScannedBatch| {
-            let of = begins.get(&seen.producer);
+            let of = initial_position.get(&seen.producer);
             let within = |(first, last): &(Offset, Offset)| first.0 <= seen.first && seen.first <= last.0;
             seen.is_transactional && !seen.is_control && of.is_some_and(|of| of.iter().any(within))
         };
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_was_acquired_is_sent() {
+    async fn only_acquired_batches_are_sent() {
         let (scanned, sizes) = scanned().await;
         let (chunks, len) = scanned.slice(13, 15);
         assert_eq!(len, sizes[1] + sizes[2]);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn aborted_records_are_those_of_the_producer_up_to_its_marker() {
+    async fn aborted_ranges_end_at_the_marker() {
         let (scanned, _) = scanned().await;
         let aborted = |first, last| AbortedTxn {
             producer: ProducerId(9),

@@ -87,9 +87,9 @@ impl Sessions {
     /// Resolves the partitions of a ShareFetch request. To close the session, the caller then calls [`Self::end`].
     pub(crate) fn fetch(&mut self, member: &Member, request: Request, connection: u64) -> Result<Context, Refused> {
         match request.epoch {
-            FINAL_EPOCH => self.last(member),
+            FINAL_EPOCH => self.final_fetch(member),
             INITIAL_EPOCH => self.begin(member, request, connection),
-            _ => self.go_on(member, request),
+            _ => self.resume(member, request),
         }
     }
 
@@ -100,7 +100,7 @@ impl Sessions {
     }
 
     /// The last request of a session returns no records, even if it lists partitions.
-    fn last(&self, member: &Member) -> Result<Context, Refused> {
+    fn final_fetch(&self, member: &Member) -> Result<Context, Refused> {
         if !self.sessions.contains_key(member) {
             return Err(Refused::NotFound);
         }
@@ -116,21 +116,21 @@ impl Sessions {
             return Err(Refused::TooMany);
         }
         let mut session = Session { epoch: next_epoch(INITIAL_EPOCH), connection, partitions: Vec::new() };
-        request.wanted.iter().for_each(|wanted| session.want(*wanted, false));
-        let partitions = session.in_turn(INITIAL_EPOCH);
+        request.wanted.iter().for_each(|wanted| session.add_partition(*wanted, false));
+        let partitions = session.rotated(INITIAL_EPOCH);
         self.sessions.insert(member.clone(), session);
         Ok(Context { incremental: false, ends: false, partitions })
     }
 
-    fn go_on(&mut self, member: &Member, request: Request) -> Result<Context, Refused> {
+    fn resume(&mut self, member: &Member, request: Request) -> Result<Context, Refused> {
         let session = self.sessions.get_mut(member).ok_or(Refused::NotFound)?;
         if session.epoch != request.epoch {
             return Err(Refused::Epoch);
         }
-        request.wanted.iter().for_each(|wanted| session.want(*wanted, true));
+        request.wanted.iter().for_each(|wanted| session.add_partition(*wanted, true));
         session.partitions.retain(|(partition, _)| !request.forgotten.contains(partition));
         session.epoch = next_epoch(session.epoch);
-        Ok(Context { incremental: true, ends: false, partitions: session.in_turn(request.epoch) })
+        Ok(Context { incremental: true, ends: false, partitions: session.rotated(request.epoch) })
     }
 
     /// Checks the session of a ShareAcknowledge request. To close the session, the caller then calls [`Self::end`].
@@ -150,7 +150,13 @@ impl Sessions {
     }
 
     /// Records the state of a partition that the response reports; returns whether the response must include it.
-    pub(crate) fn answered(&mut self, member: &Member, partition: Partition, has_records: bool, failed: bool) -> bool {
+    pub(crate) fn record_response(
+        &mut self,
+        member: &Member,
+        partition: Partition,
+        has_records: bool,
+        failed: bool,
+    ) -> bool {
         let session = self.sessions.get_mut(member);
         let known = session.and_then(|session| session.partitions.iter_mut().find(|(known, _)| *known == partition));
         let Some((_, is_new)) = known else { return true };
@@ -171,17 +177,17 @@ impl Sessions {
 }
 
 impl Session {
-    fn want(&mut self, wanted: Partition, is_new: bool) {
+    fn add_partition(&mut self, wanted: Partition, is_new: bool) {
         if !self.partitions.iter().any(|(known, _)| *known == wanted) {
             self.partitions.push((wanted, is_new));
         }
     }
 
     /// Rotates the partitions, so that each is read first in its turn.
-    fn in_turn(&self, epoch: i32) -> Vec<Partition> {
+    fn rotated(&self, epoch: i32) -> Vec<Partition> {
         let mut partitions: Vec<Partition> = self.partitions.iter().map(|(partition, _)| *partition).collect();
-        let turn = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
-        partitions.rotate_left(turn);
+        let read_lock = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
+        partitions.rotate_left(read_lock);
         partitions
     }
 }

@@ -22,7 +22,7 @@ fn indexes(context: &Context) -> Vec<i32> {
     context.partitions.iter().map(|(_, index)| *index).collect()
 }
 
-fn begun(wanted: &[i32]) -> Sessions {
+fn with_session(wanted: &[i32]) -> Sessions {
     let mut sessions = Sessions::new(2);
     let context = sessions.fetch(&member("a"), request(0, wanted), CONNECTION).unwrap();
     assert!(!context.incremental);
@@ -30,8 +30,8 @@ fn begun(wanted: &[i32]) -> Sessions {
 }
 
 #[test]
-fn a_session_goes_on_by_epochs() {
-    let mut sessions = begun(&[0, 1]);
+fn session_epochs_increment() {
+    let mut sessions = with_session(&[0, 1]);
     assert_eq!(indexes(&sessions.fetch(&member("a"), request(1, &[2]), CONNECTION).unwrap()), [1, 2, 0]);
     assert_eq!(sessions.fetch(&member("a"), request(1, &[]), CONNECTION), Err(Refused::Epoch));
     assert_eq!(sessions.acknowledge(&member("a"), 2), Ok(()));
@@ -43,8 +43,8 @@ fn a_session_goes_on_by_epochs() {
 }
 
 #[test]
-fn every_partition_comes_first_in_its_turn() {
-    let mut sessions = begun(&[0, 1, 2]);
+fn partitions_rotate() {
+    let mut sessions = with_session(&[0, 1, 2]);
     let mut firsts = Vec::new();
     for epoch in 1..=6 {
         firsts.push(indexes(&sessions.fetch(&member("a"), request(epoch, &[]), CONNECTION).unwrap())[0]);
@@ -53,8 +53,8 @@ fn every_partition_comes_first_in_its_turn() {
 }
 
 #[test]
-fn the_first_request_acknowledges_nothing_and_the_last_is_given_nothing() {
-    let mut sessions = begun(&[0]);
+fn initial_request_cannot_acknowledge_and_final_fetches_nothing() {
+    let mut sessions = with_session(&[0]);
     let first = Request { acknowledges: true, ..request(0, &[0]) };
     assert_eq!(sessions.fetch(&member("b"), first, CONNECTION), Err(Refused::AcknowledgesFirst));
     assert_eq!(sessions.fetch(&member("b"), request(-1, &[]), CONNECTION), Err(Refused::NotFound));
@@ -65,7 +65,7 @@ fn the_first_request_acknowledges_nothing_and_the_last_is_given_nothing() {
 
 #[test]
 fn session_count_is_limited() {
-    let mut sessions = begun(&[0]);
+    let mut sessions = with_session(&[0]);
     assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok());
     assert_eq!(sessions.fetch(&member("c"), request(0, &[0]), CONNECTION), Err(Refused::TooMany));
     assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok(), "b replaces its session");
@@ -74,15 +74,16 @@ fn session_count_is_limited() {
 }
 
 #[test]
-fn a_client_hears_of_what_is_new_has_records_or_failed() {
-    let mut sessions = begun(&[0]);
+fn response_includes_new_nonempty_and_failed_partitions() {
+    let mut sessions = with_session(&[0]);
     sessions.fetch(&member("a"), request(1, &[1]), CONNECTION).unwrap();
-    let mut told = |index, has_records, failed| sessions.answered(&member("a"), partition(index), has_records, failed);
-    assert!(!told(0, false, false));
-    assert!(told(0, true, false));
-    assert!(told(1, false, false), "it is new");
-    assert!(!told(1, false, false));
-    assert!(told(1, false, true));
-    assert!(told(1, false, false), "the error is over");
-    assert!(!told(1, false, false));
+    let mut is_included =
+        |index, has_records, failed| sessions.record_response(&member("a"), partition(index), has_records, failed);
+    assert!(!is_included(0, false, false));
+    assert!(is_included(0, true, false));
+    assert!(is_included(1, false, false), "it is new");
+    assert!(!is_included(1, false, false));
+    assert!(is_included(1, false, true));
+    assert!(is_included(1, false, false), "the error is over");
+    assert!(!is_included(1, false, false));
 }

@@ -107,9 +107,9 @@ impl Node {
             coordinator: coordinator.clone(),
         };
         let (asks, tls) = (!sasl.listeners.is_empty(), BTreeMap::new());
-        let told =
+        let node_options =
             vec![NodeOption { name: NODE_ID.name.to_owned(), definition: &NODE_ID, is_given: false, value: None }];
-        let service = Service::new(Config { node: ME, values, told, sasl, tls }, deps).unwrap();
+        let service = Service::new(Config { node: ME, values, node_options, sasl, tls }, deps).unwrap();
         let context = connection(1, asks);
         Self { runtime, quorum, partitions, coordinator, service, metrics, context }
     }

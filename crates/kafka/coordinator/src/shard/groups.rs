@@ -1,20 +1,20 @@
 //! Shard of groups and their offsets, including offsets that are committed in transactions.
 
-use super::{JobRunner, Refusal, Shard, ShardEffects, Stored, Unavailable};
+use super::{JobRunner, QueuedWrite, Refusal, Shard, ShardEffects, Unavailable};
 use crate::append::build;
 use crate::error::Error;
 use crate::led_partitions::LedPartitions;
-use crate::owner::OFFSETS_TOPIC;
-use crate::port::{LogError, OffsetsLog};
-use crate::share_groups::work;
+use crate::partitioner::OFFSETS_TOPIC;
+use crate::port::{CoordinatorLog, LogError};
+use crate::share_groups::run_persister_request;
 use crate::slot::Slot;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millstream_group::share::StateShard;
 use millstream_group::{
-    Change, Cluster, ClusterWatch, Config, Effects, Matched, Producer, Reply, Resolve, Shard as Groups, ShareWork,
-    Write, WriteError, resolve,
+    Change, Cluster, ClusterWatch, Config, Effects, PersisterRequest, Producer, RegexMatches, Reply, Resolve,
+    Shard as Groups, Write, WriteError, resolve,
 };
 use millstream_partition::marker_batch;
 use millstream_record::{BatchBuilder, Codec, StoredRecord};
@@ -28,13 +28,13 @@ use std::sync::Arc;
 /// Write for a transactional producer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TransactionalWrite {
-    /// Offsets, with the guard from [`OffsetsLog::verify`].
+    /// Offsets, with the guard from [`CoordinatorLog::verify`].
     Offsets(Producer, Option<Guard>),
     /// Marker that ends the transaction.
     Marker(Marker, Version),
 }
 
-impl Stored for Write {
+impl QueuedWrite for Write {
     fn ticket(&self) -> Ticket {
         self.ticket
     }
@@ -43,7 +43,7 @@ impl Stored for Write {
         &self.records
     }
 
-    fn is_alone(&self) -> bool {
+    fn is_transactional(&self) -> bool {
         self.transaction.is_some()
     }
 }
@@ -51,7 +51,7 @@ impl Stored for Write {
 #[async_trait]
 impl Shard for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
-    const HOLDS: &'static str = "groups";
+    const ENTRY_NAME: &'static str = "groups";
 
     type Config = GroupContext;
     type Change = Change;
@@ -106,14 +106,14 @@ impl Shard for Groups {
         Self::written(self, ticket, outcome, now)
     }
 
-    fn written_alone(
+    fn transactional_written(
         &mut self,
-        alone: TransactionalWrite,
+        transactional: TransactionalWrite,
         ticket: Ticket,
         outcome: Result<(), WriteError>,
         now: Now,
     ) -> Effects {
-        match alone {
+        match transactional {
             TransactionalWrite::Offsets(..) => Self::written(self, ticket, outcome, now),
             TransactionalWrite::Marker(marker, _) => {
                 let commits = marker.outcome == Outcome::Commit;
@@ -122,7 +122,7 @@ impl Shard for Groups {
         }
     }
 
-    fn asked(effects: Effects) -> ShardEffects<Self> {
+    fn split_effects(effects: Effects) -> ShardEffects<Self> {
         let Effects { writes, replies, rebalances_completed, resolve, shares } = effects;
         let mut jobs: Vec<Job> = resolve.into_iter().map(Job::Resolve).collect();
         jobs.extend(shares.into_iter().map(Job::Shares));
@@ -141,13 +141,13 @@ impl Shard for Groups {
         }
     }
 
-    async fn append_alone(
-        log: &dyn OffsetsLog,
+    async fn append_transactional(
+        log: &dyn CoordinatorLog,
         write: &Write,
-        alone: TransactionalWrite,
+        transactional: TransactionalWrite,
         now: TimestampMs,
     ) -> Result<(), LogError> {
-        match alone {
+        match transactional {
             TransactionalWrite::Marker(marker, version) => {
                 log.append_transactional(marker_batch(&marker, now), None, version).await
             }
@@ -197,11 +197,11 @@ pub(crate) enum Job {
     /// Matches subscribed patterns with topic names.
     Resolve(Resolve),
     /// Changes the state of share partitions.
-    Shares(ShareWork),
+    Shares(PersisterRequest),
 }
 
 /// Number of topic names that are matched before the task yields.
-const NAMES_AT_ONCE: usize = 1_000;
+const NAMES_PER_YIELD: usize = 1_000;
 
 pub(crate) struct GroupJobRunner {
     pub(crate) rebalances: Counter,
@@ -214,7 +214,7 @@ impl JobRunner<Groups> for GroupJobRunner {
         &self,
         job: Job,
         slot: &Arc<Slot<Groups>>,
-        _: &Arc<dyn OffsetsLog>,
+        _: &Arc<dyn CoordinatorLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
         match job {
@@ -222,24 +222,26 @@ impl JobRunner<Groups> for GroupJobRunner {
                 self.rebalances.add(count);
                 futures::future::ready(()).boxed()
             }
-            Job::Shares(asked) => work(asked, self.shares.clone(), slot.clone(), clock.clone()).boxed(),
+            Job::Shares(request) => {
+                run_persister_request(request, self.shares.clone(), slot.clone(), clock.clone()).boxed()
+            }
             Job::Resolve(resolve) => match_patterns(resolve, self.cluster.latest(), slot.clone()).boxed(),
         }
     }
 }
 
-async fn match_patterns(asked: Resolve, cluster: Arc<dyn Cluster>, slot: Arc<Slot<Groups>>) {
-    let mut matched = Matched { version: cluster.version(), topics: resolve(&asked.patterns, &[]) };
-    for some in cluster.names().chunks(NAMES_AT_ONCE) {
-        for (pattern, topics) in resolve(&asked.patterns, some) {
+async fn match_patterns(request: Resolve, cluster: Arc<dyn Cluster>, slot: Arc<Slot<Groups>>) {
+    let mut matched = RegexMatches { version: cluster.version(), topics: resolve(&request.patterns, &[]) };
+    for some in cluster.names().chunks(NAMES_PER_YIELD) {
+        for (pattern, topics) in resolve(&request.patterns, some) {
             matched
                 .topics
                 .entry(pattern)
                 .or_default()
-                .extend(topics.into_iter().filter(|name| asked.visible.contains(name)));
+                .extend(topics.into_iter().filter(|name| request.visible.contains(name)));
         }
         tokio::task::yield_now().await;
     }
-    slot.decide(|shard, now| shard.resolved(&asked.group, matched, now));
+    slot.decide(|shard, now| shard.resolved(&request.group, matched, now));
     slot.wake.notify_one();
 }

@@ -3,8 +3,8 @@
 
 use super::{JobRunner, Shard, ShardEffects, Unavailable};
 use crate::error::Error;
-use crate::owner::SHARE_STATE_TOPIC;
-use crate::port::{LogError, OffsetsLog};
+use crate::partitioner::SHARE_STATE_TOPIC;
+use crate::port::{CoordinatorLog, LogError};
 use crate::slot::Slot;
 use async_trait::async_trait;
 use futures::FutureExt;
@@ -23,7 +23,7 @@ pub(crate) struct Prune;
 #[async_trait]
 impl Shard for StateShard {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
-    const HOLDS: &'static str = "share partitions";
+    const ENTRY_NAME: &'static str = "share partitions";
 
     type Config = StateConfig;
     type Change = StateChange;
@@ -77,11 +77,17 @@ impl Shard for StateShard {
         Self::written(self, ticket, outcome)
     }
 
-    fn written_alone(&mut self, alone: Infallible, _: Ticket, _: Result<(), WriteError>, _: Now) -> StateEffects {
-        match alone {}
+    fn transactional_written(
+        &mut self,
+        transactional: Infallible,
+        _: Ticket,
+        _: Result<(), WriteError>,
+        _: Now,
+    ) -> StateEffects {
+        match transactional {}
     }
 
-    fn asked(effects: StateEffects) -> ShardEffects<Self> {
+    fn split_effects(effects: StateEffects) -> ShardEffects<Self> {
         let StateEffects { writes, replies, prunes } = effects;
         ShardEffects { writes, replies, jobs: prunes.then_some(Prune).into_iter().collect() }
     }
@@ -95,8 +101,13 @@ impl Shard for StateShard {
         }
     }
 
-    async fn append_alone(_: &dyn OffsetsLog, _: &Write, alone: Infallible, _: TimestampMs) -> Result<(), LogError> {
-        match alone {}
+    async fn append_transactional(
+        _: &dyn CoordinatorLog,
+        _: &Write,
+        transactional: Infallible,
+        _: TimestampMs,
+    ) -> Result<(), LogError> {
+        match transactional {}
     }
 }
 
@@ -107,7 +118,7 @@ impl JobRunner<StateShard> for Pruner {
         &self,
         _: Prune,
         slot: &Arc<Slot<StateShard>>,
-        log: &Arc<dyn OffsetsLog>,
+        log: &Arc<dyn CoordinatorLog>,
         _: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
         prune(slot.clone(), log.clone()).boxed()
@@ -115,12 +126,12 @@ impl JobRunner<StateShard> for Pruner {
 }
 
 /// Writes snapshots of all states and deletes the records before them. After a failure, the next run deletes these records.
-async fn prune(slot: Arc<Slot<StateShard>>, log: Arc<dyn OffsetsLog>) {
+async fn prune(slot: Arc<Slot<StateShard>>, log: Arc<dyn CoordinatorLog>) {
     // Records after this offset are kept.
     let end = log.end();
-    let begun = slot.begin("", |shard, waiter, now| shard.snapshot_all(waiter, now));
-    let Ok(begun) = begun else { return };
-    if !matches!(begun.await, Ok(StateReply::Stored(Ok(())))) {
+    let receiver = slot.begin("", |shard, waiter, now| shard.snapshot_all(waiter, now));
+    let Ok(receiver) = receiver else { return };
+    if !matches!(receiver.await, Ok(StateReply::Stored(Ok(())))) {
         return;
     }
     if let Err(error) = log.delete_before(end).await {

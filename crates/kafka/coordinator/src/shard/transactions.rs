@@ -1,9 +1,9 @@
 //! Shard of transactions. None of its writes needs its own append.
 
-use super::{Refusal, Shard, ShardEffects, Stored, Unavailable};
+use super::{QueuedWrite, Refusal, Shard, ShardEffects, Unavailable};
 use crate::error::Error;
-use crate::owner::TRANSACTIONS_TOPIC;
-use crate::port::{LogError, OffsetsLog};
+use crate::partitioner::TRANSACTIONS_TOPIC;
+use crate::port::{CoordinatorLog, LogError};
 use async_trait::async_trait;
 use millstream_record::StoredRecord;
 use millstream_txn::{Change, Config, Effects, Ending, Reply, Shard as Transactions, Write, WriteError};
@@ -11,7 +11,7 @@ use millstream_types::{LeaderEpoch, Now, ProducerId, Ticket, TimestampMs};
 use std::convert::Infallible;
 use std::fmt::Display;
 
-impl Stored for Write {
+impl QueuedWrite for Write {
     fn ticket(&self) -> Ticket {
         self.ticket
     }
@@ -20,7 +20,7 @@ impl Stored for Write {
         std::slice::from_ref(&self.record)
     }
 
-    fn is_alone(&self) -> bool {
+    fn is_transactional(&self) -> bool {
         false
     }
 }
@@ -37,7 +37,7 @@ impl From<Refusal> for WriteError {
 #[async_trait]
 impl Shard for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
-    const HOLDS: &'static str = "transactional ids";
+    const ENTRY_NAME: &'static str = "transactional ids";
 
     type Config = Config;
     type Change = Change;
@@ -91,11 +91,17 @@ impl Shard for Transactions {
         Self::written(self, ticket, outcome, now)
     }
 
-    fn written_alone(&mut self, alone: Infallible, _: Ticket, _: Result<(), WriteError>, _: Now) -> Effects {
-        match alone {}
+    fn transactional_written(
+        &mut self,
+        transactional: Infallible,
+        _: Ticket,
+        _: Result<(), WriteError>,
+        _: Now,
+    ) -> Effects {
+        match transactional {}
     }
 
-    fn asked(effects: Effects) -> ShardEffects<Self> {
+    fn split_effects(effects: Effects) -> ShardEffects<Self> {
         let Effects { writes, replies, endings } = effects;
         ShardEffects { writes, replies, jobs: endings }
     }
@@ -109,7 +115,12 @@ impl Shard for Transactions {
         }
     }
 
-    async fn append_alone(_: &dyn OffsetsLog, _: &Write, alone: Infallible, _: TimestampMs) -> Result<(), LogError> {
-        match alone {}
+    async fn append_transactional(
+        _: &dyn CoordinatorLog,
+        _: &Write,
+        transactional: Infallible,
+        _: TimestampMs,
+    ) -> Result<(), LogError> {
+        match transactional {}
     }
 }

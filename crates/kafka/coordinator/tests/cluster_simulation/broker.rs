@@ -190,7 +190,7 @@ impl group::Cluster for NoSubscriptions {
         Vec::new()
     }
 
-    fn times_of(&self, _: &str) -> group::GroupTimes {
-        group::GroupTimes::default()
+    fn overrides_of(&self, _: &str) -> group::GroupOverrides {
+        group::GroupOverrides::default()
     }
 }

@@ -7,7 +7,7 @@ use crate::cluster_simulation::history::{History, entries, transaction_value};
 use crate::cluster_simulation::network::{Host, text};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
-use millstream_coordinator::Transactor;
+use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
 use millstream_metadata::Image;
 use millstream_partition::{AppendOptions, Origin};
@@ -159,7 +159,7 @@ impl Client<'_> {
         }
         let outcome = if self.random.below(3) == 0 { Outcome::Abort } else { Outcome::Commit };
         let end = |broker: Arc<Broker>, _| async move {
-            broker.coordinator.end_transaction(&transactor(identity), outcome).await.map_err(text)
+            broker.coordinator.end_transaction(&transactional_producer(identity), outcome).await.map_err(text)
         };
         let next = self.ask(TRANSACTIONS, ATTEMPTS, end).await;
         outcomes.borrow_mut()[number] = (next.is_some() || outcome == Outcome::Abort).then_some(outcome);
@@ -167,8 +167,8 @@ impl Client<'_> {
     }
 }
 
-fn transactor(identity: Identity) -> Transactor {
-    Transactor { id: TRANSACTIONAL_ID.to_owned(), identity, version: Version::Bumping }
+fn transactional_producer(identity: Identity) -> TransactionalProducer {
+    TransactionalProducer { id: TRANSACTIONAL_ID.to_owned(), identity, version: Version::Bumping }
 }
 
 /// The broker's part of a produce request with acks=all (KIP-890).
@@ -182,7 +182,7 @@ async fn append(broker: Arc<Broker>, id: TopicPartition, batch: Batch) -> Result
         let partitions = [Partition { topic: TOPIC.to_owned(), index: id.partition.0 }].into();
         broker
             .coordinator
-            .join_transaction(&transactor(Identity { producer, epoch }), &partitions)
+            .join_transaction(&transactional_producer(Identity { producer, epoch }), &partitions)
             .await
             .map_err(text)?;
     }

@@ -3,12 +3,12 @@
 use super::Classic;
 use crate::Error;
 use crate::config::{NAME_BYTES_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS};
+use crate::context::Context;
 use crate::effects::Reply;
 use crate::member::Member;
-use crate::request::{JoinRequest, Joined, UNKNOWN_MEMBER};
+use crate::request::{JoinRequest, JoinResponse, UNKNOWN_MEMBER};
 use crate::state::ClassicState;
 use crate::timers::Timer;
-use crate::turn::Turn;
 use millstream_types::Waiter;
 use std::sync::Arc;
 
@@ -17,32 +17,32 @@ const MEMBER_ID_SUFFIX: usize = 37;
 
 impl Classic {
     /// Handles a join. `waiter` is answered immediately, at the end of the join phase, or when the join fails.
-    pub(crate) fn join(&mut self, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
-        if !self.has_room_for(&request.member, turn) {
-            self.remove(&request.member, turn);
-            let max = turn.config.members_max;
+    pub(crate) fn join(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
+        if !self.has_room_for(&request.member, context) {
+            self.remove(&request.member, context);
+            let max = context.config.members_max;
             let error = Error::GroupMaxSizeReached { group: self.id.to_string(), max };
-            turn.refuse_join(waiter, UNKNOWN_MEMBER, error);
-            self.maybe_complete_join(turn);
+            context.refuse_join(waiter, UNKNOWN_MEMBER, error);
+            self.maybe_complete_join(context);
         } else if self.state == ClassicState::Dead {
-            turn.refuse_join(waiter, &request.member, self.not_available());
+            context.refuse_join(waiter, &request.member, self.not_available());
         } else if !self.supports(&request.protocol_type, &request.protocols) {
-            turn.refuse_join(waiter, &request.member, self.inconsistent(request));
+            context.refuse_join(waiter, &request.member, self.inconsistent(request));
         } else if request.member == UNKNOWN_MEMBER {
-            self.join_new(request, waiter, turn);
+            self.join_new(request, waiter, context);
         } else if request.instance.is_none() && self.pending.contains(request.member.as_str()) {
-            self.add_and_rebalance(Arc::from(request.member.as_str()), request, waiter, turn);
+            self.add_and_rebalance(Arc::from(request.member.as_str()), request, waiter, context);
         } else if let Err(error) = self.check_member(&request.member, request.instance.as_deref()) {
-            turn.refuse_join(waiter, &request.member, error);
+            context.refuse_join(waiter, &request.member, error);
         } else {
-            self.join_again(request, waiter, turn);
+            self.rejoin_known(request, waiter, context);
         }
     }
 
     /// Returns whether the group has room for the member. During a rebalance only members with a waiting join count, so
     /// that a lowered limit excludes the members that rejoin last.
-    fn has_room_for(&self, member: &str, turn: &Turn<'_>) -> bool {
-        let max = turn.config.members_max;
+    fn has_room_for(&self, member: &str, context: &Context<'_>) -> bool {
+        let max = context.config.members_max;
         match self.state {
             ClassicState::Empty | ClassicState::Dead => true,
             ClassicState::PreparingRebalance => {
@@ -62,53 +62,53 @@ impl Classic {
         }
     }
 
-    fn join_new(&mut self, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    fn join_new(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
         let holder = request.instance.as_ref().and_then(|instance| self.statics.get(instance)).cloned();
         if let Some(old) = holder {
-            self.replace_static(&old, request, waiter, turn);
+            self.replace_static(&old, request, waiter, context);
             return;
         }
         let id = new_member_id(request);
         if request.instance.is_none() && request.requires_known_member {
             // The id expires after the session timeout: the client has given up by then.
             let session_ms = u64::try_from(request.session_timeout_ms).unwrap_or(0);
-            turn.timers.set(&self.id, Timer::Session(id.clone()), turn.now.elapsed_ms.saturating_add(session_ms));
+            context.timers.set(&self.id, Timer::Session(id.clone()), context.now.elapsed_ms.saturating_add(session_ms));
             self.pending.insert(id.clone());
             let error = Error::MemberIdRequired { group: self.id.to_string(), member: id.to_string() };
-            turn.refuse_join(waiter, &id, error);
+            context.refuse_join(waiter, &id, error);
         } else {
-            self.add_and_rebalance(id, request, waiter, turn);
+            self.add_and_rebalance(id, request, waiter, context);
         }
     }
 
-    fn join_again(&mut self, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    fn rejoin_known(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
         let id = request.member.as_str();
         let is_leader = self.is_leader(id);
         let is_same = self.member(id).is_some_and(|member| member.protocols == request.protocols);
         match self.state {
-            ClassicState::PreparingRebalance => self.update_and_rebalance(request, waiter, turn),
+            ClassicState::PreparingRebalance => self.update_and_rebalance(request, waiter, context),
             // The member may have missed the response to its join, so it gets the same response again.
             ClassicState::CompletingRebalance if is_same => {
-                turn.reply(waiter, Reply::Join(Ok(self.joined(id, is_leader))));
+                context.reply(waiter, Reply::Join(Ok(self.join_response(id, is_leader))));
             }
             // A follower without changes continues with SyncGroup. A leader that joins again requests a rebalance: it
             // knows of a change that its metadata does not show, such as new partitions.
             ClassicState::Stable if is_same && !is_leader => {
-                turn.reply(waiter, Reply::Join(Ok(self.joined(id, false))));
+                context.reply(waiter, Reply::Join(Ok(self.join_response(id, false))));
             }
             ClassicState::CompletingRebalance | ClassicState::Stable => {
-                self.update_and_rebalance(request, waiter, turn)
+                self.update_and_rebalance(request, waiter, context)
             }
             ClassicState::Empty | ClassicState::Dead => {
                 let error = Error::UnknownMemberId { group: self.id.to_string(), member: id.to_owned() };
-                turn.refuse_join(waiter, id, error);
+                context.refuse_join(waiter, id, error);
             }
         }
     }
 
     /// Response to a member's join in the current generation.
-    pub(super) fn joined(&self, id: &str, with_members: bool) -> Joined {
-        Joined {
+    pub(super) fn join_response(&self, id: &str, with_members: bool) -> JoinResponse {
+        JoinResponse {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
@@ -119,26 +119,32 @@ impl Classic {
         }
     }
 
-    fn add_and_rebalance(&mut self, id: Arc<str>, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    fn add_and_rebalance(&mut self, id: Arc<str>, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
         if self.state == ClassicState::PreparingRebalance && self.previous == ClassicState::Empty {
             self.new_member_added = true;
         }
-        self.add(Member::joined(id.clone(), request), &request.protocol_type);
+        self.add(Member::from_join(id.clone(), request), &request.protocol_type);
         self.set_joining(&id, Some(waiter));
         // A new member cannot send heartbeats before it has a response, and a closed connection is not noticed while
         // the join waits. This timer removes a member whose client gave up.
-        let deadline = turn.now.elapsed_ms.saturating_add(NEW_MEMBER_JOIN_TIMEOUT_MS);
-        turn.timers.set(&self.id, Timer::Session(id), deadline);
-        self.rebalance_or_complete(turn);
+        let deadline = context.now.elapsed_ms.saturating_add(NEW_MEMBER_JOIN_TIMEOUT_MS);
+        context.timers.set(&self.id, Timer::Session(id), deadline);
+        self.rebalance_or_complete(context);
     }
 
-    fn update_and_rebalance(&mut self, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
-        self.update(&request.member, request, Some(waiter), turn);
-        self.rebalance_or_complete(turn);
+    fn update_and_rebalance(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
+        self.update(&request.member, request, Some(waiter), context);
+        self.rebalance_or_complete(context);
     }
 
     /// Updates a member from its new join request and stores the waiting join.
-    pub(super) fn update(&mut self, id: &str, request: &JoinRequest, waiter: Option<Waiter>, turn: &mut Turn<'_>) {
+    pub(super) fn update(
+        &mut self,
+        id: &str,
+        request: &JoinRequest,
+        waiter: Option<Waiter>,
+        context: &mut Context<'_>,
+    ) {
         let Some(member) = self.members.get_mut(id) else { return };
         let before = std::mem::replace(&mut member.protocols, request.protocols.clone());
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
@@ -147,7 +153,7 @@ impl Classic {
         self.count_protocols(&request.protocols);
         // An older join of the same member, from an abandoned connection.
         if let Some(superseded) = self.set_joining(id, waiter) {
-            turn.refuse_join(superseded, id, self.rebalancing());
+            context.refuse_join(superseded, id, self.rebalancing());
         }
     }
 }

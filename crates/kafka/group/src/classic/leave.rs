@@ -2,14 +2,18 @@
 
 use super::Classic;
 use crate::Error;
+use crate::context::Context;
 use crate::effects::Reply;
-use crate::request::{LeaveRequest, LeaveResult, Leaving, UNKNOWN_MEMBER};
+use crate::request::{LeaveRequest, LeaveResult, LeavingMember, UNKNOWN_MEMBER};
 use crate::state::ClassicState;
-use crate::turn::Turn;
 
 impl Classic {
     /// Removes members and rebalances the group.
-    pub(crate) fn leave(&mut self, request: &LeaveRequest, turn: &mut Turn<'_>) -> Result<Vec<LeaveResult>, Error> {
+    pub(crate) fn leave(
+        &mut self,
+        request: &LeaveRequest,
+        context: &mut Context<'_>,
+    ) -> Result<Vec<LeaveResult>, Error> {
         if self.state == ClassicState::Dead {
             return Err(self.not_available());
         }
@@ -19,20 +23,20 @@ impl Classic {
             .map(|leaving| LeaveResult {
                 member: leaving.member.clone(),
                 instance: leaving.instance.clone(),
-                result: self.leave_one(leaving, turn),
+                result: self.leave_one(leaving, context),
             })
             .collect();
         if answers.iter().any(|left| left.result.is_ok()) {
             match self.state {
-                ClassicState::Stable | ClassicState::CompletingRebalance => self.rebalance_or_complete(turn),
-                ClassicState::PreparingRebalance => self.maybe_complete_join(turn),
+                ClassicState::Stable | ClassicState::CompletingRebalance => self.rebalance_or_complete(context),
+                ClassicState::PreparingRebalance => self.maybe_complete_join(context),
                 ClassicState::Empty | ClassicState::Dead => {}
             }
         }
         Ok(answers)
     }
 
-    fn leave_one(&mut self, leaving: &Leaving, turn: &mut Turn<'_>) -> Result<(), Error> {
+    fn leave_one(&mut self, leaving: &LeavingMember, context: &mut Context<'_>) -> Result<(), Error> {
         let instance = leaving.instance.as_deref();
         if leaving.member == UNKNOWN_MEMBER {
             // An administrator can remove a static member by its instance id alone.
@@ -41,38 +45,38 @@ impl Classic {
                 group: self.id.to_string(),
                 member: instance.unwrap_or_default().to_owned(),
             })?;
-            self.expel(&holder, turn);
+            self.fence_member(&holder, context);
             return Ok(());
         }
         if self.pending.contains(leaving.member.as_str()) {
-            self.remove(&leaving.member, turn);
+            self.remove(&leaving.member, context);
             return Ok(());
         }
         self.check_member(&leaving.member, instance)?;
-        self.expel(&leaving.member, turn);
+        self.fence_member(&leaving.member, context);
         Ok(())
     }
 
     /// Removes a member and answers its waiting requests, so that a client that is still alive joins again.
-    pub(super) fn expel(&mut self, id: &str, turn: &mut Turn<'_>) {
-        let Some(member) = self.remove(id, turn) else { return };
+    pub(super) fn fence_member(&mut self, id: &str, context: &mut Context<'_>) {
+        let Some(member) = self.remove(id, context) else { return };
         let error = Error::UnknownMemberId { group: self.id.to_string(), member: id.to_owned() };
         if let Some(waiter) = member.joining {
-            turn.refuse_join(waiter, UNKNOWN_MEMBER, error.clone());
+            context.refuse_join(waiter, UNKNOWN_MEMBER, error.clone());
         }
         if let Some(waiter) = member.syncing {
-            turn.reply(waiter, Reply::Sync(Err(error)));
+            context.reply(waiter, Reply::Sync(Err(error)));
         }
     }
 
-    pub(crate) fn session_expired(&mut self, id: &str, turn: &mut Turn<'_>) {
+    pub(crate) fn session_expired(&mut self, id: &str, context: &mut Context<'_>) {
         if self.state == ClassicState::Dead {
             return;
         }
         if self.pending.contains(id) {
-            self.remove(id, turn);
+            self.remove(id, context);
             if self.state == ClassicState::PreparingRebalance && self.has_all_joined() {
-                self.complete_join(turn);
+                self.complete_join(context);
             }
             return;
         }
@@ -80,10 +84,10 @@ impl Classic {
         if self.member(id).is_none_or(crate::member::Member::is_waiting) {
             return;
         }
-        self.expel(id, turn);
+        self.fence_member(id, context);
         match self.state {
-            ClassicState::Stable | ClassicState::CompletingRebalance => self.rebalance_or_complete(turn),
-            ClassicState::PreparingRebalance if self.has_all_joined() => self.complete_join(turn),
+            ClassicState::Stable | ClassicState::CompletingRebalance => self.rebalance_or_complete(context),
+            ClassicState::PreparingRebalance if self.has_all_joined() => self.complete_join(context),
             ClassicState::PreparingRebalance | ClassicState::Empty | ClassicState::Dead => {}
         }
     }

@@ -4,23 +4,29 @@
 use super::Classic;
 use super::join::new_member_id;
 use crate::Error;
+use crate::context::{Context, Continuation, Replaced, write_error};
 use crate::effects::{Reply, WriteError};
 use crate::layout::Change;
 use crate::member::Member;
 use crate::request::{JoinRequest, UNKNOWN_MEMBER};
 use crate::state::ClassicState;
-use crate::turn::{Continuation, Replaced, Turn, not_written};
 use millstream_types::Waiter;
 use std::sync::Arc;
 
 impl Classic {
     /// Replaces the member id `old` of a static member with a new id.
-    pub(super) fn replace_static(&mut self, old: &str, request: &JoinRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    pub(super) fn replace_static(
+        &mut self,
+        old: &str,
+        request: &JoinRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         let new = new_member_id(request);
         let leader_before = self.leader.clone();
-        let Some(before) = self.rename(old, &new, turn) else { return };
-        self.renew_session(&new, turn);
-        self.update(&new, request, Some(waiter), turn);
+        let Some(before) = self.rename(old, &new, context) else { return };
+        self.renew_session(&new, context);
+        self.update(&new, request, Some(waiter), context);
         match self.state {
             ClassicState::Stable if self.select_protocol() == self.protocol => {
                 let group = self.id.clone();
@@ -30,23 +36,23 @@ impl Classic {
                 let stored = Some(self.to_stored(|member| member.assignment.clone()));
                 let change = Change::Group { group: self.id.to_string(), stored };
                 if let Err(Continuation::Replaced(then)) =
-                    turn.write(vec![change], Continuation::Replaced(Box::new(then)))
+                    context.write(vec![change], Continuation::Replaced(Box::new(then)))
                 {
-                    self.replacement_written(&then, Err(WriteError::TooLarge), turn);
+                    self.replacement_written(&then, Err(WriteError::TooLarge), context);
                 }
             }
-            ClassicState::Stable => self.rebalance_or_complete(turn),
+            ClassicState::Stable => self.rebalance_or_complete(context),
             // The leader may already be computing an assignment for the old id.
-            ClassicState::CompletingRebalance => self.prepare_rebalance(turn),
-            ClassicState::PreparingRebalance => self.maybe_complete_join(turn),
+            ClassicState::CompletingRebalance => self.prepare_rebalance(context),
+            ClassicState::PreparingRebalance => self.maybe_complete_join(context),
             ClassicState::Empty | ClassicState::Dead => {}
         }
     }
 
     /// Renames a static member and fences the waiting requests of the old id. Returns the member before the change.
-    fn rename(&mut self, old: &str, new: &Arc<str>, turn: &mut Turn<'_>) -> Option<Member> {
+    fn rename(&mut self, old: &str, new: &Arc<str>, context: &mut Context<'_>) -> Option<Member> {
         let was_leader = self.is_leader(old);
-        let mut before = self.remove(old, turn)?;
+        let mut before = self.remove(old, context)?;
         let instance = before.instance.clone().unwrap_or_default();
         let fenced = Error::FencedInstanceId {
             group: self.id.to_string(),
@@ -55,10 +61,10 @@ impl Classic {
             current: new.to_string(),
         };
         if let Some(waiter) = before.joining.take() {
-            turn.refuse_join(waiter, old, fenced.clone());
+            context.refuse_join(waiter, old, fenced.clone());
         }
         if let Some(waiter) = before.syncing.take() {
-            turn.reply(waiter, Reply::Sync(Err(fenced)));
+            context.reply(waiter, Reply::Sync(Err(fenced)));
         }
         let mut renamed = before.clone();
         renamed.id = new.clone();
@@ -75,7 +81,7 @@ impl Classic {
         &mut self,
         replaced: &Replaced,
         outcome: Result<(), WriteError>,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) {
         let new = &replaced.new_id;
         // A later join with the same instance id, or a rebalance, may already have answered the waiting join.
@@ -87,12 +93,12 @@ impl Classic {
         }
         self.set_joining(new, None);
         if let Err(cause) = outcome {
-            turn.refuse_join(replaced.waiter, UNKNOWN_MEMBER, not_written(&self.id, cause));
-            self.restore_static(replaced, turn);
+            context.refuse_join(replaced.waiter, UNKNOWN_MEMBER, write_error(&self.id, cause));
+            self.restore_static(replaced, context);
             return;
         }
         let is_leader = self.is_leader(new);
-        let mut joined = self.joined(new, is_leader && replaced.supports_skipping_assignment);
+        let mut joined = self.join_response(new, is_leader && replaced.supports_skipping_assignment);
         if replaced.supports_skipping_assignment {
             joined.skip_assignment = is_leader;
         } else {
@@ -100,18 +106,18 @@ impl Classic {
             // previous leader.
             joined.leader = replaced.leader_before.as_deref().unwrap_or_default().to_owned();
         }
-        turn.reply(replaced.waiter, Reply::Join(Ok(joined)));
-        self.renew_session(new, turn);
+        context.reply(replaced.waiter, Reply::Join(Ok(joined)));
+        self.renew_session(new, context);
     }
 
-    fn restore_static(&mut self, replaced: &Replaced, turn: &mut Turn<'_>) {
+    fn restore_static(&mut self, replaced: &Replaced, context: &mut Context<'_>) {
         let was_leader = self.is_leader(&replaced.new_id);
-        self.remove(&replaced.new_id, turn);
+        self.remove(&replaced.new_id, context);
         let protocol_type = self.protocol_type.clone().unwrap_or_default();
         self.add(replaced.old.clone(), &protocol_type);
         if was_leader {
             self.leader = Some(replaced.old.id.clone());
         }
-        self.renew_session(&replaced.old.id, turn);
+        self.renew_session(&replaced.old.id, context);
     }
 }

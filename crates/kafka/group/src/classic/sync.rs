@@ -2,32 +2,32 @@
 
 use super::Classic;
 use crate::Error;
+use crate::context::{Context, Continuation, write_error};
 use crate::effects::{Reply, WriteError};
 use crate::layout::Change;
-use crate::request::{HeartbeatRequest, SyncRequest, Synced};
+use crate::request::{HeartbeatRequest, SyncRequest, SyncResponse};
 use crate::state::ClassicState;
 use crate::timers::Timer;
-use crate::turn::{Continuation, Turn, not_written};
 use bytes::Bytes;
 use millstream_types::Waiter;
 use std::collections::BTreeMap;
 
 impl Classic {
     /// Handles a sync. `waiter` is answered immediately or after the leader's assignment is written.
-    pub(crate) fn sync(&mut self, request: SyncRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    pub(crate) fn sync(&mut self, request: SyncRequest, waiter: Waiter, context: &mut Context<'_>) {
         if let Err(error) = self.check_sync(&request) {
-            turn.reply(waiter, Reply::Sync(Err(error)));
+            context.reply(waiter, Reply::Sync(Err(error)));
             return;
         }
         match self.state {
-            ClassicState::CompletingRebalance => self.await_assignment(request, waiter, turn),
+            ClassicState::CompletingRebalance => self.await_assignment(request, waiter, context),
             ClassicState::Stable => {
-                self.synced(&request.member, turn);
+                self.mark_synced(&request.member, context);
                 let assignment = self.member(&request.member).map(|member| member.assignment.clone());
-                turn.reply(waiter, Reply::Sync(Ok(self.assigned(assignment.unwrap_or_default()))));
+                context.reply(waiter, Reply::Sync(Ok(self.sync_response(assignment.unwrap_or_default()))));
             }
-            ClassicState::PreparingRebalance => turn.reply(waiter, Reply::Sync(Err(self.rebalancing()))),
-            ClassicState::Empty | ClassicState::Dead => turn.reply(waiter, Reply::Sync(Err(self.not_available()))),
+            ClassicState::PreparingRebalance => context.reply(waiter, Reply::Sync(Err(self.rebalancing()))),
+            ClassicState::Empty | ClassicState::Dead => context.reply(waiter, Reply::Sync(Err(self.not_available()))),
         }
     }
 
@@ -53,13 +53,13 @@ impl Classic {
         Ok(())
     }
 
-    fn await_assignment(&mut self, request: SyncRequest, waiter: Waiter, turn: &mut Turn<'_>) {
+    fn await_assignment(&mut self, request: SyncRequest, waiter: Waiter, context: &mut Context<'_>) {
         let superseded =
             self.members.get_mut(request.member.as_str()).and_then(|member| member.syncing.replace(waiter));
         if let Some(superseded) = superseded {
-            turn.reply(superseded, Reply::Sync(Err(self.rebalancing())));
+            context.reply(superseded, Reply::Sync(Err(self.rebalancing())));
         }
-        self.synced(&request.member, turn);
+        self.mark_synced(&request.member, context);
         if !self.is_leader(&request.member) {
             return;
         }
@@ -67,21 +67,21 @@ impl Classic {
         let stored = self.to_stored(|member| assignments.get(&*member.id).cloned().unwrap_or_default());
         let change = Change::Group { group: self.id.to_string(), stored: Some(stored) };
         let then = Continuation::Assign { group: self.id.clone(), generation: self.generation, assignments };
-        if turn.write(vec![change], then).is_err() {
-            self.assignment_failed(WriteError::TooLarge, turn);
+        if context.write(vec![change], then).is_err() {
+            self.assignment_failed(WriteError::TooLarge, context);
         }
     }
 
     /// Records that a member has synced. The last one stops the sync timer.
-    fn synced(&mut self, id: &str, turn: &mut Turn<'_>) {
+    fn mark_synced(&mut self, id: &str, context: &mut Context<'_>) {
         self.pending_sync.remove(id);
         if self.pending_sync.is_empty() {
-            turn.timers.cancel(&self.id, Timer::Sync);
+            context.timers.cancel(&self.id, Timer::Sync);
         }
     }
 
-    fn assigned(&self, assignment: Bytes) -> Synced {
-        Synced { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
+    fn sync_response(&self, assignment: Bytes) -> SyncResponse {
+        SyncResponse { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
     }
 
     /// Handles the outcome of the write of an assignment. The result is ignored if a new rebalance has started.
@@ -90,13 +90,13 @@ impl Classic {
         generation: i32,
         assignments: &BTreeMap<String, Bytes>,
         outcome: Result<(), WriteError>,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) {
         if self.state != ClassicState::CompletingRebalance || self.generation != generation {
             return;
         }
         if let Err(cause) = outcome {
-            self.assignment_failed(cause, turn);
+            self.assignment_failed(cause, context);
             return;
         }
         let mut answers = Vec::new();
@@ -107,40 +107,40 @@ impl Classic {
             }
         }
         for (id, waiter, assignment) in answers {
-            turn.reply(waiter, Reply::Sync(Ok(self.assigned(assignment))));
-            self.renew_session(&id, turn);
+            context.reply(waiter, Reply::Sync(Ok(self.sync_response(assignment))));
+            self.renew_session(&id, context);
         }
-        self.transition(ClassicState::Stable, turn.now);
-        turn.effects.rebalances_completed += 1;
+        self.transition(ClassicState::Stable, context.now);
+        context.effects.rebalances_completed += 1;
     }
 
-    fn assignment_failed(&mut self, cause: WriteError, turn: &mut Turn<'_>) {
-        self.abandon_assignment(&not_written(&self.id, cause), turn);
-        self.rebalance_or_complete(turn);
+    fn assignment_failed(&mut self, cause: WriteError, context: &mut Context<'_>) {
+        self.abandon_assignment(&write_error(&self.id, cause), context);
+        self.rebalance_or_complete(context);
     }
 
     /// Ends the generation without an assignment. All waiting members get the error.
-    pub(super) fn abandon_assignment(&mut self, error: &Error, turn: &mut Turn<'_>) {
-        let mut told = Vec::new();
+    pub(super) fn abandon_assignment(&mut self, error: &Error, context: &mut Context<'_>) {
+        let mut responses = Vec::new();
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
             if let Some(waiter) = member.syncing.take() {
-                turn.reply(waiter, Reply::Sync(Err(error.clone())));
-                told.push(member.id.clone());
+                context.reply(waiter, Reply::Sync(Err(error.clone())));
+                responses.push(member.id.clone());
             }
         }
-        for id in told {
-            self.renew_session(&id, turn);
+        for id in responses {
+            self.renew_session(&id, context);
         }
     }
 
-    pub(crate) fn heartbeat(&self, request: &HeartbeatRequest, turn: &mut Turn<'_>) -> Result<(), Error> {
+    pub(crate) fn heartbeat(&self, request: &HeartbeatRequest, context: &mut Context<'_>) -> Result<(), Error> {
         if self.state == ClassicState::Dead {
             return Err(self.not_available());
         }
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        self.renew_session(&request.member, turn);
+        self.renew_session(&request.member, context);
         match self.state {
             ClassicState::PreparingRebalance => Err(self.rebalancing()),
             // Members can send heartbeats before they have their assignment.

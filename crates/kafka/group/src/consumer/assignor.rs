@@ -25,7 +25,7 @@ pub struct Subscriber {
 }
 
 /// Input of an assignor.
-pub struct Question<'a> {
+pub struct GroupSpec<'a> {
     pub members: &'a BTreeMap<Arc<str>, Subscriber>,
     /// Existing topics with their number of partitions.
     pub topics: &'a BTreeMap<TopicId, i32>,
@@ -53,18 +53,22 @@ impl Assignor {
 
     /// Computes the assignment. Every partition of a subscribed topic gets exactly one owner.
     #[must_use]
-    pub fn assign(self, question: &Question<'_>) -> BTreeMap<Arc<str>, Partitions> {
+    pub fn assign(self, spec: &GroupSpec<'_>) -> BTreeMap<Arc<str>, Partitions> {
         let mut assigned: BTreeMap<Arc<str>, Partitions> =
-            question.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
+            spec.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
         match self {
-            Self::Uniform => uniform::assign(question, &mut assigned),
-            Self::Range => range::assign(question, &mut assigned),
+            Self::Uniform => uniform::assign(spec, &mut assigned),
+            Self::Range => range::assign(spec, &mut assigned),
         }
         assigned
     }
 }
 
-fn give(assigned: &mut BTreeMap<Arc<str>, Partitions>, member: &Arc<str>, (topic, partition): (TopicId, i32)) {
+fn assign_partition(
+    assigned: &mut BTreeMap<Arc<str>, Partitions>,
+    member: &Arc<str>,
+    (topic, partition): (TopicId, i32),
+) {
     if let Some(partitions) = assigned.get_mut(member) {
         partitions.entry(topic).or_default().insert(partition);
     }

@@ -21,34 +21,34 @@ fn topics(of: &[(u128, i32)]) -> BTreeMap<TopicId, i32> {
     of.iter().map(|(number, partitions)| (topic(*number), *partitions)).collect()
 }
 
-fn given(
+fn assignment(
     assignor: Assignor,
     members: &BTreeMap<Arc<str>, Subscriber>,
     topics: &BTreeMap<TopicId, i32>,
 ) -> Vec<Vec<i32>> {
-    let assigned = assignor.assign(&Question { members, topics, before: &BTreeMap::new() });
+    let assigned = assignor.assign(&GroupSpec { members, topics, before: &BTreeMap::new() });
     assigned.values().map(|partitions| partitions.values().flatten().copied().collect()).collect()
 }
 
 #[test]
-fn range_gives_neighbours_and_the_first_have_one_more() {
+fn range_gives_the_remainder_to_the_first_members() {
     let members = members(&[("a", &[1, 2]), ("b", &[1, 2]), ("c", &[1])]);
-    let given = given(Assignor::Range, &members, &topics(&[(1, 7), (2, 3)]));
+    let given = assignment(Assignor::Range, &members, &topics(&[(1, 7), (2, 3)]));
     assert_eq!(given, [vec![0, 1, 2, 0, 1], vec![3, 4, 2], vec![5, 6]]);
 }
 
 #[test]
-fn range_puts_static_members_first_by_their_names() {
+fn range_sorts_static_members_first() {
     let mut members = members(&[("a", &[1]), ("b", &[1]), ("c", &[1])]);
     members.get_mut("c").unwrap().instance = Some("i1".into());
     members.get_mut("b").unwrap().instance = Some("i2".into());
-    assert_eq!(given(Assignor::Range, &members, &topics(&[(1, 3)])), [vec![2], vec![1], vec![0]]);
+    assert_eq!(assignment(Assignor::Range, &members, &topics(&[(1, 3)])), [vec![2], vec![1], vec![0]]);
 }
 
 #[test]
 fn uniform_shares_evenly_over_topics() {
     let members = members(&[("a", &[1, 2]), ("b", &[1, 2])]);
-    assert_eq!(given(Assignor::Uniform, &members, &topics(&[(1, 3), (2, 2)])), [vec![0, 1, 1], vec![2, 0]]);
+    assert_eq!(assignment(Assignor::Uniform, &members, &topics(&[(1, 3), (2, 2)])), [vec![0, 1, 1], vec![2, 0]]);
 }
 
 #[test]
@@ -56,12 +56,12 @@ fn uniform_moves_only_what_a_new_member_needs() {
     let two = members(&[("a", &[1]), ("b", &[1])]);
     let topics = topics(&[(1, 6)]);
     let before: BTreeMap<Arc<str>, Arc<Partitions>> = Assignor::Uniform
-        .assign(&Question { members: &two, topics: &topics, before: &BTreeMap::new() })
+        .assign(&GroupSpec { members: &two, topics: &topics, before: &BTreeMap::new() })
         .into_iter()
         .map(|(member, partitions)| (member, Arc::new(partitions)))
         .collect();
     let three = members(&[("a", &[1]), ("b", &[1]), ("c", &[1])]);
-    let after = Assignor::Uniform.assign(&Question { members: &three, topics: &topics, before: &before });
+    let after = Assignor::Uniform.assign(&GroupSpec { members: &three, topics: &topics, before: &before });
     let moved: usize = before
         .iter()
         .map(|(member, had)| {
@@ -73,15 +73,15 @@ fn uniform_moves_only_what_a_new_member_needs() {
 }
 
 #[test]
-fn uniform_of_unlike_subscriptions_gives_the_rare_topic_to_who_may_have_it() {
+fn uniform_balances_heterogeneous_subscriptions() {
     let members = members(&[("a", &[1]), ("b", &[1, 2])]);
-    assert_eq!(given(Assignor::Uniform, &members, &topics(&[(1, 4), (2, 2)])), [vec![0, 1, 2], vec![3, 0, 1]]);
+    assert_eq!(assignment(Assignor::Uniform, &members, &topics(&[(1, 4), (2, 2)])), [vec![0, 1, 2], vec![3, 0, 1]]);
 }
 
 /// Random subscriptions, topic sizes and previous owners.
-type Any = (Vec<Vec<bool>>, Vec<i32>, Vec<(usize, usize, i32)>);
+type ArbitrarySpec = (Vec<Vec<bool>>, Vec<i32>, Vec<(usize, usize, i32)>);
 
-fn any_question() -> impl Strategy<Value = Any> {
+fn any_spec() -> impl Strategy<Value = ArbitrarySpec> {
     (1..6usize, 1..6usize).prop_flat_map(|(members, topics)| {
         (
             prop::collection::vec(prop::collection::vec(any::<bool>(), topics), members),
@@ -93,7 +93,7 @@ fn any_question() -> impl Strategy<Value = Any> {
 
 proptest! {
     #[test]
-    fn every_partition_that_somebody_reads_has_one_owner_who_subscribes((subscribed, sizes, had) in any_question()) {
+    fn each_subscribed_partition_has_one_owner((subscribed, sizes, had) in any_spec()) {
         let number = |index: usize| topic(u128::try_from(index).unwrap() + 1);
         let members: BTreeMap<Arc<str>, Subscriber> = subscribed.iter().enumerate().map(|(index, row)| {
             let topics = row.iter().enumerate().filter(|(_, on)| **on).map(|(index, _)| number(index)).collect();
@@ -106,7 +106,7 @@ proptest! {
         }
         let before = before.into_iter().map(|(member, partitions)| (member, Arc::new(partitions))).collect();
         for assignor in Assignor::ALL {
-            let assigned = assignor.assign(&Question { members: &members, topics: &topics, before: &before });
+            let assigned = assignor.assign(&GroupSpec { members: &members, topics: &topics, before: &before });
             let mut owners: BTreeMap<(TopicId, i32), usize> = BTreeMap::new();
             for (member, partitions) in &assigned {
                 for (topic, partitions) in partitions {
@@ -122,12 +122,12 @@ proptest! {
     }
 
     #[test]
-    fn uniform_counts_differ_by_one_where_all_read_the_same(members in 1..8usize, sizes in prop::collection::vec(0..20i32, 1..5)) {
+    fn uniform_counts_differ_by_at_most_one(members in 1..8usize, sizes in prop::collection::vec(0..20i32, 1..5)) {
         let read: BTreeSet<TopicId> = (1..=sizes.len()).map(|index| topic(u128::try_from(index).unwrap())).collect();
         let members: BTreeMap<Arc<str>, Subscriber> = (0..members)
             .map(|index| (Arc::from(format!("m{index}")), Subscriber { instance: None, topics: read.clone() })).collect();
         let topics: BTreeMap<TopicId, i32> = read.iter().copied().zip(sizes).collect();
-        let assigned = Assignor::Uniform.assign(&Question { members: &members, topics: &topics, before: &BTreeMap::new() });
+        let assigned = Assignor::Uniform.assign(&GroupSpec { members: &members, topics: &topics, before: &BTreeMap::new() });
         let counts: Vec<usize> = assigned.values().map(|of| of.values().map(BTreeSet::len).sum()).collect();
         prop_assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1);
     }

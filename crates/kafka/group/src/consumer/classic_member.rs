@@ -5,19 +5,19 @@ use super::Consumer;
 use super::heartbeat::ReportedState;
 use super::member::{ClassicMember, MemberMetadata, MemberState, Partitions};
 use crate::Error;
+use crate::context::Context;
 use crate::request::{
-    HeartbeatRequest, JoinRefused, JoinRequest, Joined, LeaveRequest, LeaveResult, SyncRequest, Synced,
+    HeartbeatRequest, JoinRefused, JoinRequest, JoinResponse, LeaveRequest, LeaveResult, SyncRequest, SyncResponse,
 };
-use crate::request::{Leaving, UNKNOWN_MEMBER};
-use crate::subscription::{CONSUMER, Named, Subscription, write_assignment};
+use crate::request::{LeavingMember, UNKNOWN_MEMBER};
+use crate::subscription::{CONSUMER, PartitionsByName, Subscription, write_assignment};
 use crate::timers::Timer;
-use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Result of a join.
-pub(crate) enum Joining {
-    Answered(Result<Joined, JoinRefused>),
+pub(crate) enum JoinOutcome {
+    Answered(Result<JoinResponse, JoinRefused>),
     /// The group first returns to the classic protocol, which then handles the join.
     Downgrading,
 }
@@ -28,29 +28,34 @@ impl Consumer {
     }
 
     /// Handles JoinGroup. A member without an id gets one from `random`.
-    pub(crate) fn join(&mut self, request: &JoinRequest, turn: &mut Turn<'_>) -> Joining {
+    pub(crate) fn join(&mut self, request: &JoinRequest, context: &mut Context<'_>) -> JoinOutcome {
         let member = match request.member.as_str() {
             UNKNOWN_MEMBER => new_id(request).to_string(),
             member => member.to_owned(),
         };
         let holder = request.instance.as_deref().and_then(|instance| self.stored.holder(instance));
         if let Some(holder) = holder.filter(|holder| request.member == UNKNOWN_MEMBER && !self.uses_classic(holder))
-            && self.check_room(&member, turn.config.consumer.members_max).is_ok()
+            && self.check_max_size(&member, context.config.consumer.members_max).is_ok()
             && self.check_protocols(request).is_ok()
-            && let Some(joining) = self.downgrade_with(&holder, request, &member, turn)
+            && let Some(joining) = self.downgrade_with(&holder, request, &member, context)
         {
             return joining;
         }
-        let joined = self.decide(|group| group.try_join(request, &member, turn));
-        Joining::Answered(joined.map_err(|error| {
+        let joined = self.decide(|group| group.try_join(request, &member, context));
+        JoinOutcome::Answered(joined.map_err(|error| {
             // Only a member that must join again with its assigned id learns that id.
             let is_given = matches!(error, Error::MemberIdRequired { .. });
             JoinRefused { member: if is_given { member } else { String::new() }, error }
         }))
     }
 
-    fn try_join(&mut self, request: &JoinRequest, member: &str, turn: &mut Turn<'_>) -> Result<Joined, Error> {
-        self.check_room(member, turn.config.consumer.members_max)?;
+    fn try_join(
+        &mut self,
+        request: &JoinRequest,
+        member: &str,
+        context: &mut Context<'_>,
+    ) -> Result<JoinResponse, Error> {
+        self.check_max_size(member, context.config.consumer.members_max)?;
         self.check_protocols(request)?;
         let is_new = request.member == UNKNOWN_MEMBER;
         if is_new && request.instance.is_none() && request.requires_known_member {
@@ -58,28 +63,28 @@ impl Consumer {
         }
         let first = request.protocols.first().map_or(&[][..], |protocol| &protocol.metadata);
         let subscription = Subscription::read(first).map_err(|_| self.inconsistent(request))?;
-        let worked = match request.instance.as_deref() {
-            None => self.dynamic(member, true)?,
-            Some(instance) if is_new => self.static_joins(member, instance, |_, _| Ok(()))?,
+        let update = match request.instance.as_deref() {
+            None => self.dynamic_member(member, true)?,
+            Some(instance) if is_new => self.join_static_member(member, instance, |_, _| Ok(()))?,
             Some(instance) => self.static_member(member, instance)?,
         };
-        let owned = self.with_ids(&subscription.owned, turn);
+        let owned = self.with_ids(&subscription.owned, context);
         let metadata = MemberMetadata {
             instance: request.instance.clone(),
-            rack: subscription.rack.or_else(|| worked.before.rack.clone()),
+            rack: subscription.rack.or_else(|| update.before.rack.clone()),
             client_id: request.client_id.clone(),
             client_host: request.client_host.clone(),
             topics: subscription.topics,
             regex: Some(String::new()),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
-            assignor: worked.before.assignor.clone(),
-            classic: Some(said(request)),
+            assignor: update.before.assignor.clone(),
+            classic: Some(classic_metadata(request)),
         };
-        self.go_on(&worked, ReportedState { metadata, owned: Some(&owned) }, turn)?;
-        turn.timers.cancel(&self.id, Timer::Rejoin(worked.id.clone()));
-        self.time(Timer::MemberSync(worked.id.clone()), request.rebalance_timeout_ms, turn);
+        self.update_member(&update, ReportedState { metadata, owned: Some(&owned) }, context)?;
+        context.timers.cancel(&self.id, Timer::Rejoin(update.id.clone()));
+        self.start_timer(Timer::MemberSync(update.id.clone()), request.rebalance_timeout_ms, context);
         let protocol = request.protocols.first().map(|protocol| protocol.name.clone());
-        Ok(joined(worked.id.to_string(), self.stored.current(&worked.id).epoch, protocol))
+        Ok(join_response(update.id.to_string(), self.stored.current(&update.id).epoch, protocol))
     }
 
     /// Checks that the member has a protocol in common with all classic members.
@@ -105,22 +110,22 @@ impl Consumer {
         }
     }
 
-    fn with_ids(&self, named: &Named, turn: &Turn<'_>) -> Partitions {
+    fn with_ids(&self, named: &PartitionsByName, context: &Context<'_>) -> Partitions {
         let topics =
-            named.iter().filter_map(|(name, partitions)| Some((turn.cluster.topic(name)?.id, partitions.clone())));
+            named.iter().filter_map(|(name, partitions)| Some((context.cluster.topic(name)?.id, partitions.clone())));
         topics.collect()
     }
 
     /// Finds the member of a classic request and checks that it uses the classic protocol.
     fn classic(&self, member: &str, instance: Option<&str>) -> Result<(Arc<str>, Arc<MemberMetadata>), Error> {
-        let worked = match instance {
-            None => self.dynamic(member, false)?,
+        let update = match instance {
+            None => self.dynamic_member(member, false)?,
             Some(instance) => self.static_member(member, instance)?,
         };
-        if worked.before.classic.is_none() {
+        if update.before.classic.is_none() {
             return Err(self.unknown(member));
         }
-        Ok((worked.id, worked.before))
+        Ok((update.id, update.before))
     }
 
     fn check_generation(&self, id: &str, generation: i32) -> Result<(), Error> {
@@ -134,24 +139,24 @@ impl Consumer {
     /// Epoch that a classic member gets when it joins again. As in Kafka, only a consumer protocol heartbeat computes
     /// the next target assignment. If the migration policy forbids downgrades, a classic join does so too, because the
     /// group may have only classic members left.
-    fn epoch_of_target(&self, turn: &Turn<'_>) -> i32 {
-        if turn.config.consumer.migration.downgrades() {
+    fn epoch_of_target(&self, context: &Context<'_>) -> i32 {
+        if context.config.consumer.migration.downgrades() {
             self.stored.target_epoch()
         } else {
-            self.epoch_within_reach(turn)
+            self.reachable_epoch(context)
         }
     }
 
-    fn rejoin(&self, id: &Arc<str>, metadata: &MemberMetadata, turn: &mut Turn<'_>) -> Error {
+    fn require_rejoin(&self, id: &Arc<str>, metadata: &MemberMetadata, context: &mut Context<'_>) -> Error {
         let timer = Timer::Rejoin(id.clone());
-        if !turn.timers.is_set(&self.id, &timer) {
-            self.time(timer, metadata.rebalance_timeout_ms, turn);
+        if !context.timers.is_set(&self.id, &timer) {
+            self.start_timer(timer, metadata.rebalance_timeout_ms, context);
         }
         Error::RebalanceInProgress { group: self.id.to_string() }
     }
 
     /// Handles SyncGroup: returns the member's partitions.
-    pub(crate) fn sync(&self, request: &SyncRequest, turn: &mut Turn<'_>) -> Result<Synced, Error> {
+    pub(crate) fn sync(&self, request: &SyncRequest, context: &mut Context<'_>) -> Result<SyncResponse, Error> {
         let (id, metadata) = self.classic(&request.member, request.instance.as_deref())?;
         self.check_generation(&id, request.generation)?;
         let first = metadata.classic.as_ref().and_then(|classic| classic.protocols.first());
@@ -165,79 +170,79 @@ impl Consumer {
             });
         }
         let current = self.stored.current(&id);
-        if self.epoch_of_target(turn) > current.epoch && current.state != MemberState::Unrevoked {
-            return Err(self.rejoin(&id, &metadata, turn));
+        if self.epoch_of_target(context) > current.epoch && current.state != MemberState::Unrevoked {
+            return Err(self.require_rejoin(&id, &metadata, context));
         }
-        turn.timers.cancel(&self.id, Timer::MemberSync(id.clone()));
-        self.renew_session(&id, turn);
+        context.timers.cancel(&self.id, Timer::MemberSync(id.clone()));
+        self.renew_session(&id, context);
         let version = first.and_then(|one| Subscription::read(&one.metadata).ok()).map_or(0, |read| read.version);
         let named = current.assigned.iter().filter_map(|(topic, partitions)| {
-            Some((turn.cluster.name_of(*topic)?, partitions.keys().copied().collect()))
+            Some((context.cluster.name_of(*topic)?, partitions.keys().copied().collect()))
         });
         let assignment = write_assignment(version, &named.collect()).unwrap_or_default();
-        Ok(Synced { protocol_type: Some(CONSUMER.to_owned()), protocol: name.map(str::to_owned), assignment })
+        Ok(SyncResponse { protocol_type: Some(CONSUMER.to_owned()), protocol: name.map(str::to_owned), assignment })
     }
 
     /// Handles Heartbeat: a member must join again when it has partitions to revoke or to receive.
-    pub(crate) fn classic_beat(&self, request: &HeartbeatRequest, turn: &mut Turn<'_>) -> Result<(), Error> {
+    pub(crate) fn classic_heartbeat(&self, request: &HeartbeatRequest, context: &mut Context<'_>) -> Result<(), Error> {
         let (id, metadata) = self.classic(&request.member, request.instance.as_deref())?;
         self.check_generation(&id, request.generation)?;
-        self.renew_session(&id, turn);
+        self.renew_session(&id, context);
         let current = self.stored.current(&id);
-        let is_behind = current.epoch < self.epoch_of_target(turn)
+        let is_behind = current.epoch < self.epoch_of_target(context)
             || current.state == MemberState::Unrevoked
             || (current.state == MemberState::Unreleased && !self.waits_for_others(&id));
-        if is_behind { Err(self.rejoin(&id, &metadata, turn)) } else { Ok(()) }
+        if is_behind { Err(self.require_rejoin(&id, &metadata, context)) } else { Ok(()) }
     }
 
     /// Returns whether another member still owns a partition that this member should get.
     fn waits_for_others(&self, id: &str) -> bool {
         let current = self.stored.current(id);
         self.stored.target(id).iter().any(|(topic, partitions)| {
-            partitions
-                .iter()
-                .any(|one| current.given_at(*topic, *one).is_none() && self.stored.is_taken_from(id, *topic, *one))
+            partitions.iter().any(|one| {
+                current.assigned_epoch(*topic, *one).is_none() && self.stored.is_owned_by_other(id, *topic, *one)
+            })
         })
     }
 
     /// Handles LeaveGroup for several members.
-    pub(crate) fn classic_leave(&mut self, request: &LeaveRequest, turn: &mut Turn<'_>) -> Vec<LeaveResult> {
+    pub(crate) fn classic_leave(&mut self, request: &LeaveRequest, context: &mut Context<'_>) -> Vec<LeaveResult> {
         let mut gone = BTreeSet::new();
         let answers = request
             .members
             .iter()
             .map(|leaving| {
-                let found = self.leaving(leaving);
+                let found = self.find_leaving_member(leaving);
                 let result = found.map(|id| {
                     gone.insert(id);
                 });
                 LeaveResult { member: leaving.member.clone(), instance: leaving.instance.clone(), result }
             })
             .collect();
-        self.expel(gone, turn);
+        self.fence_member(gone, context);
         answers
     }
 
-    fn leaving(&self, leaving: &Leaving) -> Result<Arc<str>, Error> {
+    fn find_leaving_member(&self, leaving: &LeavingMember) -> Result<Arc<str>, Error> {
         match leaving.instance.as_deref() {
             // An administrator can remove a static member by its instance id alone, and any member by its member id.
             Some(instance) if leaving.member == UNKNOWN_MEMBER => {
                 self.stored.holder(instance).ok_or_else(|| self.unknown(instance))
             }
             Some(instance) => Ok(self.static_member(&leaving.member, instance)?.id),
-            None => Ok(self.dynamic(&leaving.member, false)?.id),
+            None => Ok(self.dynamic_member(&leaving.member, false)?.id),
         }
     }
 }
 
 /// Classic protocol data in a join request.
-pub(super) fn said(request: &JoinRequest) -> ClassicMember {
+pub(super) fn classic_metadata(request: &JoinRequest) -> ClassicMember {
     ClassicMember { session_timeout_ms: request.session_timeout_ms, protocols: request.protocols.clone() }
 }
 
 /// Response to a join in a group without a leader.
-pub(super) fn joined(member: String, generation: i32, protocol: Option<String>) -> Joined {
-    Joined {
+pub(super) fn join_response(member: String, generation: i32, protocol: Option<String>) -> JoinResponse {
+    JoinResponse {
         generation,
         protocol_type: Some(CONSUMER.to_owned()),
         protocol,

@@ -47,10 +47,15 @@ impl Consumer {
 
     /// Checks that a member with that epoch can commit offsets. A member with an older epoch can still commit for
     /// partitions that it has owned since then (KIP-1251), which [`Committer::check`] decides per partition.
-    pub(crate) fn check_commit(&self, member: &str, epoch: i32, speaks_epochs: bool) -> Result<Committer<'_>, Error> {
+    pub(crate) fn check_commit(
+        &self,
+        member: &str,
+        epoch: i32,
+        has_member_epoch: bool,
+    ) -> Result<Committer<'_>, Error> {
         let (id, metadata) = self.stored.member(member).ok_or_else(|| self.unknown(member))?;
         let current = self.stored.current(&id);
-        if metadata.classic.is_none() && !speaks_epochs {
+        if metadata.classic.is_none() && !has_member_epoch {
             return Err(Error::UnsupportedVersion { group: self.id.to_string() });
         }
         let is_behind = epoch < current.epoch;
@@ -111,7 +116,7 @@ impl Committer<'_> {
     pub(crate) fn check(&self, topic: &str, partition: i32, cluster: &dyn Cluster) -> Result<(), Error> {
         let Some(epoch) = self.oldest else { return Ok(()) };
         let topic = cluster.topic(topic);
-        let since = topic.and_then(|topic| self.group.stored.current(&self.id).held_since(topic.id, partition));
+        let since = topic.and_then(|topic| self.group.stored.current(&self.id).owned_epoch(topic.id, partition));
         match since {
             Some(since) if since <= epoch => Ok(()),
             _ => Err(self.group.stale(self.is_classic, epoch, self.current)),

@@ -1,13 +1,13 @@
 //! ConsumerGroupHeartbeat: a member joins, continues, or receives its current assignment.
 
 use super::Consumer;
-use super::assignor::{Assignor, Question, Subscriber};
+use super::assignor::{Assignor, GroupSpec, Subscriber};
 use super::member::{Current, JOIN_EPOCH, MemberMetadata, Owned, Partitions, STATIC_LEAVE_EPOCH, without_epochs};
 use super::reconcile::Step;
 use super::stored::{ConsumerChange, TargetEpoch};
 use crate::Error;
+use crate::context::Context;
 use crate::request::{ConsumerHeartbeatRequest, HeartbeatResponse};
-use crate::turn::Turn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(super) struct MemberUpdate {
     pub(super) id: Arc<str>,
     pub(super) before: Arc<MemberMetadata>,
-    pub(super) had: Arc<Current>,
+    pub(super) previous_assignment: Arc<Current>,
 }
 
 /// Subscription and owned partitions in a request.
@@ -26,24 +26,24 @@ pub(super) struct ReportedState<'a> {
 
 impl Consumer {
     /// Handles a heartbeat that does not leave the group.
-    pub(crate) fn beat(
+    pub(crate) fn heartbeat(
         &mut self,
         request: &ConsumerHeartbeatRequest,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<HeartbeatResponse, Error> {
-        self.decide(|group| group.try_beat(request, turn))
+        self.decide(|group| group.try_heartbeat(request, context))
     }
 
-    fn try_beat(
+    fn try_heartbeat(
         &mut self,
         request: &ConsumerHeartbeatRequest,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<HeartbeatResponse, Error> {
-        self.check_room(&request.member, turn.config.consumer.members_max)?;
-        let worked = match request.instance.as_deref() {
-            None => self.dynamic(&request.member, request.epoch == JOIN_EPOCH)?,
+        self.check_max_size(&request.member, context.config.consumer.members_max)?;
+        let update = match request.instance.as_deref() {
+            None => self.dynamic_member(&request.member, request.epoch == JOIN_EPOCH)?,
             Some(instance) if request.epoch == JOIN_EPOCH => {
-                self.static_joins(&request.member, instance, |holder, group| {
+                self.join_static_member(&request.member, instance, |holder, group| {
                     let current = group.stored.current(&holder);
                     if group.uses_classic(&holder) || current.epoch == STATIC_LEAVE_EPOCH {
                         return Ok(());
@@ -53,16 +53,17 @@ impl Consumer {
             }
             Some(instance) => self.static_member(&request.member, instance)?,
         };
-        check_epoch(request, &worked.had)?;
+        check_epoch(request, &update.previous_assignment)?;
         self.visible = Some(request.visible.clone());
-        let said = ReportedState { metadata: request.updated(&worked.before), owned: request.owned.as_ref() };
-        self.go_on(&worked, said, turn)?;
-        let interval_ms = turn.config.consumer.heartbeat_ms(turn.cluster.times_of(&self.id));
-        let current = self.stored.current(&worked.id);
-        let is_told =
-            request.epoch == JOIN_EPOCH || request.is_full() || is_other(&worked.had.assigned, &current.assigned);
+        let reported = ReportedState { metadata: request.updated(&update.before), owned: request.owned.as_ref() };
+        self.update_member(&update, reported, context)?;
+        let interval_ms = context.config.consumer.heartbeat_ms(context.cluster.overrides_of(&self.id));
+        let current = self.stored.current(&update.id);
+        let is_told = request.epoch == JOIN_EPOCH
+            || request.is_full()
+            || assignment_differs(&update.previous_assignment.assigned, &current.assigned);
         Ok(HeartbeatResponse {
-            member: worked.id.to_string(),
+            member: update.id.to_string(),
             epoch: current.epoch,
             interval_ms,
             assignment: is_told.then(|| without_epochs(&current.assigned)),
@@ -70,46 +71,46 @@ impl Consumer {
     }
 
     /// Updates the member, computes a new target assignment if necessary, and moves the member towards it.
-    pub(super) fn go_on(
+    pub(super) fn update_member(
         &mut self,
-        worked: &MemberUpdate,
-        said: ReportedState<'_>,
-        turn: &mut Turn<'_>,
+        update: &MemberUpdate,
+        reported: ReportedState<'_>,
+        context: &mut Context<'_>,
     ) -> Result<(), Error> {
-        let MemberUpdate { id, before, .. } = worked;
-        let ReportedState { metadata, owned } = said;
+        let MemberUpdate { id, before, .. } = update;
+        let ReportedState { metadata, owned } = reported;
         let names_changed = metadata.topics != before.topics;
         if metadata != **before || !self.stored.has_member(id) {
             self.change(ConsumerChange::Member(id.clone(), Some(Arc::new(metadata.clone()))));
         }
-        let regex = self.take_regex(before.pattern(), metadata.pattern(), turn)?;
+        let regex = self.update_regex(before.pattern(), metadata.pattern(), context)?;
         let is_upgraded = std::mem::take(&mut self.is_upgraded);
-        self.take_account(is_upgraded || names_changed || regex.bumps, turn);
-        if self.epoch_within_reach(turn) > self.stored.target_epoch() {
-            self.make_target(turn);
+        self.update_group_epoch(is_upgraded || names_changed || regex.bumps, context);
+        if self.reachable_epoch(context) > self.stored.target_epoch() {
+            self.update_target_assignment(context);
         }
-        self.reconcile(id, names_changed || regex.changed, owned, turn)?;
-        self.renew_session(id, turn);
+        self.reconcile(id, names_changed || regex.changed, owned, context)?;
+        self.renew_session(id, context);
         Ok(())
     }
 
-    pub(super) fn check_room(&self, member: &str, max: usize) -> Result<(), Error> {
+    pub(super) fn check_max_size(&self, member: &str, max: usize) -> Result<(), Error> {
         if self.stored.len() >= max && !self.stored.has_member(member) {
             return Err(Error::GroupMaxSizeReached { group: self.id.to_string(), max });
         }
         Ok(())
     }
 
-    pub(super) fn worked(&self, id: Arc<str>) -> MemberUpdate {
+    pub(super) fn member_update(&self, id: Arc<str>) -> MemberUpdate {
         let before = self.stored.member(&id).map(|(_, metadata)| metadata).unwrap_or_default();
-        let had = self.stored.current(&id);
-        MemberUpdate { id, before, had }
+        let previous_assignment = self.stored.current(&id);
+        MemberUpdate { id, before, previous_assignment }
     }
 
-    pub(super) fn dynamic(&self, member: &str, joins: bool) -> Result<MemberUpdate, Error> {
+    pub(super) fn dynamic_member(&self, member: &str, joins: bool) -> Result<MemberUpdate, Error> {
         match self.stored.member(member) {
-            Some((id, _)) => Ok(self.worked(id)),
-            None if joins => Ok(self.worked(Arc::from(member))),
+            Some((id, _)) => Ok(self.member_update(id)),
+            None if joins => Ok(self.member_update(Arc::from(member))),
             None => Err(self.unknown(member)),
         }
     }
@@ -125,27 +126,27 @@ impl Consumer {
                 current: holder.to_string(),
             });
         }
-        Ok(self.worked(holder))
+        Ok(self.member_update(holder))
     }
 
     /// Adds a static member. If `may_replace` allows it, the member replaces the current owner of its instance id.
-    pub(super) fn static_joins(
+    pub(super) fn join_static_member(
         &mut self,
         member: &str,
         instance: &str,
         may_replace: impl FnOnce(Arc<str>, &Self) -> Result<(), Error>,
     ) -> Result<MemberUpdate, Error> {
-        let Some(holder) = self.stored.holder(instance) else { return self.dynamic(member, true) };
+        let Some(holder) = self.stored.holder(instance) else { return self.dynamic_member(member, true) };
         may_replace(holder.clone(), self)?;
-        let before = self.worked(holder.clone());
+        let before = self.member_update(holder.clone());
         let target = self.stored.target(&holder);
-        let current = Current { epoch: JOIN_EPOCH, previous_epoch: 0, ..(*before.had).clone() };
+        let current = Current { epoch: JOIN_EPOCH, previous_epoch: 0, ..(*before.previous_assignment).clone() };
         let id: Arc<str> = Arc::from(member);
         self.remove_member(&holder);
         self.change(ConsumerChange::Member(id.clone(), Some(before.before)));
         self.change(ConsumerChange::Target(id.clone(), Some(target)));
         self.change(ConsumerChange::Current(id.clone(), Some(Arc::new(current))));
-        Ok(self.worked(id))
+        Ok(self.member_update(id))
     }
 
     /// Removes all records of a member, in Kafka's order.
@@ -156,27 +157,27 @@ impl Consumer {
     }
 
     /// Computes the target assignment for the group epoch and writes the differences.
-    fn make_target(&mut self, turn: &Turn<'_>) {
+    fn update_target_assignment(&mut self, context: &Context<'_>) {
         let members: BTreeMap<Arc<str>, Subscriber> = self
             .stored
             .members()
             .map(|(id, metadata)| {
-                let topics = self.stored.topics_of(metadata, turn.cluster);
+                let topics = self.stored.topics_of(metadata, context.cluster);
                 (id.clone(), Subscriber { instance: metadata.instance.clone(), topics })
             })
             .collect();
         let names = self.stored.subscribed_names();
-        let topics = names.into_iter().filter_map(|name| turn.cluster.topic(name));
+        let topics = names.into_iter().filter_map(|name| context.cluster.topic(name));
         let topics = topics.map(|topic| (topic.id, topic.partitions)).collect();
-        let question = Question { members: &members, topics: &topics, before: self.stored.targets() };
-        let assigned = self.assignor().assign(&question);
+        let spec = GroupSpec { members: &members, topics: &topics, before: self.stored.targets() };
+        let assigned = self.assignor().assign(&spec);
         for (id, partitions) in assigned {
             let is_known = self.stored.targets().get(&id).is_some_and(|before| **before == partitions);
             if !is_known {
                 self.change(ConsumerChange::Target(id, Some(Arc::new(partitions))));
             }
         }
-        let epoch = TargetEpoch { epoch: self.stored.epoch(), at: turn.now.wall };
+        let epoch = TargetEpoch { epoch: self.stored.epoch(), at: context.now.wall };
         self.change(ConsumerChange::TargetEpoch(Some(epoch)));
     }
 
@@ -199,7 +200,7 @@ impl Consumer {
         id: &Arc<str>,
         subscription_changed: bool,
         owned: Option<&Partitions>,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<(), Error> {
         let now = self.stored.current(id);
         let target_epoch = self.stored.target_epoch();
@@ -210,14 +211,14 @@ impl Consumer {
         let step = Step {
             target_epoch,
             target: &self.stored.target(id),
-            subscribed: &self.stored.topics_of(&metadata, turn.cluster),
+            subscribed: &self.stored.topics_of(&metadata, context.cluster),
             enforces_subscription: subscription_changed,
             owned,
         };
-        let next = step.next(&now, |topic, partition| self.stored.is_taken_from(id, topic, partition))?;
+        let next = step.next(&now, |topic, partition| self.stored.is_owned_by_other(id, topic, partition))?;
         if next != *now {
             self.change(ConsumerChange::Current(id.clone(), Some(Arc::new(next))));
-            self.time_revocation(id, turn);
+            self.start_revocation_timer(id, context);
         }
         Ok(())
     }
@@ -231,19 +232,19 @@ fn check_epoch(request: &ConsumerHeartbeatRequest, current: &Current) -> Result<
     }
     let is_lost_answer = request.epoch < current.epoch
         && request.epoch == current.previous_epoch
-        && request.owned.as_ref().is_some_and(|owned| is_within(owned, &current.assigned));
+        && request.owned.as_ref().is_some_and(|owned| is_subset(owned, &current.assigned));
     if is_lost_answer {
         return Ok(());
     }
     Err(Error::FencedMemberEpoch { sent: request.epoch, current: current.epoch })
 }
 
-fn is_within(owned: &Partitions, assigned: &Owned) -> bool {
+fn is_subset(owned: &Partitions, assigned: &Owned) -> bool {
     owned.iter().all(|(topic, partitions)| {
         assigned.get(topic).is_some_and(|has| partitions.iter().all(|one| has.contains_key(one)))
     })
 }
 
-fn is_other(before: &Owned, now: &Owned) -> bool {
+fn assignment_differs(before: &Owned, now: &Owned) -> bool {
     without_epochs(before) != without_epochs(now)
 }

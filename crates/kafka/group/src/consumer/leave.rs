@@ -4,8 +4,8 @@ use super::member::{Current, Owned, STATIC_LEAVE_EPOCH};
 use super::stored::{ConsumerChange, GroupEpoch};
 use super::{Consumer, member::MemberState};
 use crate::Error;
+use crate::context::Context;
 use crate::request::{ConsumerHeartbeatRequest, HeartbeatResponse};
-use crate::turn::Turn;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ impl Consumer {
     pub(crate) fn leave(
         &mut self,
         request: &ConsumerHeartbeatRequest,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<HeartbeatResponse, Error> {
         let id = match request.instance.as_deref() {
-            None => self.dynamic(&request.member, false)?.id,
+            None => self.dynamic_member(&request.member, false)?.id,
             Some(instance) => self.static_member(&request.member, instance)?.id,
         };
         if request.instance.is_some() && request.epoch == STATIC_LEAVE_EPOCH {
@@ -26,47 +26,47 @@ impl Consumer {
             let away = Current { epoch, revoking: Owned::new(), ..(*before).clone() };
             self.change(ConsumerChange::Current(id, Some(Arc::new(away))));
         } else {
-            self.expel([id].into_iter().collect(), turn);
+            self.fence_member([id].into_iter().collect(), context);
         }
         Ok(HeartbeatResponse { member: request.member.clone(), epoch: request.epoch, interval_ms: 0, assignment: None })
     }
 
     /// Removes members and increments the group epoch. If only members of the classic protocol remain, the group
     /// returns to that protocol.
-    pub(super) fn expel(&mut self, ids: BTreeSet<Arc<str>>, turn: &mut Turn<'_>) {
+    pub(super) fn fence_member(&mut self, ids: BTreeSet<Arc<str>>, context: &mut Context<'_>) {
         if ids.is_empty() {
             return;
         }
-        if self.downgrade_without(&ids, turn) {
+        if self.downgrade_without(&ids, context) {
             return;
         }
         let patterns: Vec<Arc<str>> =
             ids.iter().filter_map(|id| self.stored.member(id)?.1.pattern().map(Arc::from)).collect();
         for id in &ids {
             self.remove_member(id);
-            self.cancel_timers(id, turn);
+            self.cancel_timers(id, context);
         }
         for regex in patterns {
             if self.stored.subscribers_of(&regex) == 0 && self.stored.resolved(&regex).is_some() {
                 self.change(ConsumerChange::Regex(regex, None));
             }
         }
-        let metadata_hash = self.stored.hash_of_topics(turn.cluster);
+        let metadata_hash = self.stored.hash_of_topics(context.cluster);
         let epoch = self.stored.epoch() + 1;
         self.change(ConsumerChange::Group(Some(GroupEpoch { epoch, metadata_hash })));
     }
 
     /// Handles an expired session, join or sync timer.
-    pub(crate) fn expired(&mut self, id: &Arc<str>, turn: &mut Turn<'_>) {
+    pub(crate) fn expired(&mut self, id: &Arc<str>, context: &mut Context<'_>) {
         if self.stored.has_member(id) {
-            self.expel([id.clone()].into_iter().collect(), turn);
+            self.fence_member([id.clone()].into_iter().collect(), context);
         }
     }
 
     /// Handles a member that did not revoke its partitions within its rebalance timeout.
-    pub(crate) fn revocation_expired(&mut self, id: &Arc<str>, turn: &mut Turn<'_>) {
+    pub(crate) fn revocation_expired(&mut self, id: &Arc<str>, context: &mut Context<'_>) {
         if self.stored.current(id).state == MemberState::Unrevoked {
-            self.expired(id, turn);
+            self.expired(id, context);
         }
     }
 }

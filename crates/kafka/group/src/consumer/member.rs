@@ -125,14 +125,14 @@ impl Current {
 
     /// Epoch in which the partition was assigned to the member, if it owns it.
     #[must_use]
-    pub fn given_at(&self, topic: TopicId, partition: i32) -> Option<i32> {
+    pub fn assigned_epoch(&self, topic: TopicId, partition: i32) -> Option<i32> {
         self.assigned.get(&topic)?.get(&partition).copied()
     }
 
     /// Epoch in which the partition was assigned to the member, including partitions that it has not revoked yet.
     #[must_use]
-    pub fn held_since(&self, topic: TopicId, partition: i32) -> Option<i32> {
-        self.given_at(topic, partition).or_else(|| self.revoking.get(&topic)?.get(&partition).copied())
+    pub fn owned_epoch(&self, topic: TopicId, partition: i32) -> Option<i32> {
+        self.assigned_epoch(topic, partition).or_else(|| self.revoking.get(&topic)?.get(&partition).copied())
     }
 }
 

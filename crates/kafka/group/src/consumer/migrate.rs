@@ -1,17 +1,17 @@
 //! Online upgrade and downgrade. A classic group changes to the consumer protocol when a member with that protocol
 //! joins, and back when the last such member has gone (`group.consumer.migration.policy`).
 
-use super::classic_member::{Joining, joined, said};
+use super::classic_member::{JoinOutcome, classic_metadata, join_response};
 use super::member::{ClassicMember, Current, JOIN_EPOCH, MemberMetadata, MemberState, Owned, without_epochs};
 use super::stored::{ConsumerChange, GroupEpoch, TargetEpoch};
 use super::{Consumer, Next};
 use crate::Error;
 use crate::classic::Classic;
+use crate::context::Context;
 use crate::layout::{Change, StoredGroup, StoredMember};
 use crate::request::{GroupType, JoinRequest};
 use crate::state::ClassicState;
-use crate::subscription::{CONSUMER, Named, Subscription, read_assignment, write_assignment};
-use crate::turn::Turn;
+use crate::subscription::{CONSUMER, PartitionsByName, Subscription, read_assignment, write_assignment};
 use bytes::Bytes;
 use millstream_types::TimestampMs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,24 +19,24 @@ use std::sync::Arc;
 
 impl Consumer {
     /// Converts a classic group with its members, generation and assignment.
-    pub(crate) fn from_classic(classic: &Classic, turn: &mut Turn<'_>) -> Result<Self, Error> {
+    pub(crate) fn from_classic(classic: &Classic, context: &mut Context<'_>) -> Result<Self, Error> {
         let mut group = Self::new(classic.id.clone(), GroupType::Consumer);
         group.removes_classic = classic.is_stored;
         // Like Kafka, a rebalancing group keeps its generation even if all its members have left.
         if classic.state() == ClassicState::Empty {
             return Ok(group);
         }
-        group.check_upgrade(classic, turn)?;
+        group.check_upgrade(classic, context)?;
         group.is_upgraded = true;
         let epoch = classic.generation();
         let mut members = Vec::new();
         for member in classic.members() {
-            members.push((member.id.clone(), group.upgraded(classic, member, turn)?));
+            members.push((member.id.clone(), group.upgraded(classic, member, context)?));
         }
         for (id, (metadata, _)) in &members {
             group.change(ConsumerChange::Member(id.clone(), Some(Arc::new(metadata.clone()))));
         }
-        let metadata_hash = group.stored.hash_of_topics(turn.cluster);
+        let metadata_hash = group.stored.hash_of_topics(context.cluster);
         group.change(ConsumerChange::Group(Some(GroupEpoch { epoch, metadata_hash })));
         for (id, (_, assigned)) in &members {
             group.change(ConsumerChange::Target(id.clone(), Some(Arc::new(without_epochs(assigned)))));
@@ -48,13 +48,13 @@ impl Consumer {
             let current =
                 Current { epoch, previous_epoch: epoch, state: MemberState::Stable, assigned, revoking: Owned::new() };
             group.change(ConsumerChange::Current(id.clone(), Some(Arc::new(current))));
-            group.renew_session(&id, turn);
+            group.renew_session(&id, context);
         }
         Ok(group)
     }
 
-    fn check_upgrade(&self, classic: &Classic, turn: &Turn<'_>) -> Result<(), Error> {
-        let config = &turn.config.consumer;
+    fn check_upgrade(&self, classic: &Classic, context: &Context<'_>) -> Result<(), Error> {
+        let config = &context.config.consumer;
         if !config.migration.upgrades() {
             return Err(self.not_migratable("its group.consumer.migration.policy forbids the upgrade"));
         }
@@ -75,7 +75,7 @@ impl Consumer {
         &self,
         classic: &Classic,
         member: &crate::member::Member,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
     ) -> Result<(MemberMetadata, Owned), Error> {
         let unreadable = || self.not_migratable("a member's subscription or assignment can't be read");
         let metadata = member.metadata(classic.protocol());
@@ -87,7 +87,7 @@ impl Consumer {
         }
         let epoch = classic.generation();
         let assigned = named.into_iter().filter_map(|(name, partitions)| {
-            let topic = turn.cluster.topic(&name)?;
+            let topic = context.cluster.topic(&name)?;
             let partitions: BTreeMap<i32, i32> = partitions.into_iter().map(|one| (one, epoch)).collect();
             Some((topic.id, partitions)).filter(|(_, partitions)| !partitions.is_empty())
         });
@@ -110,11 +110,11 @@ impl Consumer {
 
     /// Converts the group to the classic protocol without the `leaving` members, if all others use that protocol.
     /// Returns whether it did.
-    pub(super) fn downgrade_without(&mut self, leaving: &BTreeSet<Arc<str>>, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn downgrade_without(&mut self, leaving: &BTreeSet<Arc<str>>, context: &mut Context<'_>) -> bool {
         let stay = self.stored.members().filter(|(id, _)| !leaving.contains(*id));
         let stay: Vec<_> = stay.map(|(id, metadata)| (id.clone(), metadata.clone())).collect();
-        let Some(stored) = self.downgraded(&stay, turn) else { return false };
-        self.end_as(stored, false, turn);
+        let Some(stored) = self.downgraded(&stay, context) else { return false };
+        self.end_as_classic(stored, false, context);
         true
     }
 
@@ -126,8 +126,8 @@ impl Consumer {
         holder: &Arc<str>,
         request: &JoinRequest,
         member: &str,
-        turn: &mut Turn<'_>,
-    ) -> Option<Joining> {
+        context: &mut Context<'_>,
+    ) -> Option<JoinOutcome> {
         let (_, before) = self.stored.member(holder)?;
         let first = request.protocols.first().and_then(|protocol| Subscription::read(&protocol.metadata).ok());
         let is_same = before.pattern().is_none() && first.is_some_and(|first| first.topics == before.topics);
@@ -141,36 +141,36 @@ impl Consumer {
             client_id: request.client_id.clone(),
             client_host: request.client_host.clone(),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
-            classic: Some(said(request)),
+            classic: Some(classic_metadata(request)),
             ..(*before).clone()
         });
         let stay = self.stored.members().map(|(id, metadata)| {
             let metadata = if id == holder { &back } else { metadata };
             (id.clone(), metadata.clone())
         });
-        let mut stored = self.downgraded(&stay.collect::<Vec<_>>(), turn)?;
+        let mut stored = self.downgraded(&stay.collect::<Vec<_>>(), context)?;
         if is_settled {
             // The new member becomes leader. The other members do not watch for new partitions, because that was the
             // broker's job until now.
             stored.leader = Some(holder.to_string());
-            self.end_as(stored, true, turn);
-            return Some(Joining::Downgrading);
+            self.end_as_classic(stored, true, context);
+            return Some(JoinOutcome::Downgrading);
         }
         for one in stored.members.iter_mut().filter(|one| one.member == **holder) {
             member.clone_into(&mut one.member);
         }
         stored.leader = stored.members.first().map(|first| first.member.clone());
         // Like Kafka, respond with a generation that the group never has, so that the member joins again.
-        let told = joined(member.to_owned(), JOIN_EPOCH, stored.protocol.clone());
-        self.end_as(stored, false, turn);
-        Some(Joining::Answered(Ok(told)))
+        let response = join_response(member.to_owned(), JOIN_EPOCH, stored.protocol.clone());
+        self.end_as_classic(stored, false, context);
+        Some(JoinOutcome::Answered(Ok(response)))
     }
 
     /// Makes the group a classic one after the current write.
-    fn end_as(&mut self, stored: StoredGroup, is_settled: bool, turn: &mut Turn<'_>) {
+    fn end_as_classic(&mut self, stored: StoredGroup, is_settled: bool, context: &mut Context<'_>) {
         let (all, _): (Vec<Arc<str>>, Vec<_>) =
             self.stored.members().map(|(id, metadata)| (id.clone(), metadata)).unzip();
-        all.iter().for_each(|id| self.cancel_timers(id, turn));
+        all.iter().for_each(|id| self.cancel_timers(id, context));
         let group = self.id.to_string();
         let of = |change| Change::Consumer { group: group.clone(), change };
         let mut last: Vec<Change> = self.stored.removals().into_iter().map(of).collect();
@@ -180,8 +180,8 @@ impl Consumer {
 
     /// Stored form of the group with these members in the classic protocol. Returns `None` if a member uses the
     /// consumer protocol, if a subscription cannot be decoded, or if the migration policy forbids the change.
-    fn downgraded(&self, stay: &[(Arc<str>, Arc<MemberMetadata>)], turn: &Turn<'_>) -> Option<StoredGroup> {
-        let config = turn.config;
+    fn downgraded(&self, stay: &[(Arc<str>, Arc<MemberMetadata>)], context: &Context<'_>) -> Option<StoredGroup> {
+        let config = context.config;
         if stay.is_empty()
             || stay.iter().any(|(_, metadata)| metadata.classic.is_none())
             || !config.consumer.migration.downgrades()
@@ -199,14 +199,14 @@ impl Consumer {
         let protocol = common.name.clone();
         let mut members = Vec::new();
         for (id, metadata) in stay {
-            members.push(self.downgraded_member(id, metadata, &protocol, turn)?);
+            members.push(self.downgraded_member(id, metadata, &protocol, context)?);
         }
         Some(StoredGroup {
             protocol_type: CONSUMER.to_owned(),
             generation: self.stored.epoch(),
             protocol: Some(protocol),
             leader: stay.first().map(|(id, _)| id.to_string()),
-            state_since: Some(TimestampMs(turn.now.wall.0)),
+            state_since: Some(TimestampMs(context.now.wall.0)),
             members,
         })
     }
@@ -216,15 +216,15 @@ impl Consumer {
         id: &Arc<str>,
         metadata: &MemberMetadata,
         protocol: &str,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
     ) -> Option<StoredMember> {
         let classic = metadata.classic.as_ref()?;
         let subscription: Bytes = classic.protocols.iter().find(|one| one.name == protocol)?.metadata.clone();
         let version = Subscription::read(&subscription).ok()?.version;
         let target = self.stored.target(id);
-        let named: Named = target
+        let named: PartitionsByName = target
             .iter()
-            .filter_map(|(topic, partitions)| Some((turn.cluster.name_of(*topic)?, partitions.clone())))
+            .filter_map(|(topic, partitions)| Some((context.cluster.name_of(*topic)?, partitions.clone())))
             .collect();
         Some(StoredMember {
             member: id.to_string(),

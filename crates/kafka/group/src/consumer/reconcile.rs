@@ -81,9 +81,9 @@ impl Step<'_> {
         };
         let (mut assigned, mut revoking) = (Owned::new(), Owned::new());
         for (topic, partitions) in &now.assigned {
-            for (partition, given_at) in partitions {
+            for (partition, assigned_epoch) in partitions {
                 let side = if is_target(topic, partition) { &mut assigned } else { &mut revoking };
-                side.entry(*topic).or_default().insert(*partition, *given_at);
+                side.entry(*topic).or_default().insert(*partition, *assigned_epoch);
             }
         }
         if !revoking.is_empty() && self.still_owns(&revoking) {

@@ -4,7 +4,7 @@
 use super::Consumer;
 use super::stored::{ConsumerChange, Resolved};
 use crate::Error;
-use crate::turn::Turn;
+use crate::context::Context;
 use millstream_re2::compile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl std::fmt::Debug for TopicFilter {
 
 /// Result of matching patterns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Matched {
+pub struct RegexMatches {
     /// Version of the cluster state that was used ([`crate::Cluster::version`]).
     pub version: u64,
     /// Topic names by pattern.
@@ -86,11 +86,11 @@ pub(super) struct RegexChange {
 
 impl Consumer {
     /// Replaces a member's pattern and requests a match if one is due.
-    pub(super) fn take_regex(
+    pub(super) fn update_regex(
         &mut self,
         old: Option<&str>,
         new: Option<&str>,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<RegexChange, Error> {
         let mut change = RegexChange { changed: old != new, bumps: false };
         let mut is_due = false;
@@ -109,35 +109,35 @@ impl Consumer {
                 }
             }
         }
-        self.maybe_resolve(is_due, turn);
+        self.maybe_resolve(is_due, context);
         Ok(change)
     }
 
-    fn maybe_resolve(&mut self, is_due: bool, turn: &mut Turn<'_>) {
+    fn maybe_resolve(&mut self, is_due: bool, context: &mut Context<'_>) {
         if self.resolving || self.stored.patterns().next().is_none() {
             return;
         }
         let Some(visible) = self.visible.clone() else { return };
         // The first match does not wait for the interval.
         let last = self.stored.last_resolved().map(|stored| self.resolved.unwrap_or(stored));
-        let elapsed_ms = last.map_or(i64::MAX, |(at, _)| turn.now.wall.0.saturating_sub(at.0));
+        let elapsed_ms = last.map_or(i64::MAX, |(at, _)| context.now.wall.0.saturating_sub(at.0));
         // A clock that was set back must not block matches.
         if (0..=REFRESH_INTERVAL_MS_MIN).contains(&elapsed_ms) {
             return;
         }
         let is_unknown = self.stored.patterns().any(|regex| self.stored.resolved(regex).is_none());
-        let is_old = last.is_none_or(|(_, version)| version != turn.cluster.version());
-        if is_due || is_unknown || is_old || elapsed_ms > turn.config.consumer.regex_refresh_interval_ms {
+        let is_old = last.is_none_or(|(_, version)| version != context.cluster.version());
+        if is_due || is_unknown || is_old || elapsed_ms > context.config.consumer.regex_refresh_interval_ms {
             self.resolving = true;
             let patterns = self.stored.patterns().cloned().collect();
-            turn.effects.resolve.push(Resolve { group: self.id.clone(), patterns, visible });
+            context.effects.resolve.push(Resolve { group: self.id.clone(), patterns, visible });
         }
     }
 
     /// Stores the result of a match.
-    pub(crate) fn resolved(&mut self, matched: &Matched, turn: &mut Turn<'_>) {
+    pub(crate) fn resolved(&mut self, matched: &RegexMatches, context: &mut Context<'_>) {
         self.resolving = false;
-        let (version, at) = (matched.version, turn.now.wall);
+        let (version, at) = (matched.version, context.now.wall);
         self.resolved = Some((at, version));
         let mut changed = false;
         for (regex, topics) in &matched.topics {
@@ -149,14 +149,14 @@ impl Consumer {
                 continue;
             }
             changed |= before.is_some() || !topics.is_empty();
-            let resolved = Resolved { topics: topics.clone(), version: stored(version), at };
+            let resolved = Resolved { topics: topics.clone(), version: to_stored_version(version), at };
             self.change(ConsumerChange::Regex(regex.clone(), Some(Arc::new(resolved))));
         }
-        self.take_account(changed, turn);
+        self.update_group_epoch(changed, context);
     }
 }
 
 /// Version in the signed type of Kafka's layout.
-fn stored(version: u64) -> i64 {
+fn to_stored_version(version: u64) -> i64 {
     i64::try_from(version).unwrap_or(i64::MAX)
 }

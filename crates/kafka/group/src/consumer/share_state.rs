@@ -13,44 +13,44 @@ use super::stored::{ConsumerChange, ShareTopics, SharedTopic};
 use crate::Error;
 use crate::cluster::Topic;
 use crate::config::PARKED_MAX;
+use crate::context::{Context, write_error};
 use crate::effects::{Reply, WriteError};
 use crate::request::{
-    AlterShares, AlteredTopic, DeletedTopic, PartitionResult, ShareHeartbeatRequest, ShareStart, ShareWork,
-    ShareWorkResult,
+    AlterShares, AlteredTopic, DeletedTopic, PartitionResult, PersisterRequest, PersisterResponse,
+    ShareHeartbeatRequest, ShareStart,
 };
 use crate::share::UNKNOWN;
-use crate::turn::{Turn, not_written};
 use millstream_types::{TopicId, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Pending request to the share coordinator, and the requests that wait for it.
 #[derive(Debug, Default)]
-pub(crate) struct Work {
+pub(crate) struct PersisterCall {
     /// Request to send after the current write.
-    next: Option<ShareWork>,
-    is_under_way: bool,
-    waiting: Vec<Waiting>,
+    next: Option<PersisterRequest>,
+    is_in_flight: bool,
+    waiting: Vec<PersisterWaiter>,
 }
 
-impl Work {
+impl PersisterCall {
     pub(super) const fn is_none(&self) -> bool {
-        self.next.is_none() && !self.is_under_way
+        self.next.is_none() && !self.is_in_flight
     }
 }
 
 #[derive(Debug)]
-enum Waiting {
+enum PersisterWaiter {
     /// A heartbeat whose response, with the member's partitions, waits for the share coordinator.
-    Beat(ShareHeartbeatRequest, Waiter),
+    Heartbeat(ShareHeartbeatRequest, Waiter),
     Altered(Vec<AlteredTopic>, Waiter),
     Deleted(Vec<DeletedTopic>, Waiter),
 }
 
-impl Waiting {
+impl PersisterWaiter {
     fn refused(self, error: &Error) -> (Waiter, Reply) {
         match self {
-            Self::Beat(_, waiter) => (waiter, Reply::Beat(Err(error.clone()))),
+            Self::Heartbeat(_, waiter) => (waiter, Reply::Heartbeat(Err(error.clone()))),
             Self::Altered(_, waiter) => (waiter, Reply::SharesAltered(Err(error.clone()))),
             Self::Deleted(_, waiter) => (waiter, Reply::SharesDeleted(Err(error.clone()))),
         }
@@ -59,17 +59,17 @@ impl Waiting {
 
 impl Consumer {
     /// Returns whether a request to the share coordinator is in progress.
-    pub(crate) const fn is_at_work(&self) -> bool {
-        !self.work.is_none()
+    pub(crate) const fn awaits_persister(&self) -> bool {
+        !self.persister.is_none()
     }
 
     /// Starts to initialize partitions of subscribed topics. Returns whether the member must wait for them.
-    pub(super) fn begin_missing(&mut self, request: &ShareHeartbeatRequest, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn initialize_missing(&mut self, request: &ShareHeartbeatRequest, context: &mut Context<'_>) -> bool {
         let mut starts = Vec::new();
         let mut next = (*self.stored.shares()).clone();
         let names: Vec<String> = self.stored.subscribed_names().into_iter().map(str::to_owned).collect();
         for name in names {
-            let Some(topic) = turn.cluster.topic(&name) else { continue };
+            let Some(topic) = context.cluster.topic(&name) else { continue };
             let has = next.initialized.get(&topic.id).map(|shared| &shared.partitions);
             let missing: BTreeSet<i32> =
                 (0..topic.partitions).filter(|one| has.is_none_or(|has| !has.contains(one))).collect();
@@ -85,17 +85,17 @@ impl Consumer {
         if starts.is_empty() {
             return false;
         }
-        let waits = request.topics.is_some() && self.work.waiting.len() < PARKED_MAX;
-        if self.work.is_none() {
+        let waits = request.topics.is_some() && self.persister.waiting.len() < PARKED_MAX;
+        if self.persister.is_none() {
             self.change_shares(next);
             let (group, state_epoch) = (self.id.clone(), self.stored.epoch());
-            self.work.next = Some(ShareWork::Initialize { group, state_epoch, starts });
+            self.persister.next = Some(PersisterRequest::Initialize { group, state_epoch, starts });
         }
         waits
     }
 
-    pub(super) fn wait_for_work(&mut self, request: ShareHeartbeatRequest, waiter: Waiter) {
-        self.work.waiting.push(Waiting::Beat(request, waiter));
+    pub(super) fn wait_for_persister(&mut self, request: ShareHeartbeatRequest, waiter: Waiter) {
+        self.persister.waiting.push(PersisterWaiter::Heartbeat(request, waiter));
     }
 
     fn change_shares(&mut self, next: ShareTopics) {
@@ -105,48 +105,50 @@ impl Consumer {
     }
 
     /// Sends the request after its records are written.
-    pub(super) fn begin_work(&mut self, turn: &mut Turn<'_>) {
-        if let Some(work) = self.work.next.take() {
-            self.work.is_under_way = true;
-            turn.effects.shares.push(work);
+    pub(super) fn send_persister_request(&mut self, context: &mut Context<'_>) {
+        if let Some(persister) = self.persister.next.take() {
+            self.persister.is_in_flight = true;
+            context.effects.shares.push(persister);
         }
     }
 
     /// Drops the request after a failed write.
-    pub(super) fn give_up_work(&mut self, turn: &mut Turn<'_>) {
-        if self.work.next.take().is_some() {
-            let error = not_written(&self.id, WriteError::NotAvailable);
-            for (waiter, reply) in std::mem::take(&mut self.work.waiting).into_iter().map(|one| one.refused(&error)) {
-                turn.reply(waiter, reply);
+    pub(super) fn drop_persister_request(&mut self, context: &mut Context<'_>) {
+        if self.persister.next.take().is_some() {
+            let error = write_error(&self.id, WriteError::NotAvailable);
+            for (waiter, reply) in
+                std::mem::take(&mut self.persister.waiting).into_iter().map(|one| one.refused(&error))
+            {
+                context.reply(waiter, reply);
             }
         }
     }
 
     /// Handles a complete or partial result of the share coordinator.
-    pub(crate) fn shares_worked(&mut self, worked: &ShareWorkResult, turn: &mut Turn<'_>) {
-        self.work.is_under_way = false;
+    pub(crate) fn persister_completed(&mut self, response: &PersisterResponse, context: &mut Context<'_>) {
+        self.persister.is_in_flight = false;
         let mut next = (*self.stored.shares()).clone();
-        let is_altered = self.work.waiting.iter().any(|waiting| matches!(waiting, Waiting::Altered(..)));
-        next.settle(worked, is_altered);
+        let is_altered = self.persister.waiting.iter().any(|waiting| matches!(waiting, PersisterWaiter::Altered(..)));
+        next.settle(response, is_altered);
         self.change_shares(next);
-        for waiting in std::mem::take(&mut self.work.waiting) {
+        for waiting in std::mem::take(&mut self.persister.waiting) {
             match waiting {
-                Waiting::Beat(request, waiter) if !self.stored.has_member(&request.member) => {
+                PersisterWaiter::Heartbeat(request, waiter) if !self.stored.has_member(&request.member) => {
                     let error = self.unknown(&request.member);
-                    self.answer(waiter, Reply::Beat(Err(error)));
+                    self.answer(waiter, Reply::Heartbeat(Err(error)));
                 }
                 // The next heartbeat retries. An immediate retry could loop forever.
-                Waiting::Beat(request, waiter) if !worked.failed.is_empty() => {
-                    let answer = self.try_share_beat(&request, turn);
-                    self.answer(waiter, Reply::Beat(answer));
+                PersisterWaiter::Heartbeat(request, waiter) if !response.failed.is_empty() => {
+                    let answer = self.try_share_heartbeat(&request, context);
+                    self.answer(waiter, Reply::Heartbeat(answer));
                 }
-                Waiting::Beat(request, waiter) => self.share_beat(request, waiter, turn),
-                Waiting::Altered(mut topics, waiter) => {
-                    topics.iter_mut().for_each(|topic| topic.fail(worked));
+                PersisterWaiter::Heartbeat(request, waiter) => self.share_heartbeat(request, waiter, context),
+                PersisterWaiter::Altered(mut topics, waiter) => {
+                    topics.iter_mut().for_each(|topic| topic.fail(response));
                     self.answer(waiter, Reply::SharesAltered(Ok(topics)));
                 }
-                Waiting::Deleted(mut topics, waiter) => {
-                    topics.iter_mut().for_each(|topic| topic.fail(worked));
+                PersisterWaiter::Deleted(mut topics, waiter) => {
+                    topics.iter_mut().for_each(|topic| topic.fail(response));
                     self.answer(waiter, Reply::SharesDeleted(Ok(topics)));
                 }
             }
@@ -158,21 +160,21 @@ impl Consumer {
         if !self.is_empty() {
             return Err(Error::NonEmptyGroup { group: group(), state: crate::GroupState::Stable });
         }
-        if self.is_at_work() {
+        if self.awaits_persister() {
             return Err(Error::CoordinatorNotAvailable { group: group() });
         }
         Ok(())
     }
 
     /// Starts to change start offsets.
-    pub(crate) fn alter_shares(&mut self, request: &AlterShares, waiter: Waiter, turn: &mut Turn<'_>) {
+    pub(crate) fn alter_shares(&mut self, request: &AlterShares, waiter: Waiter, context: &mut Context<'_>) {
         if let Err(error) = self.check_unused() {
             return self.answer(waiter, Reply::SharesAltered(Err(error)));
         }
         let mut next = (*self.stored.shares()).clone();
         let (mut starts, mut altered) = (Vec::new(), Vec::new());
         for (name, partitions) in &request.topics {
-            let topic = turn.cluster.topic(name);
+            let topic = context.cluster.topic(name);
             let mut known = BTreeSet::new();
             let results = partitions.iter().map(|(partition, start)| {
                 let found = topic.filter(|topic| (0..topic.partitions).contains(partition));
@@ -202,12 +204,12 @@ impl Consumer {
             return self.answer(waiter, Reply::SharesAltered(Ok(altered)));
         }
         let (group, state_epoch) = (self.id.clone(), self.stored.epoch());
-        self.work.next = Some(ShareWork::Initialize { group, state_epoch, starts });
-        self.work.waiting.push(Waiting::Altered(altered, waiter));
+        self.persister.next = Some(PersisterRequest::Initialize { group, state_epoch, starts });
+        self.persister.waiting.push(PersisterWaiter::Altered(altered, waiter));
     }
 
     /// Starts to delete the offsets of some topics, or of all.
-    pub(crate) fn delete_shares(&mut self, topics: Option<&[String]>, waiter: Waiter, turn: &mut Turn<'_>) {
+    pub(crate) fn delete_shares(&mut self, topics: Option<&[String]>, waiter: Waiter, context: &mut Context<'_>) {
         if let Err(error) = self.check_unused() {
             return self.answer(waiter, Reply::SharesDeleted(Err(error)));
         }
@@ -218,7 +220,7 @@ impl Consumer {
             None => partitions = next.delete_all(),
             Some(names) => {
                 for name in names {
-                    let topic = turn.cluster.topic(name);
+                    let topic = context.cluster.topic(name);
                     let found = topic.and_then(|topic| Some((topic.id, next.delete(topic)?)));
                     let result = match found {
                         Some((id, of)) => {
@@ -236,19 +238,19 @@ impl Consumer {
             return self.answer(waiter, Reply::SharesDeleted(Ok(deleted)));
         }
         self.change_shares(next);
-        self.work.next = Some(ShareWork::Delete { group: self.id.clone(), partitions });
-        self.work.waiting.push(Waiting::Deleted(deleted, waiter));
+        self.persister.next = Some(PersisterRequest::Delete { group: self.id.clone(), partitions });
+        self.persister.waiting.push(PersisterWaiter::Deleted(deleted, waiter));
     }
 
     /// Removes the states of deleted topics.
-    pub(crate) fn share_topics_deleted(&mut self, names: &BTreeSet<Arc<str>>, turn: &mut Turn<'_>) {
+    pub(crate) fn share_topics_deleted(&mut self, names: &BTreeSet<Arc<str>>, context: &mut Context<'_>) {
         let mut next = (*self.stored.shares()).clone();
         // A topic that was recreated under the same name has another id and keeps its state.
-        let partitions =
-            next.forget(|name, id| names.contains(name) && turn.cluster.topic(name).is_none_or(|topic| topic.id != id));
+        let partitions = next
+            .forget(|name, id| names.contains(name) && context.cluster.topic(name).is_none_or(|topic| topic.id != id));
         if *self.stored.shares() != next {
             self.change_shares(next);
-            turn.effects.shares.push(ShareWork::Forget { group: self.id.clone(), partitions });
+            context.effects.shares.push(PersisterRequest::Forget { group: self.id.clone(), partitions });
         }
     }
 }
@@ -311,22 +313,22 @@ impl ShareTopics {
 
     /// Completes successful initializations and deletions. Like Kafka, partitions that were altered together become
     /// initialized only if all succeeded, or if they were initialized before.
-    fn settle(&mut self, worked: &ShareWorkResult, is_altered: bool) {
-        for (topic, partitions) in &worked.done {
+    fn settle(&mut self, response: &PersisterResponse, is_altered: bool) {
+        for (topic, partitions) in &response.done {
             let name = self.initializing.get(topic).map(|shared| shared.name.clone());
             match name {
-                Some(_) if is_altered && !worked.failed.is_empty() => {}
+                Some(_) if is_altered && !response.failed.is_empty() => {}
                 Some(name) => add(&mut self.initialized, *topic, &name, partitions.clone()),
-                None if !worked.failed.contains_key(topic) => {
+                None if !response.failed.contains_key(topic) => {
                     self.deleting.remove(topic);
                 }
                 None => {}
             }
         }
-        for (topic, partitions) in &worked.done {
+        for (topic, partitions) in &response.done {
             remove(&mut self.initializing, *topic, partitions);
         }
-        for (topic, partitions) in &worked.failed {
+        for (topic, partitions) in &response.failed {
             remove(&mut self.initializing, *topic, &partitions.keys().copied().collect());
         }
     }
@@ -349,8 +351,8 @@ fn remove(topics: &mut BTreeMap<TopicId, SharedTopic>, topic: TopicId, partition
 
 impl AlteredTopic {
     /// Each partition gets the share coordinator's error.
-    fn fail(&mut self, worked: &ShareWorkResult) {
-        let Some(failed) = self.id.and_then(|id| worked.failed.get(&id)) else { return };
+    fn fail(&mut self, response: &PersisterResponse) {
+        let Some(failed) = self.id.and_then(|id| response.failed.get(&id)) else { return };
         for one in self.partitions.iter_mut().filter(|one| one.result.is_ok()) {
             one.result = failed.get(&one.partition).map_or(Ok(()), |error| Err(error.clone()));
         }
@@ -359,8 +361,8 @@ impl AlteredTopic {
 
 impl DeletedTopic {
     /// The topic gets the error of its first failed partition.
-    fn fail(&mut self, worked: &ShareWorkResult) {
-        let failed = self.id.and_then(|id| worked.failed.get(&id)?.values().next());
+    fn fail(&mut self, response: &PersisterResponse) {
+        let failed = self.id.and_then(|id| response.failed.get(&id)?.values().next());
         if let (Ok(()), Some(error)) = (&self.result, failed) {
             self.result = Err(error.clone());
         }

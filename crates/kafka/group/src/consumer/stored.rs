@@ -154,9 +154,9 @@ impl Stored {
             {
                 self.statics.remove(instance);
             }
-            before.topics.iter().for_each(|name| count_down(&mut self.names, name));
+            before.topics.iter().for_each(|name| decrement(&mut self.names, name));
             if let Some(regex) = before.pattern() {
-                count_down(&mut self.patterns, regex);
+                decrement(&mut self.patterns, regex);
             }
         }
         ConsumerChange::Member(id, before)
@@ -255,7 +255,7 @@ impl Stored {
     }
 
     /// Returns whether a member other than `id` owns the partition or has not revoked it yet.
-    pub(crate) fn is_taken_from(&self, id: &str, topic: TopicId, partition: i32) -> bool {
+    pub(crate) fn is_owned_by_other(&self, id: &str, topic: TopicId, partition: i32) -> bool {
         let owner = self.owners.get(&topic).and_then(|owners| owners.get(&partition));
         owner.is_some_and(|owner| **owner != *id)
     }
@@ -359,7 +359,7 @@ fn held(current: &Current) -> impl Iterator<Item = (TopicId, i32)> {
     all(&current.assigned).into_iter().chain(all(&current.revoking))
 }
 
-fn count_down<K: Ord + std::borrow::Borrow<str>>(counts: &mut BTreeMap<K, usize>, key: &str) {
+fn decrement<K: Ord + std::borrow::Borrow<str>>(counts: &mut BTreeMap<K, usize>, key: &str) {
     if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {

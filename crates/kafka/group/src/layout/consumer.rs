@@ -35,7 +35,7 @@ const REGEX: i16 = 16;
 /// Only version of every value; it is flexible.
 const VERSION: i16 = 0;
 /// Marker byte of a nullable struct that is present.
-const IS_THERE: i8 = 1;
+const PRESENT: i8 = 1;
 
 /// Decodes a record by its key type. Returns `None` for types of other groups.
 pub(super) fn read(
@@ -90,7 +90,7 @@ fn member_value(value: &[u8]) -> Result<MemberMetadata, Malformed> {
         classic: None,
     };
     value.each_tag(|tag, mut field| {
-        if tag == 0 && field.i8("classic member")? == IS_THERE {
+        if tag == 0 && field.i8("classic member")? == PRESENT {
             member.classic = Some(classic_member(&mut field)?);
         }
         Ok(())
@@ -234,7 +234,7 @@ fn write_member(member: &MemberMetadata) -> Option<Bytes> {
         None => out.tags(&[]),
         Some(classic) => {
             let mut field = StoredWriter::field();
-            field.i8(IS_THERE);
+            field.i8(PRESENT);
             field.i32(classic.session_timeout_ms);
             field.each(classic.protocols.iter(), |field, protocol| {
                 field.string(&protocol.name);

@@ -13,7 +13,7 @@
 
 use super::consumer::{target_epoch_value, target_value, topic_id, value_of, write_target, write_target_epoch};
 use crate::consumer::member::{Current, MemberMetadata, MemberState, Owned, Partitions, without_epochs};
-use crate::consumer::share::given_in;
+use crate::consumer::share::with_epoch;
 use crate::consumer::stored::{ConsumerChange, GroupEpoch, ShareTopics, SharedTopic};
 use bytes::Bytes;
 use millstream_record::{Malformed, StoredReader, StoredRecord, StoredWriter};
@@ -78,7 +78,7 @@ fn current_value(value: &[u8]) -> Result<Current, Malformed> {
     let state = MemberState::of_id(value.i8("state")?);
     let assigned = read_partitions(&mut value)?;
     value.skip_tags()?;
-    Ok(Current { epoch, previous_epoch, state, assigned: given_in(epoch, &assigned), revoking: Owned::new() })
+    Ok(Current { epoch, previous_epoch, state, assigned: with_epoch(epoch, &assigned), revoking: Owned::new() })
 }
 
 fn read_partitions(value: &mut StoredReader<'_>) -> Result<Partitions, Malformed> {

@@ -22,7 +22,7 @@ const UPDATE: i16 = 1;
 /// Only version of every value; it is flexible.
 const VERSION: i16 = 0;
 /// Default when the number of completed offsets is missing.
-const UNCOUNTED: i32 = -1;
+const COMPLETE_COUNT_UNKNOWN: i32 = -1;
 
 impl StateChange {
     /// Decodes a record written at `timestamp`.
@@ -78,12 +78,12 @@ fn read_snapshot(value: &[u8]) -> Result<ShareState, Malformed> {
         state_epoch: value.i32("state epoch")?,
         leader_epoch: value.i32("leader epoch")?,
         start: value.i64("start offset")?,
-        complete: UNCOUNTED,
+        complete: COMPLETE_COUNT_UNKNOWN,
         created_at: TimestampMs(value.i64("creation time")?),
         written_at: TimestampMs(value.i64("write time")?),
         batches: value.each("state batches", read_batch)?,
     };
-    state.complete = read_settled(&mut value)?;
+    state.complete = read_complete_count(&mut value)?;
     Ok(state)
 }
 
@@ -93,10 +93,10 @@ fn read_update(value: &[u8]) -> Result<StateUpdate, Malformed> {
         snapshot_epoch: value.i32("snapshot epoch")?,
         leader_epoch: value.i32("leader epoch")?,
         start: value.i64("start offset")?,
-        complete: UNCOUNTED,
+        complete: COMPLETE_COUNT_UNKNOWN,
         batches: value.each("state batches", read_batch)?,
     };
-    update.complete = read_settled(&mut value)?;
+    update.complete = read_complete_count(&mut value)?;
     Ok(update)
 }
 
@@ -109,15 +109,15 @@ fn read_batch(value: &mut StoredReader<'_>) -> Result<StateBatch, Malformed> {
     Ok(StateBatch { first, last, delivery, count })
 }
 
-fn read_settled(value: &mut StoredReader<'_>) -> Result<i32, Malformed> {
-    let mut settled = UNCOUNTED;
+fn read_complete_count(value: &mut StoredReader<'_>) -> Result<i32, Malformed> {
+    let mut complete_count = COMPLETE_COUNT_UNKNOWN;
     value.each_tag(|tag, mut field| {
         if tag == 0 {
-            settled = field.i32("settled offsets")?;
+            complete_count = field.i32("settled offsets")?;
         }
         Ok(())
     })?;
-    Ok(settled)
+    Ok(complete_count)
 }
 
 fn snapshot(state: &ShareState) -> Option<Bytes> {
@@ -129,7 +129,7 @@ fn snapshot(state: &ShareState) -> Option<Bytes> {
     out.i64(state.created_at.0);
     out.i64(state.written_at.0);
     out.each(state.batches.iter(), batch);
-    settled(&mut out, state.complete);
+    write_complete_count(&mut out, state.complete);
     out.finish()
 }
 
@@ -139,7 +139,7 @@ fn update(update: &StateUpdate) -> Option<Bytes> {
     out.i32(update.leader_epoch);
     out.i64(update.start);
     out.each(update.batches.iter(), batch);
-    settled(&mut out, update.complete);
+    write_complete_count(&mut out, update.complete);
     out.finish()
 }
 
@@ -151,8 +151,8 @@ fn batch(out: &mut StoredWriter, batch: &StateBatch) {
     out.tags(&[]);
 }
 
-fn settled(out: &mut StoredWriter, count: i32) {
-    if count == UNCOUNTED {
+fn write_complete_count(out: &mut StoredWriter, count: i32) {
+    if count == COMPLETE_COUNT_UNKNOWN {
         out.tags(&[]);
     } else {
         out.tags(&[(0, &count.to_be_bytes())]);

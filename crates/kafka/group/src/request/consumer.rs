@@ -32,7 +32,7 @@ pub struct ConsumerHeartbeatRequest {
     /// Client address in Kafka's format (`/127.0.0.1`).
     pub client_host: String,
     /// Set if members generate their own ids (version 1 and later).
-    pub makes_ids: bool,
+    pub client_generates_id: bool,
     /// 128 random bits for a new member id.
     pub random: u128,
     /// Topics that patterns may match.
@@ -54,12 +54,12 @@ impl ConsumerHeartbeatRequest {
         let empty = |text: &Option<String>| text.as_ref().is_some_and(String::is_empty);
         let wrong = if self.group.is_empty() {
             Some("the group id is empty")
-        } else if self.member.is_empty() && (self.makes_ids || self.epoch != JOIN_EPOCH) {
+        } else if self.member.is_empty() && (self.client_generates_id || self.epoch != JOIN_EPOCH) {
             Some("the member id is empty")
         } else if empty(&self.instance) || empty(&self.rack) {
             Some("the instance id or the rack is empty: omit it or set a value")
         } else {
-            self.wrong_for_its_epoch()
+            self.epoch_violation()
         };
         if let Some(why) = wrong {
             return Err(Error::InvalidRequest { group: self.group.clone(), why });
@@ -72,7 +72,7 @@ impl ConsumerHeartbeatRequest {
         }
     }
 
-    fn wrong_for_its_epoch(&self) -> Option<&'static str> {
+    fn epoch_violation(&self) -> Option<&'static str> {
         match self.epoch {
             JOIN_EPOCH if self.rebalance_timeout_ms.is_none() => {
                 Some("a joining member must set its rebalance timeout")

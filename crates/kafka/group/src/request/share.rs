@@ -98,8 +98,8 @@ pub struct ShareStart {
 
 /// Request to the share coordinator for a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ShareWork {
-    /// Initialize partitions, then report the result ([`crate::Shard::shares_worked`]).
+pub enum PersisterRequest {
+    /// Initialize partitions, then report the result ([`crate::Shard::persister_completed`]).
     Initialize {
         group: Arc<str>,
         /// Epoch of the new state.
@@ -114,7 +114,7 @@ pub enum ShareWork {
 
 /// Result of a request to the share coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ShareWorkResult {
+pub struct PersisterResponse {
     /// Successful partitions.
     pub done: Partitions,
     /// Failed partitions with their errors.

@@ -1,13 +1,13 @@
 //! Administration: describe, list and delete groups, and handle deleted topics.
 
 use super::Shard;
+use crate::context::{Context, Continuation, write_error};
 use crate::effects::{Effects, Reply, WriteError};
 use crate::group::{Group, Membership, MembershipEvent};
 use crate::layout::Change;
 use crate::request::{DescribedMember, Description, GroupType, ListFilter, Listed};
 use crate::state::ClassicState;
 use crate::subscription::CONSUMER;
-use crate::turn::{Continuation, Turn, not_written};
 use crate::{Error, GroupState};
 use millstream_types::{Now, Waiter};
 use std::collections::BTreeSet;
@@ -82,70 +82,70 @@ impl Shard {
 
     /// DeleteGroups for groups of this shard.
     pub fn delete(&mut self, groups: &[String], waiter: Waiter, now: Now) -> Effects {
-        self.turn(now, |known, turn| {
+        self.with_context(now, |known, context| {
             let answers = groups
                 .iter()
                 .map(|id| {
                     let result = match known.get_mut(id.as_str()) {
-                        Some(group) => group.delete(turn),
+                        Some(group) => group.delete(context),
                         None => Err(Error::GroupIdNotFound { group: id.clone() }),
                     };
                     (id.clone(), result)
                 })
                 .collect();
-            turn.reply_when_written(waiter, Reply::Deleted(answers));
+            context.reply_when_written(waiter, Reply::Deleted(answers));
         })
     }
 
     /// Removes all offsets of deleted topics.
     pub fn topics_deleted(&mut self, topics: &Arc<BTreeSet<Arc<str>>>, waiter: Waiter, now: Now) -> Effects {
-        self.turn(now, |known, turn| {
+        self.with_context(now, |known, context| {
             let mut answers = Vec::new();
             for group in known.values_mut() {
                 if group.share_mut().is_some() {
-                    group.ask(MembershipEvent::TopicsDeleted(topics.clone()), turn);
+                    group.handle_event(MembershipEvent::TopicsDeleted(topics.clone()), context);
                 }
                 // One write per tombstone: the shell batches them, and a single write could exceed the maximum batch
                 // size.
                 for changes in group.offsets.tombstones_of(&group.id, topics) {
-                    answers.push((group.id.to_string(), group.try_write_offsets(changes, turn)));
+                    answers.push((group.id.to_string(), group.try_write_offsets(changes, context)));
                 }
             }
-            turn.reply_when_written(waiter, Reply::Deleted(answers));
+            context.reply_when_written(waiter, Reply::Deleted(answers));
         })
     }
 }
 
 impl Group {
     /// Deletes the group with all its offsets. Until the deletion is written, nobody can join it or commit to it.
-    pub(super) fn delete(&mut self, turn: &mut Turn<'_>) -> Result<(), Error> {
+    pub(super) fn delete(&mut self, context: &mut Context<'_>) -> Result<(), Error> {
         let (id, state) = (self.id.clone(), self.state());
         match state {
             GroupState::Dead => return Err(Error::GroupIdNotFound { group: id.to_string() }),
             GroupState::Empty => {}
             active => return Err(Error::NonEmptyGroup { group: id.to_string(), state: active }),
         }
-        if self.is_closed() {
+        if self.awaits_write() {
             return Err(Error::CoordinatorNotAvailable { group: id.to_string() });
         }
         let names = self.offsets.tombstones(&id);
         let mut changes = names.clone();
         match &mut self.membership {
             // A deletion now would leave behind the share state that is being initialized.
-            Membership::Share(share) if share.is_at_work() => {
+            Membership::Share(share) if share.awaits_persister() => {
                 return Err(Error::CoordinatorNotAvailable { group: id.to_string() });
             }
-            Membership::Consumer(modern) | Membership::Share(modern) => {
-                modern.delete(changes);
-                modern.flush(turn);
-                if !modern.is_closed() {
-                    return Err(not_written(&id, WriteError::TooLarge));
+            Membership::Consumer(consumer) | Membership::Share(consumer) => {
+                consumer.delete(changes);
+                consumer.flush(context);
+                if !consumer.awaits_write() {
+                    return Err(write_error(&id, WriteError::TooLarge));
                 }
             }
             Membership::Classic(classic) => {
                 changes.push(Change::Group { group: id.to_string(), stored: None });
-                turn.write(changes, Continuation::Nothing).map_err(|_| not_written(&id, WriteError::TooLarge))?;
-                classic.kill(turn.now);
+                context.write(changes, Continuation::Nothing).map_err(|_| write_error(&id, WriteError::TooLarge))?;
+                classic.kill(context.now);
             }
         }
         for change in names {

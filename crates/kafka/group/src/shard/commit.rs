@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::classic::Classic;
 use crate::consumer::Committer;
+use crate::context::{Context, Continuation, write_error};
 use crate::effects::{Effects, Producer, Reply, WriteError};
 use crate::group::{Group, Membership};
 use crate::layout::{Change, Committed};
@@ -11,7 +12,6 @@ use crate::request::{
     ByTopic, CommitRequest, FetchRequest, FetchedOffset, GroupType, OffsetCommit, OffsetDeleteRequest, PartitionResult,
 };
 use crate::state::ClassicState;
-use crate::turn::{Continuation, Turn, not_written};
 use crate::{Error, GroupState};
 use millstream_types::{Now, TimestampMs, Waiter};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Shard {
             return Effects::answer(waiter, Reply::Offsets(Err(error)));
         }
         let id: Arc<str> = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.commit(transaction, request, waiter, turn))
+        self.with_group(&id, now, |group, context| group.commit(transaction, request, waiter, context))
     }
 
     /// OffsetFetch for one group. Partitions without a commit get the offset -1.
@@ -101,9 +101,9 @@ impl Shard {
             };
             return Effects::answer(waiter, Reply::Offsets(Err(error)));
         };
-        self.turn_of(&id, now, |group, turn| {
-            let answer = group.delete_offsets(request, turn);
-            turn.reply_when_written(waiter, Reply::Offsets(answer));
+        self.with_group(&id, now, |group, context| {
+            let answer = group.delete_offsets(request, context);
+            context.reply_when_written(waiter, Reply::Offsets(answer));
         })
     }
 }
@@ -121,18 +121,24 @@ impl Group {
             Membership::Consumer(consumer) if request.generation < 0 && consumer.is_empty() => Ok(None),
             Membership::Consumer(_) if is_transactional && !uses_membership => Ok(None),
             Membership::Consumer(consumer) => {
-                let speaks_epochs = request.speaks_epochs || is_transactional;
-                consumer.check_commit(&request.member, request.generation, speaks_epochs).map(Some)
+                let has_member_epoch = request.has_member_epoch || is_transactional;
+                consumer.check_commit(&request.member, request.generation, has_member_epoch).map(Some)
             }
         }
     }
 
-    fn commit(&mut self, transaction: Option<Producer>, request: CommitRequest, waiter: Waiter, turn: &mut Turn<'_>) {
-        match self.commit_changes(&request, transaction.is_some(), turn) {
+    fn commit(
+        &mut self,
+        transaction: Option<Producer>,
+        request: CommitRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
+        match self.commit_changes(&request, transaction.is_some(), context) {
             Ok((changes, answers)) => {
-                self.write_offsets(transaction, changes, (waiter, Reply::Offsets(Ok(answers))), turn);
+                self.write_offsets(transaction, changes, (waiter, Reply::Offsets(Ok(answers))), context);
             }
-            Err(error) => turn.reply(waiter, Reply::Offsets(Err(error))),
+            Err(error) => context.reply(waiter, Reply::Offsets(Err(error))),
         }
     }
 
@@ -140,18 +146,18 @@ impl Group {
         &self,
         request: &CommitRequest,
         is_transactional: bool,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<(Vec<Change>, Vec<ByTopic<PartitionResult>>), Error> {
         let committer = self.check_commit(request, is_transactional)?;
         if let Some(classic) = self.classic()
             && !is_transactional
             && matches!(classic.state(), ClassicState::Stable | ClassicState::PreparingRebalance)
         {
-            classic.renew_session(&request.member, turn);
+            classic.renew_session(&request.member, context);
         }
         let expires_at =
-            request.retention_ms.map(|retention_ms| TimestampMs(turn.now.wall.0.saturating_add(retention_ms)));
-        let max = turn.config.offset_metadata_bytes_max;
+            request.retention_ms.map(|retention_ms| TimestampMs(context.now.wall.0.saturating_add(retention_ms)));
+        let max = context.config.offset_metadata_bytes_max;
         let mut changes = Vec::new();
         let mut answers = Vec::with_capacity(request.topics.len());
         for ByTopic { topic, partitions } in &request.topics {
@@ -164,8 +170,8 @@ impl Group {
                     continue;
                 }
                 // Like Kafka, refuse all partitions if the member cannot commit one of them.
-                committer.as_ref().map_or(Ok(()), |committer| committer.check(topic, partition, turn.cluster))?;
-                let committed = Some(committed(commit.clone(), turn.now.wall, expires_at));
+                committer.as_ref().map_or(Ok(()), |committer| committer.check(topic, partition, context.cluster))?;
+                let committed = Some(committed(commit.clone(), context.now.wall, expires_at));
                 let (group, topic) = (request.group.clone(), topic.clone());
                 changes.push(Change::Offset { group, topic, partition, committed });
                 results.push(PartitionResult { partition, result: Ok(()) });
@@ -181,23 +187,23 @@ impl Group {
         transaction: Option<Producer>,
         changes: Vec<Change>,
         (waiter, reply): (Waiter, Reply),
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) {
-        match self.try_write_offsets_in(transaction, changes, turn) {
-            Ok(()) => turn.reply_when_written(waiter, reply),
-            Err(error) => turn.reply(waiter, Reply::Offsets(Err(error))),
+        match self.try_write_offsets_in(transaction, changes, context) {
+            Ok(()) => context.reply_when_written(waiter, reply),
+            Err(error) => context.reply(waiter, Reply::Offsets(Err(error))),
         }
     }
 
-    pub(super) fn try_write_offsets(&mut self, changes: Vec<Change>, turn: &mut Turn<'_>) -> Result<(), Error> {
-        self.try_write_offsets_in(None, changes, turn)
+    pub(super) fn try_write_offsets(&mut self, changes: Vec<Change>, context: &mut Context<'_>) -> Result<(), Error> {
+        self.try_write_offsets_in(None, changes, context)
     }
 
     fn try_write_offsets_in(
         &mut self,
         transaction: Option<Producer>,
         changes: Vec<Change>,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<(), Error> {
         if changes.is_empty() {
             return Ok(());
@@ -210,8 +216,8 @@ impl Group {
             })
             .collect();
         let then = transaction.map_or(Continuation::Nothing, |producer| Continuation::Hold(producer.id));
-        let written = turn.write_in(transaction, changes, then);
-        written.map_err(|_| not_written(&self.id, WriteError::TooLarge))?;
+        let written = context.write_in(transaction, changes, then);
+        written.map_err(|_| write_error(&self.id, WriteError::TooLarge))?;
         for (topic, partition) in names {
             self.offsets.begin(&topic, partition);
         }
@@ -221,7 +227,7 @@ impl Group {
     fn delete_offsets(
         &mut self,
         request: &OffsetDeleteRequest,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
     ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         let (id, state) = (self.id.to_string(), self.state());
         if state == GroupState::Dead {
@@ -251,7 +257,7 @@ impl Group {
             }
             answers.push(ByTopic { topic: topic.clone(), partitions: results });
         }
-        self.try_write_offsets(changes, turn)?;
+        self.try_write_offsets(changes, context)?;
         Ok(answers)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::Error;
-use crate::consumer::regex::Matched;
+use crate::consumer::regex::RegexMatches;
 use crate::effects::{Effects, Reply};
 use crate::group::{Membership, MembershipEvent};
 use crate::request::{ConsumerDescription, ConsumerHeartbeatRequest, GroupType};
@@ -19,19 +19,21 @@ impl Shard {
             Ok(()) => Some(Error::GroupIdNotFound { group: request.group.clone() }),
         };
         if let Some(error) = refused {
-            return Effects::answer(waiter, Reply::Beat(Err(error)));
+            return Effects::answer(waiter, Reply::Heartbeat(Err(error)));
         }
         if request.member.is_empty() {
             let random = uuid::Builder::from_random_bytes(request.random.to_be_bytes());
             request.member = random.into_uuid().to_string();
         }
         let id = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Beat(request, waiter), turn))
+        self.with_group(&id, now, |group, context| {
+            group.handle_event(MembershipEvent::Heartbeat(request, waiter), context)
+        })
     }
 
     /// Takes the topics that match a group's patterns, see [`Effects::resolve`].
-    pub fn resolved(&mut self, group: &Arc<str>, matched: Matched, now: Now) -> Effects {
-        self.turn_of(group, now, |group, turn| group.ask(MembershipEvent::Resolved(matched), turn))
+    pub fn resolved(&mut self, group: &Arc<str>, matched: RegexMatches, now: Now) -> Effects {
+        self.with_group(group, now, |group, context| group.handle_event(MembershipEvent::Resolved(matched), context))
     }
 
     /// ConsumerGroupDescribe for one group.

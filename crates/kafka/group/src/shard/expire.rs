@@ -16,15 +16,15 @@ impl Shard {
         let mut effects = Effects::default();
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {
-            let expired = self.turn_of(&id, now, |group, turn| {
+            let expired = self.with_group(&id, now, |group, context| {
                 // After a failed write, the next check finds the same offsets and groups.
-                let expired = group.expired_offsets(turn.config, now);
+                let expired = group.expired_offsets(context.config, now);
                 if group.is_unused_without(expired.len()) {
-                    let _ = group.delete(turn);
+                    let _ = group.delete(context);
                 } else {
                     let tombstones =
                         expired.into_iter().map(|(topic, partition)| offsets::tombstone(&id, &topic, partition));
-                    let _ = group.try_write_offsets(tombstones.collect(), turn);
+                    let _ = group.try_write_offsets(tombstones.collect(), context);
                 }
             });
             effects.extend(expired);

@@ -4,7 +4,7 @@ use super::Shard;
 use crate::Error;
 use crate::effects::{Effects, Reply};
 use crate::group::{Membership, MembershipEvent};
-use crate::request::{AlterShares, ConsumerDescription, GroupType, ShareHeartbeatRequest, ShareWorkResult};
+use crate::request::{AlterShares, ConsumerDescription, GroupType, PersisterResponse, ShareHeartbeatRequest};
 use crate::{GroupState, Partitions};
 use millstream_types::{Now, Waiter};
 use std::sync::Arc;
@@ -19,15 +19,17 @@ impl Shard {
             Ok(()) => Some(Error::GroupIdNotFound { group: request.group.clone() }),
         };
         if let Some(error) = refused {
-            return Effects::answer(waiter, Reply::Beat(Err(error)));
+            return Effects::answer(waiter, Reply::Heartbeat(Err(error)));
         }
         let id = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::Share(request, waiter), turn))
+        self.with_group(&id, now, |group, context| group.handle_event(MembershipEvent::Share(request, waiter), context))
     }
 
     /// Takes the share coordinator's result for a group, see [`Effects::shares`].
-    pub fn shares_worked(&mut self, group: &Arc<str>, worked: ShareWorkResult, now: Now) -> Effects {
-        self.turn_of(group, now, |group, turn| group.ask(MembershipEvent::SharesWorked(worked), turn))
+    pub fn persister_completed(&mut self, group: &Arc<str>, response: PersisterResponse, now: Now) -> Effects {
+        self.with_group(group, now, |group, context| {
+            group.handle_event(MembershipEvent::PersisterCompleted(response), context)
+        })
     }
 
     /// AlterShareGroupOffsets.
@@ -36,7 +38,9 @@ impl Shard {
             return Effects::answer(waiter, Reply::SharesAltered(Err(Error::InvalidGroupId)));
         }
         let id = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.turn_of(&id, now, |group, turn| group.ask(MembershipEvent::AlterShares(request, waiter), turn))
+        self.with_group(&id, now, |group, context| {
+            group.handle_event(MembershipEvent::AlterShares(request, waiter), context)
+        })
     }
 
     /// Deletes the share states of `topics`, or all: DeleteShareGroupOffsets, and the first step of deleting a share
@@ -47,8 +51,9 @@ impl Shard {
             None => Error::GroupIdNotFound { group: group.to_owned() },
             Some((id, _)) => {
                 let id = id.clone();
-                return self
-                    .turn_of(&id, now, |group, turn| group.ask(MembershipEvent::DeleteShares(topics, waiter), turn));
+                return self.with_group(&id, now, |group, context| {
+                    group.handle_event(MembershipEvent::DeleteShares(topics, waiter), context)
+                });
             }
         };
         Effects::answer(waiter, Reply::SharesDeleted(Err(error)))

@@ -1,9 +1,9 @@
 //! Offsets committed in transactions. They take effect when the transaction's marker is in the log.
 
 use super::Shard;
+use crate::context::{Continuation, PendingWrite};
 use crate::effects::{Effects, Producer, Reply, Write, WriteError};
 use crate::layout::Change;
-use crate::turn::{Continuation, Outstanding};
 use millstream_types::{Now, ProducerId, Ticket, Waiter};
 
 impl Shard {
@@ -31,7 +31,7 @@ impl Shard {
     pub fn end_transaction(&mut self, producer: Producer, waiter: Waiter) -> Effects {
         let ticket = Ticket(self.pending.next_ticket());
         let held = vec![(waiter, Reply::Ended(Ok(())))];
-        self.pending.queue.push_back(Outstanding { ticket, changes: Vec::new(), then: Continuation::Nothing, held });
+        self.pending.queue.push_back(PendingWrite { ticket, changes: Vec::new(), then: Continuation::Nothing, held });
         Effects {
             writes: vec![Write { ticket, records: Vec::new(), transaction: Some(producer) }],
             ..Effects::default()

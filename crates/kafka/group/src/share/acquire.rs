@@ -9,10 +9,10 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub struct AcquireRequest {
     pub member: Arc<str>,
-    /// Maximum number of records. Whole batches may exceed it unless `keeps_limit` is set.
+    /// Maximum number of records. Whole batches may exceed it unless `is_limit_strict` is set.
     pub records_max: i64,
     /// Set if the maximum is strict (KIP-1206, record-limit mode).
-    pub keeps_limit: bool,
+    pub is_limit_strict: bool,
     /// Preferred number of records per acquired range.
     pub batch_records: i64,
 }
@@ -48,61 +48,61 @@ pub struct Acquired {
 
 /// An acquisition in progress.
 struct Acquisition<'a> {
-    wish: &'a AcquireRequest,
+    request: &'a AcquireRequest,
     read: &'a Read<'a>,
     lock: Lock,
     /// Number of records that can still be acquired.
     left: i64,
-    given: Vec<Acquired>,
+    acquired: Vec<Acquired>,
 }
 
 impl Acquisition<'_> {
     /// Returns the offset at which the acquisition stops within `range`, rounded up to the end of a batch.
-    fn stop(&self, range: &Range<i64>) -> i64 {
+    fn end_within(&self, range: &Range<i64>) -> i64 {
         if self.left >= range.end - range.start {
             return range.end;
         }
         self.read.batch_end(range.start + self.left - 1).min(range.end)
     }
 
-    fn give(&mut self, range: &Range<i64>, count: i16) {
+    fn record(&mut self, range: &Range<i64>, count: i16) {
         self.left -= range.end - range.start;
-        self.given.push(Acquired { first: range.start, last: range.end - 1, count });
+        self.acquired.push(Acquired { first: range.start, last: range.end - 1, count });
     }
 }
 
 impl SharePartition {
     /// Acquires available records of `read` for a member.
-    pub fn acquire(&mut self, wish: &AcquireRequest, read: &Read<'_>, now_ms: u64) -> Vec<Acquired> {
+    pub fn acquire(&mut self, request: &AcquireRequest, read: &Read<'_>, now_ms: u64) -> Vec<Acquired> {
         let (Some(first), Some(last)) = (read.batches.first(), read.batches.last()) else { return Vec::new() };
         self.archive_missing(read.from..first.start);
-        let Some((left, limit)) = self.bounds(wish, read.from, last.end) else { return Vec::new() };
-        let lock = Lock { member: wish.member.clone(), until: now_ms.saturating_add(self.limits.lock_ms) };
-        let mut giving = Acquisition { wish, read, lock, left, given: Vec::new() };
+        let Some((left, limit)) = self.bounds(request, read.from, last.end) else { return Vec::new() };
+        let lock = Lock { member: request.member.clone(), until: now_ms.saturating_add(self.limits.lock_ms) };
+        let mut acquisition = Acquisition { request, read, lock, left, acquired: Vec::new() };
         let from = first.start.max(self.start);
-        let goes_on = self.give_again(&(from..limit.min(self.end)), &mut giving);
-        if goes_on && giving.left > 0 && limit > self.end {
-            self.give_new(from.max(self.end)..limit, &mut giving);
+        let goes_on = self.acquire_in_flight(&(from..limit.min(self.end)), &mut acquisition);
+        if goes_on && acquisition.left > 0 && limit > self.end {
+            self.acquire_new(from.max(self.end)..limit, &mut acquisition);
         }
-        let Acquisition { lock, mut given, .. } = giving;
-        if !given.is_empty() {
-            self.lock_ends = self.lock_ends.min(lock.until);
+        let Acquisition { lock, mut acquired, .. } = acquisition;
+        if !acquired.is_empty() {
+            self.next_lock_expiry = self.next_lock_expiry.min(lock.until);
         }
         for aborted in read.aborted {
-            given = self.take_back(given, aborted);
+            acquired = self.archive_aborted(acquired, aborted);
         }
-        self.go_on();
-        given
+        self.advance_start();
+        acquired
     }
 
     /// Limits of the acquisition: number of records and end offset. At the limit of records in flight, a member can
     /// acquire only records that are already in flight.
-    fn bounds(&self, wish: &AcquireRequest, from: i64, read_end: i64) -> Option<(i64, i64)> {
+    fn bounds(&self, request: &AcquireRequest, from: i64, read_end: i64) -> Option<(i64, i64)> {
         let room = self.limits.in_flight_max - (self.end - self.start);
         let (left, limit) = if room > 0 {
-            (wish.records_max.min(room), read_end)
+            (request.records_max.min(room), read_end)
         } else {
-            (wish.records_max.min(self.end - from), read_end.min(self.end))
+            (request.records_max.min(self.end - from), read_end.min(self.end))
         };
         (left > 0).then_some((left, limit))
     }
@@ -115,63 +115,69 @@ impl SharePartition {
             }
         }
         self.runs.join(&range);
-        self.go_on();
+        self.advance_start();
     }
 
     /// Acquires records that are available again or were skipped before. Returns whether new records can follow.
-    fn give_again(&mut self, range: &Range<i64>, giving: &mut Acquisition<'_>) -> bool {
+    fn acquire_in_flight(&mut self, range: &Range<i64>, acquisition: &mut Acquisition<'_>) -> bool {
         let mut at = range.start;
-        for together in self.together.touching(range) {
-            let goes_on = self.give_passed_over(at..together.start, giving);
-            if !goes_on || giving.left <= 0 || !self.give_back(&together, range, giving) {
+        for delivery_range in self.delivery_range.overlapping(range) {
+            let goes_on = self.acquire_skipped(at..delivery_range.start, acquisition);
+            if !goes_on || acquisition.left <= 0 || !self.reacquire(&delivery_range, range, acquisition) {
                 return false;
             }
-            at = together.end;
+            at = delivery_range.end;
         }
-        self.give_passed_over(at..range.end, giving)
+        self.acquire_skipped(at..range.end, acquisition)
     }
 
     /// Acquires records that an earlier delivery skipped.
-    fn give_passed_over(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) -> bool {
+    fn acquire_skipped(&mut self, range: Range<i64>, acquisition: &mut Acquisition<'_>) -> bool {
         for (part, _) in self.available(&range) {
-            if giving.left <= 0 {
+            if acquisition.left <= 0 {
                 return false;
             }
-            self.give_first(part, giving);
+            self.acquire_new_batches(part, acquisition);
         }
         true
     }
 
-    /// Acquires released records of `together`, a range that was first delivered as a whole. Records with a high
+    /// Acquires released records of `delivery_range`, a range that was first delivered as a whole. Records with a high
     /// delivery count are delivered in smaller groups, and separately from other records.
-    fn give_back(&mut self, together: &Range<i64>, range: &Range<i64>, giving: &mut Acquisition<'_>) -> bool {
-        let available = self.available(&(together.start.max(range.start)..together.end.min(range.end)));
-        let is_cautious = available.iter().any(|(_, count)| *count >= self.limits.cautious_from());
-        if is_cautious && !giving.given.is_empty() {
+    fn reacquire(
+        &mut self,
+        delivery_range: &Range<i64>,
+        range: &Range<i64>,
+        acquisition: &mut Acquisition<'_>,
+    ) -> bool {
+        let available = self.available(&(delivery_range.start.max(range.start)..delivery_range.end.min(range.end)));
+        let is_throttled = available.iter().any(|(_, count)| *count >= self.limits.throttle_threshold());
+        if is_throttled && !acquisition.acquired.is_empty() {
             return false;
         }
-        let limit = if giving.wish.keeps_limit { giving.left } else { i64::MAX };
-        let mut few = None;
+        let limit = if acquisition.request.is_limit_strict { acquisition.left } else { i64::MAX };
+        let mut throttled = None;
         let mut taken = 0;
         for (part, count) in available {
-            let is_last_time = self.is_last_time(count);
-            if taken >= limit || (is_last_time && taken > 0) {
+            let is_last_delivery = self.is_last_delivery(count);
+            if taken >= limit || (is_last_delivery && taken > 0) {
                 break;
             }
-            if count >= self.limits.cautious_from() {
-                few = few.or_else(|| Some(self.few_of(together, count)));
+            if count >= self.limits.throttle_threshold() {
+                throttled = throttled.or_else(|| Some(self.throttled_count(delivery_range, count)));
             }
             // The member may already have more records than the reduced number.
-            let most = few.filter(|few| taken < *few).map_or(limit, |few| limit.min(few)) - taken;
-            let end = part.end.min(part.start.saturating_add(if is_last_time { 1 } else { most }));
-            self.lock(&(part.start..end), count.saturating_add(1), &giving.lock);
-            giving.give(&(part.start..end), count.saturating_add(1));
+            let most = throttled.filter(|throttled| taken < *throttled).map_or(limit, |throttled| limit.min(throttled))
+                - taken;
+            let end = part.end.min(part.start.saturating_add(if is_last_delivery { 1 } else { most }));
+            self.lock(&(part.start..end), count.saturating_add(1), &acquisition.lock);
+            acquisition.record(&(part.start..end), count.saturating_add(1));
             taken += end - part.start;
-            if is_last_time || few == Some(taken) {
+            if is_last_delivery || throttled == Some(taken) {
                 break;
             }
         }
-        !(is_cautious && taken > 0)
+        !(is_throttled && taken > 0)
     }
 
     /// Available records in `range` with their delivery counts.
@@ -185,14 +191,14 @@ impl SharePartition {
     }
 
     /// Returns whether the next delivery is the last one, so that the record must be delivered alone.
-    const fn is_last_time(&self, count: i16) -> bool {
+    const fn is_last_delivery(&self, count: i16) -> bool {
         self.limits.deliveries_max > 2 && count >= self.limits.deliveries_max - 1
     }
 
     /// Reduced number of records per delivery: half as many with each further delivery.
-    fn few_of(&self, together: &Range<i64>, count: i16) -> i64 {
-        let halvings = u32::try_from(count - self.limits.cautious_from() + 1).unwrap_or(0);
-        (together.end - together.start).checked_shr(halvings).unwrap_or(0).max(1)
+    fn throttled_count(&self, delivery_range: &Range<i64>, count: i16) -> i64 {
+        let halvings = u32::try_from(count - self.limits.throttle_threshold() + 1).unwrap_or(0);
+        (delivery_range.end - delivery_range.start).checked_shr(halvings).unwrap_or(0).max(1)
     }
 
     fn lock(&mut self, range: &Range<i64>, count: i16, lock: &Lock) {
@@ -203,47 +209,47 @@ impl SharePartition {
     }
 
     /// Acquires new records. Offsets that the log does not contain are completed.
-    fn give_new(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) {
+    fn acquire_new(&mut self, range: Range<i64>, acquisition: &mut Acquisition<'_>) {
         if self.runs.is_empty() {
             self.start = range.start;
         } else {
             self.runs.push(self.end..range.start, 0, Phase::Missing);
         }
-        let range = range.start..giving.stop(&range);
+        let range = range.start..acquisition.end_within(&range);
         self.runs.push(range.clone(), 0, Phase::Available);
         self.end = range.end;
-        self.give_first(range, giving);
+        self.acquire_new_batches(range, acquisition);
     }
 
     /// Acquires new records up to the end of the last batch. With a strict limit, the records beyond the limit stay
     /// available for the next request.
-    fn give_first(&mut self, range: Range<i64>, giving: &mut Acquisition<'_>) {
-        let range = range.start..giving.stop(&range);
-        if giving.wish.keeps_limit {
-            let given = range.start..range.end.min(range.start.saturating_add(giving.left));
-            self.together.add(&range);
+    fn acquire_new_batches(&mut self, range: Range<i64>, acquisition: &mut Acquisition<'_>) {
+        let range = range.start..acquisition.end_within(&range);
+        if acquisition.request.is_limit_strict {
+            let acquired = range.start..range.end.min(range.start.saturating_add(acquisition.left));
+            self.delivery_range.add(&range);
             self.search_from = self.search_from.min(range.start);
-            self.lock(&given, 1, &giving.lock);
-            return giving.give(&given, 1);
+            self.lock(&acquired, 1, &acquisition.lock);
+            return acquisition.record(&acquired, 1);
         }
-        self.lock(&range, 1, &giving.lock);
+        self.lock(&range, 1, &acquisition.lock);
         let mut first = range.start;
-        let batches = giving.read.batches;
+        let batches = acquisition.read.batches;
         for batch in batches.iter().take_while(|batch| batch.start < range.end) {
-            if batch.start - first >= giving.wish.batch_records.max(1) {
-                self.together.add(&(first..batch.start));
-                giving.give(&(first..batch.start), 1);
+            if batch.start - first >= acquisition.request.batch_records.max(1) {
+                self.delivery_range.add(&(first..batch.start));
+                acquisition.record(&(first..batch.start), 1);
                 first = batch.start;
             }
         }
-        self.together.add(&(first..range.end));
-        giving.give(&(first..range.end), 1);
+        self.delivery_range.add(&(first..range.end));
+        acquisition.record(&(first..range.end), 1);
     }
 
     /// Removes the records of an aborted transaction from the acquired ranges.
-    fn take_back(&mut self, given: Vec<Acquired>, aborted: &Range<i64>) -> Vec<Acquired> {
-        let mut kept = Vec::with_capacity(given.len());
-        for one in given {
+    fn archive_aborted(&mut self, acquired: Vec<Acquired>, aborted: &Range<i64>) -> Vec<Acquired> {
+        let mut kept = Vec::with_capacity(acquired.len());
+        for one in acquired {
             let taken = one.first.max(aborted.start)..(one.last + 1).min(aborted.end);
             if taken.start >= taken.end {
                 kept.push(one);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Input of the assignor.
 #[derive(Debug, Clone, Copy)]
-pub struct Sharing<'a> {
+pub struct ShareGroupSpec<'a> {
     /// Subscribed topics of each member.
     pub members: &'a BTreeMap<Arc<str>, BTreeSet<TopicId>>,
     /// Assignable partitions.
@@ -26,25 +26,26 @@ type PartitionPool<'a> = Vec<(TopicId, &'a BTreeSet<i32>)>;
 
 /// Computes the partitions of each member.
 #[must_use]
-pub fn assign(sharing: &Sharing<'_>) -> BTreeMap<Arc<str>, Partitions> {
-    let mut wishes = sharing.members.values();
-    let first = wishes.next();
-    let topics = sharing.topics.iter().filter(|(_, partitions)| !partitions.is_empty());
-    let decks: Vec<(BTreeSet<&Arc<str>>, PartitionPool<'_>)> = if wishes.all(|wish| Some(wish) == first) {
-        let wanted = topics.filter(|(topic, _)| first.is_some_and(|wish| wish.contains(topic)));
-        vec![(sharing.members.keys().collect(), wanted.map(|(topic, partitions)| (*topic, partitions)).collect())]
-    } else {
-        let deck = |(topic, partitions): (&TopicId, _)| {
-            let readers = sharing.members.iter().filter(|(_, wish)| wish.contains(topic));
-            (readers.map(|(member, _)| member).collect(), vec![(*topic, partitions)])
+pub fn assign(spec: &ShareGroupSpec<'_>) -> BTreeMap<Arc<str>, Partitions> {
+    let mut subscriptions = spec.members.values();
+    let first = subscriptions.next();
+    let topics = spec.topics.iter().filter(|(_, partitions)| !partitions.is_empty());
+    let pools: Vec<(BTreeSet<&Arc<str>>, PartitionPool<'_>)> =
+        if subscriptions.all(|subscription| Some(subscription) == first) {
+            let wanted = topics.filter(|(topic, _)| first.is_some_and(|subscription| subscription.contains(topic)));
+            vec![(spec.members.keys().collect(), wanted.map(|(topic, partitions)| (*topic, partitions)).collect())]
+        } else {
+            let pool = |(topic, partitions): (&TopicId, _)| {
+                let readers = spec.members.iter().filter(|(_, subscription)| subscription.contains(topic));
+                (readers.map(|(member, _)| member).collect(), vec![(*topic, partitions)])
+            };
+            topics.map(pool).collect()
         };
-        topics.map(deck).collect()
-    };
     let mut assigned: BTreeMap<Arc<str>, Partitions> =
-        sharing.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
+        spec.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
     let mut totals: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
-    for (readers, deck) in decks.iter().filter(|(readers, deck)| !readers.is_empty() && !deck.is_empty()) {
-        for (member, (topic, partition)) in deal(readers, deck, sharing.before, &totals) {
+    for (readers, pool) in pools.iter().filter(|(readers, pool)| !readers.is_empty() && !pool.is_empty()) {
+        for (member, (topic, partition)) in assign_pool(readers, pool, spec.before, &totals) {
             *totals.entry(member).or_default() += 1;
             assigned.entry(member.clone()).or_default().entry(topic).or_default().insert(partition);
         }
@@ -52,29 +53,35 @@ pub fn assign(sharing: &Sharing<'_>) -> BTreeMap<Arc<str>, Partitions> {
     assigned
 }
 
-/// Assigns the partitions in `deck` to `members`, who all subscribe to their topics. `totals` counts each member's
-/// other partitions. Neither `deck` nor `members` is empty.
-fn deal<'a>(
+/// Assigns the partitions in `pool` to `members`, who all subscribe to their topics. `totals` counts each member's
+/// other partitions. Neither `pool` nor `members` is empty.
+fn assign_pool<'a>(
     members: &BTreeSet<&'a Arc<str>>,
-    deck: &PartitionPool<'_>,
+    pool: &PartitionPool<'_>,
     before: &BTreeMap<Arc<str>, Arc<Partitions>>,
     totals: &BTreeMap<&'a Arc<str>, usize>,
 ) -> Vec<(&'a Arc<str>, Partition)> {
     let partitions: Vec<Partition> =
-        deck.iter().flat_map(|(topic, of)| of.iter().map(|partition| (*topic, *partition))).collect();
+        pool.iter().flat_map(|(topic, of)| of.iter().map(|partition| (*topic, *partition))).collect();
     let readers = members.len().div_ceil(partitions.len());
     let slots = partitions.len() * readers;
     let share = slots.div_ceil(members.len());
     // Number of members with a full share. The others have one partition less.
     let full = slots - (share - 1) * members.len();
-    let mut deal =
-        AssignmentBuilder { readers, share, full, had: BTreeMap::new(), read_by: BTreeMap::new(), dealt: Vec::new() };
+    let mut deal = AssignmentBuilder {
+        readers,
+        share,
+        full,
+        partition_counts: BTreeMap::new(),
+        read_by: BTreeMap::new(),
+        assignments: Vec::new(),
+    };
     for member in members {
-        let had = before.get(*member);
-        for (topic, of) in deck {
-            let kept = had.and_then(|had| had.get(topic)).into_iter().flatten();
+        let partition_counts = before.get(*member);
+        for (topic, of) in pool {
+            let kept = partition_counts.and_then(|partition_counts| partition_counts.get(topic)).into_iter().flatten();
             for partition in kept.filter(|partition| of.contains(partition)) {
-                deal.give(member, (*topic, *partition));
+                deal.try_assign(member, (*topic, *partition));
             }
         }
     }
@@ -85,13 +92,13 @@ fn deal<'a>(
             }
             // Prefer the member with the fewest partitions, then the first by name.
             let free = members.iter().filter(|member| !deal.reads(member, *partition));
-            let least = free.min_by_key(|member| (deal.had.get(**member), totals.get(*member)));
+            let least = free.min_by_key(|member| (deal.partition_counts.get(**member), totals.get(*member)));
             if let Some(member) = least {
-                deal.give(member, *partition);
+                deal.try_assign(member, *partition);
             }
         }
     }
-    deal.dealt
+    deal.assignments
 }
 
 /// An assignment in progress.
@@ -101,9 +108,9 @@ struct AssignmentBuilder<'a> {
     /// Maximum number of partitions per member, and the number of members that can reach it.
     share: usize,
     full: usize,
-    had: BTreeMap<&'a Arc<str>, usize>,
+    partition_counts: BTreeMap<&'a Arc<str>, usize>,
     read_by: BTreeMap<Partition, BTreeSet<&'a Arc<str>>>,
-    dealt: Vec<(&'a Arc<str>, Partition)>,
+    assignments: Vec<(&'a Arc<str>, Partition)>,
 }
 
 impl<'a> AssignmentBuilder<'a> {
@@ -112,8 +119,8 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     /// Assigns the partition to `member` if both limits allow it.
-    fn give(&mut self, member: &&'a Arc<str>, partition: Partition) {
-        let has = self.had.get(*member).copied().unwrap_or(0);
+    fn try_assign(&mut self, member: &&'a Arc<str>, partition: Partition) {
+        let has = self.partition_counts.get(*member).copied().unwrap_or(0);
         let has_room = has + 1 < self.share || (has + 1 == self.share && self.full > 0);
         let readers = self.read_by.entry(partition).or_default();
         if !has_room || readers.len() >= self.readers || !readers.insert(member) {
@@ -122,7 +129,7 @@ impl<'a> AssignmentBuilder<'a> {
         if has + 1 == self.share {
             self.full -= 1;
         }
-        self.had.insert(member, has + 1);
-        self.dealt.push((member, partition));
+        self.partition_counts.insert(member, has + 1);
+        self.assignments.push((member, partition));
     }
 }

@@ -64,7 +64,7 @@ impl StateBatch {
 }
 
 /// Merges adjacent batches with the same state. The input is sorted by offset.
-pub(super) fn joined(batches: impl IntoIterator<Item = StateBatch>) -> Vec<StateBatch> {
+pub(super) fn merge_adjacent(batches: impl IntoIterator<Item = StateBatch>) -> Vec<StateBatch> {
     let mut joined: Vec<StateBatch> = Vec::new();
     for batch in batches {
         match joined.last_mut() {
@@ -77,7 +77,7 @@ pub(super) fn joined(batches: impl IntoIterator<Item = StateBatch>) -> Vec<State
 
 /// Replaces parts of `batches` by `newer` and drops everything below `start`. Each list is sorted and has no
 /// overlapping batches.
-pub(super) fn overlaid(batches: &[StateBatch], newer: &[StateBatch], start: i64) -> Vec<StateBatch> {
+pub(super) fn overlay(batches: &[StateBatch], newer: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut kept: Vec<StateBatch> = batches.to_vec();
     for new in newer {
         let cut = kept.into_iter().flat_map(|old| {
@@ -90,5 +90,5 @@ pub(super) fn overlaid(batches: &[StateBatch], newer: &[StateBatch], start: i64)
         kept.insert(at, *new);
     }
     let above = kept.into_iter().filter(|batch| batch.last >= start);
-    joined(above.map(|batch| StateBatch { first: batch.first.max(start), ..batch }))
+    merge_adjacent(above.map(|batch| StateBatch { first: batch.first.max(start), ..batch }))
 }

@@ -15,7 +15,7 @@ impl DeliveryRanges {
     }
 
     /// Complete ranges that overlap `range`, in order.
-    pub(super) fn touching(&self, range: &Range<i64>) -> Vec<Range<i64>> {
+    pub(super) fn overlapping(&self, range: &Range<i64>) -> Vec<Range<i64>> {
         if range.start >= range.end {
             return Vec::new();
         }

@@ -23,18 +23,18 @@ pub struct Limits {
     /// Duration of a lock (`share.record.lock.duration.ms`).
     pub lock_ms: u64,
     /// Set if the group has a dead-letter topic.
-    pub buries: bool,
+    pub has_dead_letter_queue: bool,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { in_flight_max: 2_000, deliveries_max: 5, lock_ms: 30_000, buries: false }
+        Self { in_flight_max: 2_000, deliveries_max: 5, lock_ms: 30_000, has_dead_letter_queue: false }
     }
 }
 
 impl Limits {
     /// Delivery count from which fewer records are delivered together, so that a poison record does not affect others.
-    pub(super) fn cautious_from(&self) -> i16 {
+    pub(super) fn throttle_threshold(&self) -> i16 {
         (self.deliveries_max / 2 + self.deliveries_max % 2).max(2)
     }
 }
@@ -44,7 +44,7 @@ impl Limits {
 pub struct SharePartition {
     pub(super) limits: Limits,
     pub(super) runs: Runs,
-    pub(super) together: DeliveryRanges,
+    pub(super) delivery_range: DeliveryRanges,
     pub(super) start: i64,
     pub(super) end: i64,
     /// Offset ranges of the writes in progress.
@@ -53,7 +53,7 @@ pub struct SharePartition {
     /// No run below this offset is available.
     pub(super) search_from: i64,
     /// No lock expires before this time.
-    pub(super) lock_ends: u64,
+    pub(super) next_lock_expiry: u64,
 }
 
 impl SharePartition {
@@ -63,13 +63,13 @@ impl SharePartition {
         Self {
             limits,
             runs: Runs::default(),
-            together: DeliveryRanges::default(),
+            delivery_range: DeliveryRanges::default(),
             start,
             end: start,
             pending: BTreeMap::new(),
             tickets: 0,
             search_from: start,
-            lock_ends: u64::MAX,
+            next_lock_expiry: u64::MAX,
         }
     }
 
@@ -88,10 +88,10 @@ impl SharePartition {
             let end = batch.last + 1;
             partition.runs.push(partition.end..batch.first, 0, Phase::Available);
             partition.runs.push(batch.first..end, batch.count, Phase::settled(batch.delivery));
-            partition.together.add(&(batch.first..end));
+            partition.delivery_range.add(&(batch.first..end));
             partition.end = end;
         }
-        partition.go_on();
+        partition.advance_start();
         Ok(partition)
     }
 
@@ -127,18 +127,18 @@ impl SharePartition {
 
     /// Returns whether no record is locked and no write is in progress, so that the stored state is complete.
     #[must_use]
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         !self.runs.iter().any(|(_, run)| matches!(run.phase, Phase::Acquired(_) | Phase::Settling { .. }))
     }
 
     /// Time of the next [`Self::expire`], in elapsed milliseconds.
     #[must_use]
     pub const fn next_deadline(&self) -> u64 {
-        self.lock_ends
+        self.next_lock_expiry
     }
 
     /// Moves the start to the new log start offset.
-    pub fn log_starts_at(&mut self, offset: i64) {
+    pub fn update_log_start(&mut self, offset: i64) {
         if offset <= self.start {
             return;
         }
@@ -146,7 +146,7 @@ impl SharePartition {
         let _ = self.runs.cut(&(offset..offset)).count();
         while self.runs.pop_first_if(|first, _| first < offset).is_some() {}
         (self.start, self.end) = (offset, self.end.max(offset));
-        self.go_on();
+        self.advance_start();
     }
 
     /// Number of completed offsets from the start on, including those that are being written. Like Kafka, do not count
@@ -161,14 +161,14 @@ impl SharePartition {
     }
 
     /// Moves the start past completed records.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn advance_start(&mut self) {
         while let Some(run) = self.runs.pop_first_if(|_, run| run.phase.is_final()) {
             self.start = run.end;
         }
         if self.runs.is_empty() {
             self.start = self.end;
         }
-        self.together.forget_below(self.start);
+        self.delivery_range.forget_below(self.start);
         self.search_from = self.search_from.max(self.start);
     }
 
@@ -188,6 +188,6 @@ impl SharePartition {
             delivery: delivery(&run.phase),
             count: run.count,
         };
-        super::batch::joined(runs.map(batch))
+        super::batch::merge_adjacent(runs.map(batch))
     }
 }

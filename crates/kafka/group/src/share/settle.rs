@@ -1,7 +1,7 @@
 //! Completion of acquired records by acknowledgement, release or an expired lock. It takes effect after it is written.
 
 use super::acknowledgement::{Acknowledgement, Kind};
-use super::batch::{Delivery, StateBatch, joined};
+use super::batch::{Delivery, StateBatch, merge_adjacent};
 use super::partition::{Limits, SharePartition};
 use super::run::{Lock, Phase};
 use crate::Error;
@@ -18,7 +18,7 @@ pub enum Cause {
     /// A member rejected it.
     Rejected,
     /// It reached the delivery count limit.
-    DeliveredTooOften,
+    DeliveryCountExceeded,
 }
 
 /// Records to copy to the dead-letter topic before they are archived.
@@ -45,7 +45,7 @@ pub struct StateWrite {
     /// Changed records, in order.
     pub batches: Vec<StateBatch>,
     /// Dead letters; empty without a dead-letter topic.
-    pub buried: Vec<DeadLetterRange>,
+    pub dead_letters: Vec<DeadLetterRange>,
 }
 
 /// Result of a delivery.
@@ -55,7 +55,7 @@ enum Verdict {
     Rejected,
     Missing,
     /// Deliver again, up to the limit.
-    Returned,
+    Released,
 }
 
 impl Verdict {
@@ -65,10 +65,10 @@ impl Verdict {
             Self::Accepted => (Delivery::Acknowledged, count, None),
             Self::Rejected => (Delivery::Archived, count, Some(Cause::Rejected)),
             Self::Missing => (Delivery::Archived, count, None),
-            Self::Returned if count >= limits.deliveries_max => {
-                (Delivery::Archived, count, Some(Cause::DeliveredTooOften))
+            Self::Released if count >= limits.deliveries_max => {
+                (Delivery::Archived, count, Some(Cause::DeliveryCountExceeded))
             }
-            Self::Returned => (Delivery::Available, count, None),
+            Self::Released => (Delivery::Available, count, None),
         }
     }
 }
@@ -77,7 +77,7 @@ impl Verdict {
 struct Settling {
     ticket: Ticket,
     ranges: Vec<Range<i64>>,
-    buried: Vec<DeadLetterRange>,
+    dead_letters: Vec<DeadLetterRange>,
     renewed: Vec<Range<i64>>,
 }
 
@@ -90,13 +90,13 @@ impl SharePartition {
     pub fn acknowledge(
         &mut self,
         member: &str,
-        said: &[Acknowledgement],
+        acknowledgement: &[Acknowledgement],
         now_ms: u64,
     ) -> Result<Option<StateWrite>, Error> {
         let mut settling = self.begin();
-        for one in said {
-            if let Err(refused) = self.take_word(member, one, &mut settling) {
-                self.conclude(settling.ticket, &settling.ranges, false, now_ms);
+        for one in acknowledgement {
+            if let Err(refused) = self.apply_acknowledgement(member, one, &mut settling) {
+                self.complete_write(settling.ticket, &settling.ranges, false, now_ms);
                 return Err(refused);
             }
         }
@@ -109,20 +109,20 @@ impl SharePartition {
     /// Releases all records of a member whose session ended. As in Kafka, the records keep their increased delivery
     /// count, so that a record that crashes its consumers is archived eventually.
     pub fn release(&mut self, member: &str) -> Option<StateWrite> {
-        self.give_up(|lock| &*lock.member == member)
+        self.release_matching(|lock| &*lock.member == member)
     }
 
     /// Releases records with expired locks.
     pub fn expire(&mut self, now_ms: u64) -> Option<StateWrite> {
-        if now_ms < self.lock_ends {
+        if now_ms < self.next_lock_expiry {
             return None;
         }
-        let write = self.give_up(|lock| lock.until <= now_ms);
+        let write = self.release_matching(|lock| lock.until <= now_ms);
         let locks = self.runs.iter().filter_map(|(_, run)| match &run.phase {
             Phase::Acquired(lock) => Some(lock.until),
             _ => None,
         });
-        self.lock_ends = locks.min().unwrap_or(u64::MAX);
+        self.next_lock_expiry = locks.min().unwrap_or(u64::MAX);
         write
     }
 
@@ -130,44 +130,50 @@ impl SharePartition {
     pub fn written(&mut self, ticket: Ticket, is_stored: bool, now_ms: u64) -> bool {
         let Some(ranges) = self.pending.remove(&ticket) else { return false };
         let start_before = self.start;
-        let is_available = self.conclude(ticket, &ranges, is_stored, now_ms.saturating_add(RETRY_MS));
+        let is_available = self.complete_write(ticket, &ranges, is_stored, now_ms.saturating_add(RETRY_MS));
         is_available || self.start > start_before
     }
 
     fn begin(&mut self) -> Settling {
         self.tickets += 1;
-        Settling { ticket: Ticket(self.tickets), ranges: Vec::new(), buried: Vec::new(), renewed: Vec::new() }
+        Settling { ticket: Ticket(self.tickets), ranges: Vec::new(), dead_letters: Vec::new(), renewed: Vec::new() }
     }
 
-    fn give_up(&mut self, is_meant: impl Fn(&Lock) -> bool) -> Option<StateWrite> {
-        let meant = self.runs.iter().filter(|(_, run)| matches!(&run.phase, Phase::Acquired(lock) if is_meant(lock)));
-        let meant: Vec<Range<i64>> = meant.map(|(first, run)| first..run.end).collect();
+    fn release_matching(&mut self, is_selected: impl Fn(&Lock) -> bool) -> Option<StateWrite> {
+        let selected =
+            self.runs.iter().filter(|(_, run)| matches!(&run.phase, Phase::Acquired(lock) if is_selected(lock)));
+        let selected: Vec<Range<i64>> = selected.map(|(first, run)| first..run.end).collect();
         let mut settling = self.begin();
-        for range in meant {
-            self.settle(range, Verdict::Returned, &mut settling);
+        for range in selected {
+            self.settle(range, Verdict::Released, &mut settling);
         }
         self.write(settling)
     }
 
     /// Applies an acknowledgement of adjacent records. Offsets below the start are already completed.
-    fn take_word(&mut self, member: &str, said: &Acknowledgement, settling: &mut Settling) -> Result<(), Error> {
-        if said.last < self.start {
+    fn apply_acknowledgement(
+        &mut self,
+        member: &str,
+        acknowledgement: &Acknowledgement,
+        settling: &mut Settling,
+    ) -> Result<(), Error> {
+        if acknowledgement.last < self.start {
             return Ok(());
         }
-        self.check_known(said)?;
-        let mut at = said.first.max(self.start);
-        while at <= said.last {
+        self.check_known(acknowledgement)?;
+        let mut at = acknowledgement.first.max(self.start);
+        while at <= acknowledgement.last {
             let run_end = self.check_holder(member, at)?;
-            let part = at..run_end.min(said.kind_until(at)).min(said.last + 1);
+            let part = at..run_end.min(acknowledgement.kind_until(at)).min(acknowledgement.last + 1);
             at = part.end;
-            let verdict = match said.kind_at(part.start) {
+            let verdict = match acknowledgement.kind_at(part.start) {
                 Kind::Renew => {
                     settling.renewed.push(part);
                     continue;
                 }
                 Kind::Gap => Verdict::Missing,
                 Kind::Accept => Verdict::Accepted,
-                Kind::Release => Verdict::Returned,
+                Kind::Release => Verdict::Released,
                 Kind::Reject => Verdict::Rejected,
             };
             self.settle(part, verdict, settling);
@@ -175,10 +181,10 @@ impl SharePartition {
         Ok(())
     }
 
-    fn check_known(&self, said: &Acknowledgement) -> Result<(), Error> {
-        let (first, last) = (said.first, said.last);
+    fn check_known(&self, acknowledgement: &Acknowledgement) -> Result<(), Error> {
+        let (first, last) = (acknowledgement.first, acknowledgement.last);
         if self.runs.is_empty() {
-            return Err(state(format!("records {first} to {last} are not in flight")));
+            return Err(invalid_state(format!("records {first} to {last} are not in flight")));
         }
         if self.runs.at(last).is_some_and(|(_, run)| run.phase != Phase::Missing) {
             return Ok(());
@@ -190,18 +196,19 @@ impl SharePartition {
 
     /// Checks that `member` holds the record at `offset`, if it exists. Returns the end of its run.
     fn check_holder(&self, member: &str, offset: i64) -> Result<i64, Error> {
-        let (_, run) = self.runs.at(offset).ok_or_else(|| state(format!("record {offset} is not in flight")))?;
+        let (_, run) =
+            self.runs.at(offset).ok_or_else(|| invalid_state(format!("record {offset} is not in flight")))?;
         match &run.phase {
             Phase::Missing => Ok(run.end),
             Phase::Acquired(lock) if *lock.member == *member => Ok(run.end),
             Phase::Acquired(lock) => {
-                Err(state(format!("record {offset} is locked by member {:?}, not by {member:?}", lock.member)))
+                Err(invalid_state(format!("record {offset} is locked by member {:?}, not by {member:?}", lock.member)))
             }
             Phase::Settling { .. } => {
-                Err(state(format!("an earlier acknowledgement of record {offset} is still being written")))
+                Err(invalid_state(format!("an earlier acknowledgement of record {offset} is still being written")))
             }
             Phase::Available | Phase::Acknowledged | Phase::Archived => {
-                Err(state(format!("the lock of member {member:?} on record {offset} has expired")))
+                Err(invalid_state(format!("the lock of member {member:?} on record {offset} has expired")))
             }
         }
     }
@@ -214,7 +221,7 @@ impl SharePartition {
             }
         }
         self.runs.join(range);
-        self.lock_ends = self.lock_ends.min(until);
+        self.next_lock_expiry = self.next_lock_expiry.min(until);
     }
 
     fn settle(&mut self, range: Range<i64>, verdict: Verdict, settling: &mut Settling) {
@@ -222,8 +229,8 @@ impl SharePartition {
         for (first, run) in self.runs.cut(&range) {
             let Phase::Acquired(lock) = &run.phase else { continue };
             let (to, count, cause) = verdict.of(run.count, &limits);
-            if let Some(cause) = cause.filter(|_| limits.buries) {
-                settling.buried.push(DeadLetterRange { first, last: run.end - 1, count: run.count, cause });
+            if let Some(cause) = cause.filter(|_| limits.has_dead_letter_queue) {
+                settling.dead_letters.push(DeadLetterRange { first, last: run.end - 1, count: run.count, cause });
             }
             run.phase = Phase::Settling { ticket: settling.ticket, to, count, lock: lock.clone() };
         }
@@ -232,7 +239,7 @@ impl SharePartition {
     }
 
     fn write(&mut self, settling: Settling) -> Option<StateWrite> {
-        let Settling { ticket, mut ranges, buried, .. } = settling;
+        let Settling { ticket, mut ranges, dead_letters, .. } = settling;
         if ranges.is_empty() {
             return None;
         }
@@ -244,15 +251,15 @@ impl SharePartition {
                 Some(StateBatch { first, last, delivery: to, count })
             })
         });
-        let batches = joined(parts);
+        let batches = merge_adjacent(parts);
         let (start, complete) = (self.start, self.complete());
         self.pending.insert(ticket, ranges);
-        Some(StateWrite { ticket, start, complete, batches, buried })
+        Some(StateWrite { ticket, start, complete, batches, dead_letters })
     }
 
-    /// Ends a write. After a failure the member holds the records until at least `left_until`. Returns whether a record
+    /// Ends a write. After a failure the member holds the records until at least `locked_until`. Returns whether a record
     /// is available.
-    fn conclude(&mut self, ticket: Ticket, ranges: &[Range<i64>], is_stored: bool, left_until: u64) -> bool {
+    fn complete_write(&mut self, ticket: Ticket, ranges: &[Range<i64>], is_stored: bool, locked_until: u64) -> bool {
         let mut is_available = false;
         for range in ranges {
             for (first, run) in self.runs.cut(range) {
@@ -268,18 +275,18 @@ impl SharePartition {
                     }
                     (run.count, run.phase) = (count, Phase::settled(to));
                 } else {
-                    let until = lock.until.max(left_until);
-                    self.lock_ends = self.lock_ends.min(until);
+                    let until = lock.until.max(locked_until);
+                    self.next_lock_expiry = self.next_lock_expiry.min(until);
                     run.phase = Phase::Acquired(Lock { member: Arc::clone(&lock.member), until });
                 }
             }
             self.runs.join(range);
         }
-        self.go_on();
+        self.advance_start();
         is_available
     }
 }
 
-const fn state(why: String) -> Error {
+const fn invalid_state(why: String) -> Error {
     Error::InvalidRecordState { why }
 }

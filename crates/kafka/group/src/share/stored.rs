@@ -2,7 +2,7 @@
 //!
 //! The leader of a share partition writes completed records. A newer leader epoch or state epoch fences older writers.
 
-use super::batch::{StateBatch, overlaid};
+use super::batch::{StateBatch, overlay};
 use crate::Error;
 use millstream_types::{TimestampMs, TopicId};
 use std::collections::BTreeMap;
@@ -32,21 +32,23 @@ impl Display for ShareKey {
 /// Text that is not a valid coordinator key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a share partition's key: expected group:topicId:partition")]
-pub struct NoShareKey;
+pub struct InvalidShareKey;
 
 impl FromStr for ShareKey {
-    type Err = NoShareKey;
+    type Err = InvalidShareKey;
 
     /// The group name can contain colons.
-    fn from_str(name: &str) -> Result<Self, NoShareKey> {
+    fn from_str(name: &str) -> Result<Self, InvalidShareKey> {
         let mut parts = name.rsplitn(3, ':');
         let (partition, topic, group) = (parts.next(), parts.next(), parts.next());
-        let (Some(partition), Some(topic), Some(group)) = (partition, topic, group) else { return Err(NoShareKey) };
+        let (Some(partition), Some(topic), Some(group)) = (partition, topic, group) else {
+            return Err(InvalidShareKey);
+        };
         if group.trim().is_empty() {
-            return Err(NoShareKey);
+            return Err(InvalidShareKey);
         }
-        let topic = topic.parse().map_err(|_| NoShareKey)?;
-        Ok(Self { group: Arc::from(group), topic, partition: partition.parse().map_err(|_| NoShareKey)? })
+        let topic = topic.parse().map_err(|_| InvalidShareKey)?;
+        Ok(Self { group: Arc::from(group), topic, partition: partition.parse().map_err(|_| InvalidShareKey)? })
     }
 }
 
@@ -140,8 +142,8 @@ struct StoredShareState {
     state: ShareState,
     /// Newest epochs in all records of the share partition, also from before the last initialization. They fence older
     /// requests.
-    newest_leader: i32,
-    newest_state: i32,
+    newest_leader_epoch: i32,
+    newest_state_epoch: i32,
     updates: u32,
 }
 
@@ -149,7 +151,7 @@ struct StoredShareState {
 /// records are replayed.
 #[derive(Debug, Clone)]
 pub struct ShareStates {
-    kept: BTreeMap<ShareKey, StoredShareState>,
+    states: BTreeMap<ShareKey, StoredShareState>,
     updates_per_snapshot: u32,
 }
 
@@ -157,23 +159,23 @@ impl ShareStates {
     /// Creates an empty state. A snapshot follows after `updates_per_snapshot` updates of a share partition.
     #[must_use]
     pub const fn new(updates_per_snapshot: u32) -> Self {
-        Self { kept: BTreeMap::new(), updates_per_snapshot }
+        Self { states: BTreeMap::new(), updates_per_snapshot }
     }
 
     #[must_use]
     pub fn len(&self) -> usize {
-        self.kept.len()
+        self.states.len()
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.kept.is_empty()
+        self.states.is_empty()
     }
 
     /// State of `key`.
     #[must_use]
     pub fn get(&self, key: &ShareKey) -> Option<&ShareState> {
-        self.kept.get(key).map(|kept| &kept.state)
+        self.states.get(key).map(|states| &states.state)
     }
 
     /// Summary of `key`, also for an unknown share partition.
@@ -199,12 +201,12 @@ impl ShareStates {
         start: i64,
         now: TimestampMs,
     ) -> Result<StateChange, Error> {
-        let before = self.kept.get(key);
-        if let Some(kept) = before {
-            check_state_epoch(state_epoch, kept.newest_state)?;
+        let before = self.states.get(key);
+        if let Some(states) = before {
+            check_state_epoch(state_epoch, states.newest_state_epoch)?;
         }
         let state = ShareState {
-            snapshot_epoch: before.map_or(0, |kept| kept.state.snapshot_epoch.saturating_add(1)),
+            snapshot_epoch: before.map_or(0, |states| states.state.snapshot_epoch.saturating_add(1)),
             state_epoch,
             leader_epoch: 0,
             start,
@@ -222,8 +224,9 @@ impl ShareStates {
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`.
     pub fn read(&self, key: &ShareKey, leader_epoch: i32) -> Result<Option<StateChange>, Error> {
-        let StoredShareState { state, newest_leader, .. } = self.kept.get(key).ok_or_else(|| not_there(key))?;
-        let current = *newest_leader;
+        let StoredShareState { state, newest_leader_epoch, .. } =
+            self.states.get(key).ok_or_else(|| no_share_state(key))?;
+        let current = *newest_leader_epoch;
         if leader_epoch < current {
             return Err(Error::FencedShareLeader { sent: leader_epoch, current });
         }
@@ -245,17 +248,17 @@ impl ShareStates {
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`, `FencedStateEpoch`.
     pub fn write(&self, key: &ShareKey, write: &WriteState, now: TimestampMs) -> Result<StateChange, Error> {
-        let StoredShareState { state, newest_leader, newest_state, updates } =
-            self.kept.get(key).ok_or_else(|| not_there(key))?;
-        check_leader_epoch(write.leader_epoch, *newest_leader)?;
-        check_state_epoch(write.state_epoch, *newest_state)?;
+        let StoredShareState { state, newest_leader_epoch, newest_state_epoch, updates } =
+            self.states.get(key).ok_or_else(|| no_share_state(key))?;
+        check_leader_epoch(write.leader_epoch, *newest_leader_epoch)?;
+        check_state_epoch(write.state_epoch, *newest_state_epoch)?;
         let update = StateUpdate {
             snapshot_epoch: state.snapshot_epoch,
             // Only a read changes the leader epoch.
             leader_epoch: state.leader_epoch,
             start: write.start,
             complete: write.complete,
-            batches: overlaid(&[], &write.batches, i64::MIN),
+            batches: overlay(&[], &write.batches, i64::MIN),
         };
         if *updates < self.updates_per_snapshot {
             return Ok(StateChange::Update(key.clone(), Some(update)));
@@ -274,7 +277,7 @@ impl ShareStates {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &ShareKey> {
-        self.kept.keys()
+        self.states.keys()
     }
 
     /// Snapshot of `key`, which makes its earlier records redundant.
@@ -289,27 +292,28 @@ impl ShareStates {
     ///
     /// # Errors
     /// `NoShareState`.
-    pub(super) fn found(&self, key: &ShareKey) -> Result<&ShareState, Error> {
-        self.get(key).ok_or_else(|| not_there(key))
+    pub(super) fn require(&self, key: &ShareKey) -> Result<&ShareState, Error> {
+        self.get(key).ok_or_else(|| no_share_state(key))
     }
 
     /// Applies one record, in log order.
     pub fn replay(&mut self, change: StateChange) {
         match change {
             StateChange::Snapshot(key, Some(state)) => {
-                let before = |newest: fn(&StoredShareState) -> i32| self.kept.get(&key).map_or(i32::MIN, newest);
-                let newest_leader = before(|kept| kept.newest_leader).max(state.leader_epoch);
-                let newest_state = before(|kept| kept.newest_state).max(state.state_epoch);
-                self.kept.insert(key, StoredShareState { state, newest_leader, newest_state, updates: 0 });
+                let before = |newest: fn(&StoredShareState) -> i32| self.states.get(&key).map_or(i32::MIN, newest);
+                let newest_leader_epoch = before(|states| states.newest_leader_epoch).max(state.leader_epoch);
+                let newest_state_epoch = before(|states| states.newest_state_epoch).max(state.state_epoch);
+                self.states
+                    .insert(key, StoredShareState { state, newest_leader_epoch, newest_state_epoch, updates: 0 });
             }
             StateChange::Snapshot(key, None) => {
-                self.kept.remove(&key);
+                self.states.remove(&key);
             }
             StateChange::Update(key, Some(update)) => {
-                if let Some(kept) = self.kept.get_mut(&key) {
-                    kept.newest_leader = kept.newest_leader.max(update.leader_epoch);
-                    kept.state = kept.state.with(&update);
-                    kept.updates = kept.updates.saturating_add(1);
+                if let Some(states) = self.states.get_mut(&key) {
+                    states.newest_leader_epoch = states.newest_leader_epoch.max(update.leader_epoch);
+                    states.state = states.state.with(&update);
+                    states.updates = states.updates.saturating_add(1);
                 }
             }
             StateChange::Update(_, None) | StateChange::Other(_) => {}
@@ -324,7 +328,7 @@ impl ShareState {
             leader_epoch: update.leader_epoch.max(self.leader_epoch),
             start,
             complete: update.complete,
-            batches: overlaid(&self.batches, &update.batches, start),
+            batches: overlay(&self.batches, &update.batches, start),
             ..self.clone()
         }
     }
@@ -345,6 +349,6 @@ const fn check_state_epoch(sent: i32, current: i32) -> Result<(), Error> {
     Ok(())
 }
 
-fn not_there(key: &ShareKey) -> Error {
+fn no_share_state(key: &ShareKey) -> Error {
     Error::NoShareState { group: key.group.to_string(), topic: key.topic, partition: key.partition }
 }

@@ -12,7 +12,8 @@ pub const DELIVERIES_MAX: i16 = 4;
 /// Time for which a member keeps its records after a failed write.
 const RETRY_MS: u64 = 1_000;
 
-const LIMITS: Limits = Limits { in_flight_max: 40, deliveries_max: DELIVERIES_MAX, lock_ms: LOCK_MS, buries: true };
+const LIMITS: Limits =
+    Limits { in_flight_max: 40, deliveries_max: DELIVERIES_MAX, lock_ms: LOCK_MS, has_dead_letter_queue: true };
 
 /// Records by offset. Reads return whole batches.
 #[derive(Default)]
@@ -163,7 +164,7 @@ impl Shared {
     /// delivery limit is not exceeded.
     pub fn acquire(&mut self, wish: &AcquireRequest, now_ms: u64) -> Vec<Acquired> {
         let Some(open) = &mut self.open else { return Vec::new() };
-        open.partition.log_starts_at(self.records.start);
+        open.partition.update_log_start(self.records.start);
         open.holders.retain(|offset, _| *offset >= self.records.start);
         if !open.partition.has_room() {
             return Vec::new();
@@ -187,7 +188,7 @@ impl Shared {
                 assert!(*count == one.count && one.count <= DELIVERIES_MAX, "{offset}: {count}, told {}", one.count);
             }
         }
-        assert!(!wish.keeps_limit || total <= wish.records_max, "{total} records for {wish:?}");
+        assert!(!wish.is_limit_strict || total <= wish.records_max, "{total} records for {wish:?}");
         given
     }
 
@@ -256,7 +257,7 @@ impl Shared {
 
     /// Writes records that are given up to the dead-letter queue.
     pub fn bury(&mut self, write: &StateWrite) {
-        for one in &write.buried {
+        for one in &write.dead_letters {
             for offset in one.first..=one.last {
                 assert!(!self.durable.is_over(offset), "{offset} is given up, and was done with");
                 self.letters.insert(offset);

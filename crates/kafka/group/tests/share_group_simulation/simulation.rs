@@ -352,7 +352,7 @@ impl Simulation {
         let wish = AcquireRequest {
             member: Arc::from(self.clients[index].id.as_str()),
             records_max: 1 + i64::try_from(self.rng.below(15)).unwrap(),
-            keeps_limit: self.rng.below(2) == 0,
+            is_limit_strict: self.rng.below(2) == 0,
             batch_records: 1 + i64::try_from(self.rng.below(9)).unwrap(),
         };
         let is_lost = self.rng.below(15) == 0;
@@ -363,7 +363,7 @@ impl Simulation {
     fn take(&mut self, index: usize, place: PartitionKey, wish: &AcquireRequest, is_lost: bool) -> bool {
         self.open(place);
         let given = self.shared.get_mut(&place).unwrap().acquire(wish, self.harness.now_ms);
-        self.seen.limited += usize::from(wish.keeps_limit && !given.is_empty());
+        self.seen.limited += usize::from(wish.is_limit_strict && !given.is_empty());
         for one in &given {
             self.seen.acquired += 1;
             self.seen.again += usize::from(one.count > 1);
@@ -482,7 +482,7 @@ impl Simulation {
         let member: Arc<str> = Arc::from(self.clients[index].id.as_str());
         for place in self.places_of(index) {
             let wish =
-                AcquireRequest { member: member.clone(), records_max: 500, keeps_limit: false, batch_records: 1 };
+                AcquireRequest { member: member.clone(), records_max: 500, is_limit_strict: false, batch_records: 1 };
             self.open(place);
             self.settle_all();
             while self.take(index, place, &wish, false) {}

@@ -5,14 +5,14 @@ use crate::harness::GROUP;
 use crate::share_group_simulation::partition::Shared;
 use crate::share_group_simulation::simulation::{PartitionKey, Simulation};
 use millstream_group::share::{ShareKey, StateReply, StateWrite};
-use millstream_group::{ClusterWatch, Error, ShareWork, ShareWorkResult, Ticket, Waiter};
+use millstream_group::{ClusterWatch, Error, PersisterRequest, PersisterResponse, Ticket, Waiter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Work of the share coordinator for the group.
 pub struct Job {
     waiting: BTreeMap<Waiter, PartitionKey>,
-    worked: ShareWorkResult,
+    worked: PersisterResponse,
 }
 
 /// A leader that is reading the stored state.
@@ -62,10 +62,10 @@ impl Simulation {
     fn begin_errands(&mut self) {
         let now = self.harness.now();
         for work in std::mem::take(&mut self.harness.shares) {
-            let ShareWork::Initialize { group, state_epoch, starts } = work else {
+            let PersisterRequest::Initialize { group, state_epoch, starts } = work else {
                 panic!("{work:?}: nothing is deleted here");
             };
-            let mut errand = Job { waiting: BTreeMap::new(), worked: ShareWorkResult::default() };
+            let mut errand = Job { waiting: BTreeMap::new(), worked: PersisterResponse::default() };
             for one in starts {
                 let place = (one.topic, one.partition);
                 let key = ShareKey { group: group.clone(), topic: one.topic, partition: one.partition };
@@ -89,7 +89,8 @@ impl Simulation {
                 }
             }
             if errand.waiting.is_empty() {
-                let effects = self.harness.shard.shares_worked(&Arc::from(GROUP), errand.worked, self.harness.now());
+                let effects =
+                    self.harness.shard.persister_completed(&Arc::from(GROUP), errand.worked, self.harness.now());
                 self.harness.absorb(effects);
             } else {
                 self.errands.push(errand);
@@ -127,13 +128,13 @@ impl Simulation {
             let shared = self.shared.get_mut(&place).unwrap();
             let Some(open) = &mut shared.open else { continue };
             let mut writes: Vec<StateWrite> = open.queue.drain(..).collect();
-            for write in writes.extract_if(.., |write| !write.buried.is_empty() && self.rng.below(10) == 0) {
+            for write in writes.extract_if(.., |write| !write.dead_letters.is_empty() && self.rng.below(10) == 0) {
                 // The write to the dead-letter queue has failed.
                 shared.written(&[write], false, self.harness.now_ms);
             }
             for write in &writes {
                 shared.bury(write);
-                self.seen.letters += write.buried.len();
+                self.seen.letters += write.dead_letters.len();
             }
             let Some(asked) = shared.open.as_ref().and_then(|open| open.together(&writes)) else { continue };
             let key = shared.key.clone();
@@ -213,7 +214,7 @@ impl Simulation {
         shared.leader_epoch += 1;
         if let Some(open) = shared.open.take() {
             let (start, complete, nothing) = (open.partition.start(), 0, Vec::new());
-            let idle = StateWrite { ticket: Ticket(0), start, complete, batches: nothing, buried: Vec::new() };
+            let idle = StateWrite { ticket: Ticket(0), start, complete, batches: nothing, dead_letters: Vec::new() };
             let writes: Vec<StateWrite> = std::iter::once(idle).chain(open.queue.iter().cloned()).collect();
             writes.iter().for_each(|write| shared.bury(write));
             self.stale.extend(open.together(&writes).map(|asked| (place, asked)));

@@ -45,7 +45,7 @@ impl Handler for Closure {
         (self.answer)(self.state.clone(), frame.bytes).await
     }
 
-    fn overlaps(&self, frame: &[u8]) -> bool {
+    fn may_overlap(&self, frame: &[u8]) -> bool {
         frame.starts_with(OVERLAPS)
     }
 

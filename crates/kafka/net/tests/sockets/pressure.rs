@@ -15,8 +15,8 @@ const CREATED: &str = "connectioncreation_total{listener=\"TEST\"}";
 const WAITED: &str = "budget_waits_total{listener=\"TEST\"}";
 
 async fn limited(limits: ConnectionLimits) -> Node {
-    let places = ConnectionQuota::new(limits).of_listener(usize::MAX, u32::MAX);
-    Node::start_with(move |config| config.places = places, |_, content| Box::pin(async { echo(content) })).await
+    let quota = ConnectionQuota::new(limits).of_listener(usize::MAX, u32::MAX);
+    Node::start_with(move |config| config.quota = quota, |_, content| Box::pin(async { echo(content) })).await
 }
 
 async fn is_served(client: &mut TcpStream) -> bool {
@@ -25,8 +25,8 @@ async fn is_served(client: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to_close() {
-    let places = ConnectionQuota::new(ConnectionLimits::default()).of_listener(2, u32::MAX);
-    let of_listener = Node::start_with(|config| config.places = places, |_, content| Box::pin(async { echo(content) }));
+    let quota = ConnectionQuota::new(ConnectionLimits::default()).of_listener(2, u32::MAX);
+    let of_listener = Node::start_with(|config| config.quota = quota, |_, content| Box::pin(async { echo(content) }));
     let of_node = limited(ConnectionLimits { max: 2, ..ConnectionLimits::default() });
     for node in [of_listener.await, of_node.await] {
         let first = node.connect().await;
@@ -43,17 +43,17 @@ async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to
 
 #[tokio::test]
 async fn a_listener_that_may_have_more_connections_takes_those_that_wait() {
-    let places = ConnectionQuota::new(ConnectionLimits::default()).of_listener(1, u32::MAX);
-    let of_listener = places.clone();
+    let quota = ConnectionQuota::new(ConnectionLimits::default()).of_listener(1, u32::MAX);
+    let of_listener = quota.clone();
     let node =
-        Node::start_with(|config| config.places = of_listener, |_, content| Box::pin(async { echo(content) })).await;
+        Node::start_with(|config| config.quota = of_listener, |_, content| Box::pin(async { echo(content) })).await;
     let mut first = node.connect().await;
     let mut second = node.connect().await;
     second.write_all(&frame(b"me too")).await.unwrap();
     until(|| node.metric(DELAYED) == Some(1)).await;
-    places.limit(2, u32::MAX);
+    quota.limit(2, u32::MAX);
     assert_eq!(read_frame(&mut second).await.unwrap(), b"me too");
-    places.limit(1, u32::MAX);
+    quota.limit(1, u32::MAX);
     assert!(is_served(&mut first).await && is_served(&mut second).await, "those that are open stay");
 }
 

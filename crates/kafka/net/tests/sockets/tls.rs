@@ -227,14 +227,14 @@ async fn a_listener_moves_to_other_files_and_stays_with_its_own_where_those_are_
     let first = secure.shown().await;
     let other = TlsFiles { keystore: secure.folder.path().join("other.pem"), ..files.clone() };
     assert!(tls.check(&other).await.unwrap_err().to_string().contains("other.pem: it can't be read"));
-    tls.move_to(other.clone());
+    tls.set_files(other.clone());
     for _ in 0..20 {
         assert_eq!(secure.shown().await, first);
     }
     fs::write(&other.keystore, secure.authority.sign("second")).unwrap();
     tls.check(&other).await.unwrap();
-    tls.move_to(files.clone());
-    tls.move_to(other);
+    tls.set_files(files.clone());
+    tls.set_files(other);
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
     while secure.shown().await == first {
         assert!(tokio::time::Instant::now() < deadline, "the new one is used within 20 s");
@@ -275,7 +275,7 @@ async fn files_that_can_not_be_used_are_named_with_what_is_expected() {
 #[tokio::test]
 async fn unauthenticated_peers_have_a_small_frame_limit() {
     let node = Node::start_with(
-        |config| config.authenticates = Some(100),
+        |config| config.unauthenticated_frame_bytes_max = Some(100),
         |_, content| {
             Box::pin(async move {
                 if content.starts_with(b"no") {

@@ -18,7 +18,7 @@ const FIXED_BYTES: usize = 64;
 const TOPIC_BYTES: usize = 64;
 const PARTITION_BYTES: usize = 64;
 
-const FLEXIBLE_FROM: i16 = 12;
+const FLEXIBLE_SINCE: i16 = 12;
 
 /// Encodes a response with a slot for each partition that has records.
 ///
@@ -31,7 +31,7 @@ pub fn encode_fetch(answer: &FetchAnswer, version: i16, correlation_id: i32) -> 
     }
     let partitions: usize = answer.topics.iter().map(|topic| topic.partitions.len()).sum();
     let capacity = FIXED_BYTES + answer.topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES;
-    let message = Message { name: MESSAGE, version, is_flexible: version >= FLEXIBLE_FROM };
+    let message = Message { name: MESSAGE, version, is_flexible: version >= FLEXIBLE_SINCE };
     let mut writer = Writer::new(message, capacity, partitions);
     writer.answer(answer, correlation_id)?;
     writer.finish()
@@ -39,15 +39,15 @@ pub fn encode_fetch(answer: &FetchAnswer, version: i16, correlation_id: i32) -> 
 
 impl Writer {
     fn answer(&mut self, answer: &FetchAnswer, correlation_id: i32) -> Result<(), Error> {
-        self.head(correlation_id);
+        self.header(correlation_id);
         self.buffer.put_i32(answer.throttle_time_ms);
         if self.message.version >= 7 {
             self.buffer.put_i16(answer.error_code);
             self.buffer.put_i32(answer.session_id);
         }
         self.count(answer.topics.len())?;
-        for (place, topic) in answer.topics.iter().enumerate() {
-            self.topic(place, topic)?;
+        for (topic_index, topic) in answer.topics.iter().enumerate() {
+            self.topic(topic_index, topic)?;
         }
         if self.message.version >= 16 && !answer.node_endpoints.is_empty() {
             let mut endpoints = self.nested();
@@ -59,16 +59,16 @@ impl Writer {
         }
     }
 
-    fn topic(&mut self, place: usize, topic: &TopicAnswer) -> Result<(), Error> {
+    fn topic(&mut self, topic_index: usize, topic: &TopicAnswer) -> Result<(), Error> {
         if self.message.version >= 13 {
             self.buffer.put_slice(topic.id.0.as_bytes());
         } else {
-            self.text(&topic.name)?;
+            self.string(&topic.name)?;
         }
         self.count(topic.partitions.len())?;
         for (within, partition) in topic.partitions.iter().enumerate() {
             self.partition(partition)?;
-            self.records((place, within), partition.records_len)?;
+            self.records((topic_index, within), partition.records_len)?;
             self.partition_tags(partition)?;
         }
         self.no_tags();
@@ -127,9 +127,9 @@ impl Writer {
         self.count(endpoints.len())?;
         for endpoint in endpoints {
             self.buffer.put_i32(endpoint.node.0);
-            self.text(&endpoint.host)?;
+            self.string(&endpoint.host)?;
             self.buffer.put_i32(endpoint.port);
-            self.nullable_text(endpoint.rack.as_deref())?;
+            self.nullable_string(endpoint.rack.as_deref())?;
             self.no_tags();
         }
         Ok(())

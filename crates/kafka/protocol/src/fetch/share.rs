@@ -10,7 +10,7 @@ use kafka_protocol::messages::share_fetch_response::{PartitionData, ShareFetchab
 
 const MESSAGE: &str = "ShareFetchResponse";
 /// Codec version for the nested structs, which are the same in later versions.
-const PARTS: i16 = 1;
+const NESTED_VERSION: i16 = 1;
 /// Capacity reserved for the header and for each partition. It fits most of them, so the buffer rarely grows.
 const FIXED_BYTES: usize = 64;
 const PARTITION_BYTES: usize = 128;
@@ -49,25 +49,25 @@ struct ShareWriter<'a> {
 
 impl ShareWriter<'_> {
     fn answer(&mut self, answer: &ShareFetchResponse, correlation_id: i32) -> Result<(), Error> {
-        self.writer.head(correlation_id);
+        self.writer.header(correlation_id);
         self.writer.buffer.put_i32(answer.throttle_time_ms);
         self.writer.buffer.put_i16(answer.error_code);
-        self.writer.nullable_text(answer.error_message.as_deref())?;
+        self.writer.nullable_string(answer.error_message.as_deref())?;
         self.writer.buffer.put_i32(answer.acquisition_lock_timeout_ms);
         self.writer.count(answer.responses.len())?;
-        for (place, topic) in answer.responses.iter().enumerate() {
-            self.topic(place, topic)?;
+        for (topic_index, topic) in answer.responses.iter().enumerate() {
+            self.topic(topic_index, topic)?;
         }
-        self.each(&answer.node_endpoints)?;
+        self.put_structs(&answer.node_endpoints)?;
         self.writer.no_tags();
         Ok(())
     }
 
-    fn topic(&mut self, place: usize, topic: &ShareFetchableTopicResponse) -> Result<(), Error> {
+    fn topic(&mut self, topic_index: usize, topic: &ShareFetchableTopicResponse) -> Result<(), Error> {
         self.writer.buffer.put_slice(topic.topic_id.as_bytes());
         self.writer.count(topic.partitions.len())?;
         for (within, partition) in topic.partitions.iter().enumerate() {
-            self.partition((place, within), partition)?;
+            self.partition((topic_index, within), partition)?;
         }
         self.writer.no_tags();
         Ok(())
@@ -76,10 +76,10 @@ impl ShareWriter<'_> {
     fn partition(&mut self, slot: PartitionSlot, partition: &PartitionData) -> Result<(), Error> {
         self.writer.buffer.put_i32(partition.partition_index);
         self.writer.buffer.put_i16(partition.error_code);
-        self.writer.nullable_text(partition.error_message.as_deref())?;
+        self.writer.nullable_string(partition.error_message.as_deref())?;
         self.writer.buffer.put_i16(partition.acknowledge_error_code);
-        self.writer.nullable_text(partition.acknowledge_error_message.as_deref())?;
-        self.one(&partition.current_leader)?;
+        self.writer.nullable_string(partition.acknowledge_error_message.as_deref())?;
+        self.put_struct(&partition.current_leader)?;
         match &partition.records {
             None => self.writer.null_array(),
             Some(_) => {
@@ -87,21 +87,21 @@ impl ShareWriter<'_> {
                 self.writer.records(slot, len)?;
             }
         }
-        self.each(&partition.acquired_records)?;
+        self.put_structs(&partition.acquired_records)?;
         self.writer.no_tags();
         Ok(())
     }
 
-    fn each<T: Encodable>(&mut self, all: &[T]) -> Result<(), Error> {
+    fn put_structs<T: Encodable>(&mut self, all: &[T]) -> Result<(), Error> {
         self.writer.count(all.len())?;
-        all.iter().try_for_each(|one| self.one(one))
+        all.iter().try_for_each(|one| self.put_struct(one))
     }
 
     /// Writes a struct with the codec.
-    fn one<T: Encodable>(&mut self, one: &T) -> Result<(), Error> {
+    fn put_struct<T: Encodable>(&mut self, one: &T) -> Result<(), Error> {
         let version = self.writer.message.version;
         let failed = |error: anyhow::Error| Error::Encode { message: MESSAGE, version, reason: error.to_string() };
-        one.encode(&mut self.writer.buffer, PARTS).map_err(failed)
+        one.encode(&mut self.writer.buffer, NESTED_VERSION).map_err(failed)
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_the_codec() {
+    fn encoding_matches_the_codec() {
         let frame = encode_share_fetch(&answer(), 1, 42).unwrap();
         let mut bytes = BytesMut::new();
         for piece in &frame.pieces {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_is_not_served_is_refused() {
+    fn unsupported_version_is_refused() {
         assert!(encode_share_fetch(&answer(), 0, 1).is_err());
     }
 }

@@ -41,7 +41,7 @@ impl Writer {
     }
 
     /// Writes the header, with a placeholder for the frame length that [`Self::finish`] fills in.
-    pub(super) fn head(&mut self, correlation_id: i32) {
+    pub(super) fn header(&mut self, correlation_id: i32) {
         self.buffer.put_i32(0);
         self.buffer.put_i32(correlation_id);
         self.no_tags();
@@ -64,10 +64,10 @@ impl Writer {
     }
 
     pub(super) fn tags(&mut self, fields: &[(u32, BytesMut)]) -> Result<(), Error> {
-        self.varint(self.checked(fields.len())?);
+        self.varint(self.checked_len(fields.len())?);
         for (tag, content) in fields {
             self.varint(*tag);
-            self.varint(self.checked(content.len())?);
+            self.varint(self.checked_len(content.len())?);
             self.buffer.put_slice(content);
         }
         Ok(())
@@ -89,16 +89,16 @@ impl Writer {
 
     /// Writes the length prefix of an array or of records, which have the same encoding.
     pub(super) fn count(&mut self, count: usize) -> Result<(), Error> {
-        let told = self.checked(count)?;
+        let wire_len = self.checked_len(count)?;
         if self.message.is_flexible {
-            self.varint(told + 1);
+            self.varint(wire_len + 1);
         } else {
-            self.buffer.put_u32(told);
+            self.buffer.put_u32(wire_len);
         }
         Ok(())
     }
 
-    pub(super) fn text(&mut self, text: &str) -> Result<(), Error> {
+    pub(super) fn string(&mut self, text: &str) -> Result<(), Error> {
         if self.message.is_flexible {
             self.count(text.len())?;
         } else {
@@ -114,18 +114,18 @@ impl Writer {
     }
 
     /// Writes a nullable string of a flexible version.
-    pub(super) fn nullable_text(&mut self, text: Option<&str>) -> Result<(), Error> {
+    pub(super) fn nullable_string(&mut self, text: Option<&str>) -> Result<(), Error> {
         match text {
             None => {
                 self.varint(0);
                 Ok(())
             }
-            Some(text) => self.text(text),
+            Some(text) => self.string(text),
         }
     }
 
     /// Checks that a length fits Kafka's signed 32-bit lengths.
-    pub(super) fn checked(&self, len: usize) -> Result<u32, Error> {
+    pub(super) fn checked_len(&self, len: usize) -> Result<u32, Error> {
         let signed = i32::try_from(len).map_err(|_| Error::TooLarge { message: self.message.name, len })?;
         Ok(signed.unsigned_abs())
     }
@@ -142,8 +142,8 @@ impl Writer {
 
     pub(super) fn finish(mut self) -> Result<FetchFrame, Error> {
         let len = self.buffer.len() + self.payload;
-        let told = self.checked(len - LENGTH_BYTES)?;
-        self.buffer[..LENGTH_BYTES].copy_from_slice(&told.to_be_bytes());
+        let wire_len = self.checked_len(len - LENGTH_BYTES)?;
+        self.buffer[..LENGTH_BYTES].copy_from_slice(&wire_len.to_be_bytes());
         let whole: Bytes = self.buffer.freeze();
         let mut pieces = Vec::with_capacity(2 * self.slots.len() + 1);
         let mut from = 0;

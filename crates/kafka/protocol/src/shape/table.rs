@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named() {
+    fn error_names_the_malformed_line() {
         assert_eq!(Table::parse("request 0 P none\n A int7 0+").err(), Some(" A int7 0+"));
         assert_eq!(Table::parse("request 0 P none\n A struct 0+").err(), Some(" A struct 0+"));
         assert_eq!(Table::parse("request x P none").err(), Some("request x P none"));

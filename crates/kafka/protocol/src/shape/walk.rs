@@ -13,7 +13,7 @@ use std::fmt::Write;
 pub enum Fault {
     /// The field needs more bytes than remain.
     #[error("needs {needed} bytes, {remaining} remain")]
-    CutShort { needed: usize, remaining: usize },
+    Truncated { needed: usize, remaining: usize },
     /// A length or count below -1.
     #[error("its length is {value}; it must be 0 or more, or -1 for null")]
     Negative {
@@ -40,10 +40,10 @@ pub enum Fault {
         value: i8,
     },
     /// The size of a tagged field differs from the announced size.
-    #[error("its size is {told} according to its header, but {found} in fact")]
+    #[error("its size is {announced} according to its header, but {found} in fact")]
     TagSize {
         /// Announced size in bytes.
-        told: usize,
+        announced: usize,
         /// Actual size in bytes.
         found: usize,
     },
@@ -63,7 +63,7 @@ pub fn message(message: &'static Message, version: i16, body: &[u8]) -> Result<u
     let mut walk = Walk::new(body, version, message.flexible.has(version));
     match walk.fields(&message.fields) {
         Ok(()) => Ok(walk.at),
-        Err(broken) => Err(broken.told(message.name, version)),
+        Err(located) => Err(located.into_malformed(message.name, version)),
     }
 }
 
@@ -72,12 +72,12 @@ pub fn unknown_tags(name: &'static str, version: i16, bytes: &[u8]) -> Result<us
     let mut walk = Walk::new(bytes, version, true);
     match walk.tags(&[]) {
         Ok(()) => Ok(walk.at),
-        Err(broken) => Err(broken.told(name, version)),
+        Err(located) => Err(located.into_malformed(name, version)),
     }
 }
 
 /// A fault with the path to its field, innermost step first.
-struct Broken {
+struct LocatedFault {
     fault: Fault,
     path: Vec<Step>,
 }
@@ -88,19 +88,19 @@ enum Step {
     Tag(u32),
 }
 
-impl From<Fault> for Broken {
+impl From<Fault> for LocatedFault {
     fn from(fault: Fault) -> Self {
         Self { fault, path: Vec::new() }
     }
 }
 
-impl Broken {
+impl LocatedFault {
     fn within(mut self, step: Step) -> Self {
         self.path.push(step);
         self
     }
 
-    fn told(self, message: &'static str, version: i16) -> Malformed {
+    fn into_malformed(self, message: &'static str, version: i16) -> Malformed {
         let mut path = String::new();
         for step in self.path.iter().rev() {
             // Writing to a String cannot fail.
@@ -129,16 +129,16 @@ impl<'a> Walk<'a> {
         Self { bytes, at: 0, version, flexible, elements: 0, unknown_tags: 0 }
     }
 
-    fn fields(&mut self, fields: &'static [Field]) -> Result<(), Broken> {
+    fn fields(&mut self, fields: &'static [Field]) -> Result<(), LocatedFault> {
         for field in fields {
             if field.versions.has(self.version) && !field.tagged.has(self.version) {
-                self.field(field).map_err(|broken| broken.within(Step::Field(field.name)))?;
+                self.field(field).map_err(|located| located.within(Step::Field(field.name)))?;
             }
         }
         if self.flexible { self.tags(fields) } else { Ok(()) }
     }
 
-    fn field(&mut self, field: &'static Field) -> Result<(), Broken> {
+    fn field(&mut self, field: &'static Field) -> Result<(), LocatedFault> {
         let nullable = field.nullable.has(self.version);
         match &field.kind {
             // Only a nullable struct has a marker.
@@ -151,26 +151,26 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn kind(&mut self, kind: &'static Kind, nullable: bool) -> Result<(), Broken> {
+    fn kind(&mut self, kind: &'static Kind, nullable: bool) -> Result<(), LocatedFault> {
         match kind {
             Kind::Fixed(size) => Ok(self.skip(*size)?),
             Kind::Struct(inner) => self.fields(inner),
             Kind::Text => {
                 let len = if self.flexible { self.compact_len()? } else { self.short_len()? };
-                Ok(self.skip(present(len, nullable)?)?)
+                Ok(self.skip(check_null(len, nullable)?)?)
             }
             Kind::Bytes => {
                 let len = self.long_len()?;
-                Ok(self.skip(present(len, nullable)?)?)
+                Ok(self.skip(check_null(len, nullable)?)?)
             }
             Kind::Array(element) => {
                 let len = self.long_len()?;
-                self.array(element, present(len, nullable)?)
+                self.array(element, check_null(len, nullable)?)
             }
         }
     }
 
-    fn array(&mut self, element: &'static Kind, count: usize) -> Result<(), Broken> {
+    fn array(&mut self, element: &'static Kind, count: usize) -> Result<(), LocatedFault> {
         let remaining = self.remaining();
         if count > remaining {
             return Err(Fault::Count { count, remaining }.into());
@@ -183,25 +183,25 @@ impl<'a> Walk<'a> {
             return Ok(self.skip(count * size)?);
         }
         for index in 0..count {
-            self.kind(element, false).map_err(|broken| broken.within(Step::Index(index)))?;
+            self.kind(element, false).map_err(|located| located.within(Step::Index(index)))?;
         }
         Ok(())
     }
 
-    fn tags(&mut self, fields: &'static [Field]) -> Result<(), Broken> {
+    fn tags(&mut self, fields: &'static [Field]) -> Result<(), LocatedFault> {
         const BYTES_MIN: usize = 2;
         let count = self.varint()?;
         let remaining = self.remaining();
         if count > remaining / BYTES_MIN {
-            return Err(Broken::from(Fault::Count { count, remaining }).within(Step::Field("tagged fields")));
+            return Err(LocatedFault::from(Fault::Count { count, remaining }).within(Step::Field("tagged fields")));
         }
         for _ in 0..count {
             let tag = self.varint()? as u32;
             let size = self.varint()?;
             let known = fields.iter().find(|field| field.tag == tag && field.tagged.has(self.version));
             match known {
-                Some(field) => self.tagged(field, size).map_err(|broken| broken.within(Step::Field(field.name)))?,
-                None => self.unknown(size).map_err(|fault| Broken::from(fault).within(Step::Tag(tag)))?,
+                Some(field) => self.tagged(field, size).map_err(|located| located.within(Step::Field(field.name)))?,
+                None => self.unknown(size).map_err(|fault| LocatedFault::from(fault).within(Step::Tag(tag)))?,
             }
         }
         Ok(())
@@ -209,11 +209,11 @@ impl<'a> Walk<'a> {
 
     /// A known tagged field must have exactly its announced size, so that decoders that rely on the size and decoders
     /// that rely on the fields agree.
-    fn tagged(&mut self, field: &'static Field, size: usize) -> Result<(), Broken> {
+    fn tagged(&mut self, field: &'static Field, size: usize) -> Result<(), LocatedFault> {
         let start = self.at;
         self.field(field)?;
         let found = self.at - start;
-        if found == size { Ok(()) } else { Err(Fault::TagSize { told: size, found }.into()) }
+        if found == size { Ok(()) } else { Err(Fault::TagSize { announced: size, found }.into()) }
     }
 
     fn unknown(&mut self, size: usize) -> Result<(), Fault> {
@@ -231,7 +231,7 @@ impl<'a> Walk<'a> {
     fn skip(&mut self, size: usize) -> Result<(), Fault> {
         let remaining = self.remaining();
         if size > remaining {
-            return Err(Fault::CutShort { needed: size, remaining });
+            return Err(Fault::Truncated { needed: size, remaining });
         }
         self.at += size;
         Ok(())
@@ -239,7 +239,7 @@ impl<'a> Walk<'a> {
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
         let remaining = self.remaining();
-        let taken = self.bytes[self.at..].first_chunk().ok_or(Fault::CutShort { needed: N, remaining })?;
+        let taken = self.bytes[self.at..].first_chunk().ok_or(Fault::Truncated { needed: N, remaining })?;
         self.at += N;
         Ok(*taken)
     }
@@ -250,12 +250,12 @@ impl<'a> Walk<'a> {
 
     /// Reads the length of a string in a version that is not flexible.
     fn short_len(&mut self) -> Result<Option<usize>, Fault> {
-        signed(i64::from(i16::from_be_bytes(self.take()?)))
+        nullable_len(i64::from(i16::from_be_bytes(self.take()?)))
     }
 
     /// Reads the length of bytes or the count of an array in a version that is not flexible.
     fn long_len(&mut self) -> Result<Option<usize>, Fault> {
-        if self.flexible { self.compact_len() } else { signed(i64::from(i32::from_be_bytes(self.take()?))) }
+        if self.flexible { self.compact_len() } else { nullable_len(i64::from(i32::from_be_bytes(self.take()?))) }
     }
 
     /// Reads a compact length, encoded as length + 1. 0 means null.
@@ -278,7 +278,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-fn signed(value: i64) -> Result<Option<usize>, Fault> {
+fn nullable_len(value: i64) -> Result<Option<usize>, Fault> {
     match value {
         -1 => Ok(None),
         _ => usize::try_from(value).map(Some).map_err(|_| Fault::Negative { value }),
@@ -286,7 +286,7 @@ fn signed(value: i64) -> Result<Option<usize>, Fault> {
 }
 
 /// Returns the length, with 0 for an allowed null.
-fn present(len: Option<usize>, nullable: bool) -> Result<usize, Fault> {
+fn check_null(len: Option<usize>, nullable: bool) -> Result<usize, Fault> {
     match len {
         Some(len) => Ok(len),
         None if nullable => Ok(0),

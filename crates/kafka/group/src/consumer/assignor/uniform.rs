@@ -1,38 +1,38 @@
 //! The `uniform` assignor: partition counts differ as little as subscriptions allow, and members keep partitions where
 //! possible.
 
-use super::{Question, give};
+use super::{GroupSpec, assign_partition};
 use crate::consumer::member::Partitions;
 use millstream_types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-type One = (TopicId, i32);
+type TopicPartition = (TopicId, i32);
 
-pub(super) fn assign(question: &Question<'_>, assigned: &mut BTreeMap<Arc<str>, Partitions>) {
-    let mut subscriptions = question.members.values().map(|member| &member.topics);
+pub(super) fn assign(spec: &GroupSpec<'_>, assigned: &mut BTreeMap<Arc<str>, Partitions>) {
+    let mut subscriptions = spec.members.values().map(|member| &member.topics);
     let Some(first) = subscriptions.next() else { return };
     if subscriptions.all(|topics| topics == first) {
-        assign_alike(question, first, assigned);
+        assign_homogeneous(spec, first, assigned);
     } else {
-        Heterogeneous::new(question).assign(assigned);
+        Heterogeneous::new(spec).assign(assigned);
     }
 }
 
 /// Assigns for members with identical subscriptions: each gets an equal share, and the first members get the remainder.
-fn assign_alike(question: &Question<'_>, topics: &BTreeSet<TopicId>, assigned: &mut BTreeMap<Arc<str>, Partitions>) {
-    let mut free: BTreeSet<One> = question
+fn assign_homogeneous(spec: &GroupSpec<'_>, topics: &BTreeSet<TopicId>, assigned: &mut BTreeMap<Arc<str>, Partitions>) {
+    let mut free: BTreeSet<TopicPartition> = spec
         .topics
         .iter()
         .filter(|(topic, _)| topics.contains(topic))
         .flat_map(|(topic, partitions)| (0..*partitions).map(|partition| (*topic, partition)))
         .collect();
-    let members = question.members.len();
+    let members = spec.members.len();
     let (each, mut more) = (free.len() / members, free.len() % members);
     let mut kept: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
-    for member in question.members.keys() {
-        let before: Vec<One> =
-            ones(question.before.get(member).map(Arc::as_ref)).filter(|one| free.contains(one)).collect();
+    for member in spec.members.keys() {
+        let before: Vec<TopicPartition> =
+            topic_partitions(spec.before.get(member).map(Arc::as_ref)).filter(|one| free.contains(one)).collect();
         let mut quota = each;
         if before.len() > each && more > 0 {
             more -= 1;
@@ -41,7 +41,7 @@ fn assign_alike(question: &Question<'_>, topics: &BTreeSet<TopicId>, assigned: &
         let keeps = before.len().min(quota);
         for one in before.into_iter().take(keeps) {
             free.remove(&one);
-            give(assigned, member, one);
+            assign_partition(assigned, member, one);
         }
         kept.insert(member, keeps);
     }
@@ -49,7 +49,7 @@ fn assign_alike(question: &Question<'_>, topics: &BTreeSet<TopicId>, assigned: &
     for (member, count) in &mut kept {
         while *count < each {
             let Some(one) = free.next() else { return };
-            give(assigned, member, one);
+            assign_partition(assigned, member, one);
             *count += 1;
         }
     }
@@ -58,12 +58,12 @@ fn assign_alike(question: &Question<'_>, topics: &BTreeSet<TopicId>, assigned: &
         if count == each
             && let Some(one) = free.next()
         {
-            give(assigned, member, one);
+            assign_partition(assigned, member, one);
         }
     }
 }
 
-fn ones(partitions: Option<&Partitions>) -> impl Iterator<Item = One> {
+fn topic_partitions(partitions: Option<&Partitions>) -> impl Iterator<Item = TopicPartition> {
     partitions.into_iter().flatten().flat_map(|(topic, partitions)| partitions.iter().map(|one| (*topic, *one)))
 }
 
@@ -71,8 +71,8 @@ fn ones(partitions: Option<&Partitions>) -> impl Iterator<Item = One> {
 struct Heterogeneous<'a> {
     /// Possible owners of each topic's partitions.
     subscribers: BTreeMap<TopicId, Vec<&'a Arc<str>>>,
-    question: &'a Question<'a>,
-    owners: BTreeMap<One, &'a Arc<str>>,
+    spec: &'a GroupSpec<'a>,
+    owners: BTreeMap<TopicPartition, &'a Arc<str>>,
     loads: BTreeMap<&'a Arc<str>, usize>,
 }
 
@@ -81,21 +81,21 @@ struct Heterogeneous<'a> {
 const PASSES_MAX: usize = 50;
 
 impl<'a> Heterogeneous<'a> {
-    fn new(question: &'a Question<'a>) -> Self {
+    fn new(spec: &'a GroupSpec<'a>) -> Self {
         let mut subscribers: BTreeMap<TopicId, Vec<&Arc<str>>> = BTreeMap::new();
-        for (id, member) in question.members {
-            for topic in member.topics.iter().filter(|topic| question.topics.contains_key(topic)) {
+        for (id, member) in spec.members {
+            for topic in member.topics.iter().filter(|topic| spec.topics.contains_key(topic)) {
                 subscribers.entry(*topic).or_default().push(id);
             }
         }
-        let loads = question.members.keys().map(|member| (member, 0)).collect();
-        Self { subscribers, question, owners: BTreeMap::new(), loads }
+        let loads = spec.members.keys().map(|member| (member, 0)).collect();
+        Self { subscribers, spec, owners: BTreeMap::new(), loads }
     }
 
     fn assign(mut self, assigned: &mut BTreeMap<Arc<str>, Partitions>) {
-        for (member, subscriber) in &self.question.members.iter().collect::<Vec<_>>() {
-            for one in ones(self.question.before.get(*member).map(Arc::as_ref)) {
-                let exists = self.question.topics.get(&one.0).is_some_and(|partitions| one.1 < *partitions);
+        for (member, subscriber) in &self.spec.members.iter().collect::<Vec<_>>() {
+            for one in topic_partitions(self.spec.before.get(*member).map(Arc::as_ref)) {
+                let exists = self.spec.topics.get(&one.0).is_some_and(|partitions| one.1 < *partitions);
                 if exists && subscriber.topics.contains(&one.0) && !self.owners.contains_key(&one) {
                     self.put(one, member);
                 }
@@ -105,7 +105,7 @@ impl<'a> Heterogeneous<'a> {
         let mut topics: Vec<TopicId> = self.subscribers.keys().copied().collect();
         topics.sort_by_key(|topic| (self.subscribers.get(topic).map_or(0, Vec::len), *topic));
         for topic in topics {
-            for partition in 0..self.question.topics.get(&topic).copied().unwrap_or(0) {
+            for partition in 0..self.spec.topics.get(&topic).copied().unwrap_or(0) {
                 if !self.owners.contains_key(&(topic, partition))
                     && let Some((member, _)) = self.least_loaded(topic)
                 {
@@ -114,16 +114,16 @@ impl<'a> Heterogeneous<'a> {
             }
         }
         for _ in 0..PASSES_MAX {
-            if !self.even_out() {
+            if !self.balance() {
                 break;
             }
         }
         for (one, member) in self.owners {
-            give(assigned, member, one);
+            assign_partition(assigned, member, one);
         }
     }
 
-    fn put(&mut self, one: One, member: &'a Arc<str>) {
+    fn put(&mut self, one: TopicPartition, member: &'a Arc<str>) {
         if let Some(before) = self.owners.insert(one, member) {
             self.loads.entry(before).and_modify(|load| *load -= 1);
         }
@@ -137,7 +137,7 @@ impl<'a> Heterogeneous<'a> {
     }
 
     /// Moves partitions to members that have at least two partitions fewer than the current owner. Returns whether any was moved.
-    fn even_out(&mut self) -> bool {
+    fn balance(&mut self) -> bool {
         let mut moved = false;
         for one in self.owners.keys().copied().collect::<Vec<_>>() {
             let Some(owner) = self.owners.get(&one).copied() else { continue };

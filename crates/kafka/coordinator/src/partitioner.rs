@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn hashes_match_java() {
         // Computed with java.lang.String.hashCode.
         for (text, hash) in
             [("", 0), ("a", 97), ("console-consumer-1", 35_782_224), ("größe", 98_762_257), ("\u{1F980}", 1_772_802)]
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_kafkas() {
+    fn partitions_match_kafka() {
         // Values of GroupCoordinatorService.partitionFor in Kafka 4.3: two ids with a negative hash, two with a
         // positive one.
         for (group, partition) in [("orders", 31), ("my-group", 12), ("payments", 13), ("g1", 42)] {

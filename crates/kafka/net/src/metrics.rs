@@ -4,7 +4,7 @@ use millstream_telemetry::{Counter, Gauge, Metrics, catalogue};
 use std::sync::Arc;
 
 /// Metric handles of a listener, resolved once.
-pub struct Counts {
+pub struct ListenerMetrics {
     pub open: Gauge,
     pub accepted: Counter,
     pub delayed: Counter,
@@ -18,7 +18,7 @@ pub struct Counts {
     metrics: Metrics,
 }
 
-impl Counts {
+impl ListenerMetrics {
     pub fn new(metrics: &Metrics, listener: &Arc<str>) -> Self {
         let name: &[&str] = &[listener];
         Self {

@@ -32,7 +32,7 @@ pub use topics_by_id::{OffsetCommitRequest, OffsetFetchRequest};
 pub use txn_markers::WriteTxnMarkersRequest;
 
 use anyhow::{Context, Result};
-use kafka_protocol::messages as known;
+use kafka_protocol::messages as upstream;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, Message, Request, StrBytes};
 use uuid::Uuid;
@@ -84,24 +84,24 @@ macro_rules! same_fields {
         /// Message of the `kafka-protocol` crate, extended by new versions with the same fields.
         #[derive(Debug, Clone, PartialEq, Default)]
         pub struct $name {
-            pub message: known::$name,
+            pub message: upstream::$name,
         }
 
         wrapper!($name, $max);
 
         impl Decodable for $name {
             fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-                known::$name::decode(buf, version.min(<known::$name as Message>::VERSIONS.max)).map(Self::from)
+                upstream::$name::decode(buf, version.min(<upstream::$name as Message>::VERSIONS.max)).map(Self::from)
             }
         }
 
         impl Encodable for $name {
             fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-                self.message.encode(buf, version.min(<known::$name as Message>::VERSIONS.max))
+                self.message.encode(buf, version.min(<upstream::$name as Message>::VERSIONS.max))
             }
 
             fn compute_size(&self, version: i16) -> Result<usize> {
-                self.message.compute_size(version.min(<known::$name as Message>::VERSIONS.max))
+                self.message.compute_size(version.min(<upstream::$name as Message>::VERSIONS.max))
             }
         }
     };
@@ -120,7 +120,7 @@ macro_rules! requests {
     ($($request:ident => $response:ty;)*) => {
         $(
             impl Request for $request {
-                const KEY: i16 = known::$request::KEY;
+                const KEY: i16 = upstream::$request::KEY;
                 type Response = $response;
             }
         )*
@@ -129,8 +129,8 @@ macro_rules! requests {
 
 requests! {
     ListOffsetsRequest => ListOffsetsResponse;
-    OffsetCommitRequest => known::OffsetCommitResponse;
-    OffsetFetchRequest => known::OffsetFetchResponse;
+    OffsetCommitRequest => upstream::OffsetCommitResponse;
+    OffsetFetchRequest => upstream::OffsetFetchResponse;
     WriteTxnMarkersRequest => WriteTxnMarkersResponse;
     DescribeLogDirsRequest => DescribeLogDirsResponse;
     DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
@@ -170,8 +170,8 @@ fn get_count<B: ByteBuf>(buf: &mut B) -> Result<Option<u32>> {
 
 /// Writes the length of a compact array, or null for `None`.
 fn put_count<B: ByteBufMut>(buf: &mut B, count: Option<usize>) -> Result<()> {
-    let told = count.map_or(Ok(0), |count| u32::try_from(count + 1))?;
-    put_varint(buf, told);
+    let encoded = count.map_or(Ok(0), |count| u32::try_from(count + 1))?;
+    put_varint(buf, encoded);
     Ok(())
 }
 
@@ -186,26 +186,26 @@ fn get_array<B: ByteBuf, T>(buf: &mut B, mut element: impl FnMut(&mut B) -> Resu
 }
 
 /// Reads an array of structs with the codec of the given version.
-fn get_known<B: ByteBuf, T: Decodable>(buf: &mut B, version: i16) -> Result<Vec<T>> {
+fn get_structs<B: ByteBuf, T: Decodable>(buf: &mut B, version: i16) -> Result<Vec<T>> {
     get_array(buf, |buf| T::decode(buf, version))?.context("an array is null that must not be")
 }
 
 /// Writes an array of structs with the codec of the given version.
-fn put_known<B: ByteBufMut, T: Encodable>(buf: &mut B, all: &[T], version: i16) -> Result<()> {
+fn put_structs<B: ByteBufMut, T: Encodable>(buf: &mut B, all: &[T], version: i16) -> Result<()> {
     put_count(buf, Some(all.len()))?;
     all.iter().try_for_each(|one| one.encode(buf, version))
 }
 
-fn get_text<B: ByteBuf>(buf: &mut B) -> Result<Option<StrBytes>> {
+fn get_nullable_string<B: ByteBuf>(buf: &mut B) -> Result<Option<StrBytes>> {
     let Some(len) = get_count(buf)? else { return Ok(None) };
     Ok(Some(StrBytes::from_utf8(buf.try_get_bytes(len as usize)?)?))
 }
 
-fn get_some_text<B: ByteBuf>(buf: &mut B) -> Result<StrBytes> {
-    get_text(buf)?.context("a text is null that must not be")
+fn get_string<B: ByteBuf>(buf: &mut B) -> Result<StrBytes> {
+    get_nullable_string(buf)?.context("a text is null that must not be")
 }
 
-fn put_text<B: ByteBufMut>(buf: &mut B, text: Option<&StrBytes>) -> Result<()> {
+fn put_string<B: ByteBufMut>(buf: &mut B, text: Option<&StrBytes>) -> Result<()> {
     put_count(buf, text.map(|text| text.len()))?;
     buf.put_slice(text.map_or(&[], |text| text.as_bytes()));
     Ok(())

@@ -11,7 +11,7 @@ use millstream_protocol::{
 use millstream_types::{Offset, PartitionIndex, TopicId};
 
 /// A response under construction.
-pub(crate) struct Assembly {
+pub(crate) struct FetchResponseBuilder {
     pub(crate) answer: FetchAnswer,
     /// Records by topic and partition of the response.
     records: Vec<Vec<Vec<Chunk>>>,
@@ -19,7 +19,7 @@ pub(crate) struct Assembly {
     isolation: Isolation,
 }
 
-impl Assembly {
+impl FetchResponseBuilder {
     pub(crate) const fn new(answer: FetchAnswer, isolation: Isolation) -> Self {
         Self { answer, records: Vec::new(), last: None, isolation }
     }
@@ -51,12 +51,12 @@ impl Assembly {
 
     /// Encodes the frame. The records stay in their files.
     pub(crate) fn encode(self, version: i16, correlation_id: i32) -> Result<Vec<Part>, Error> {
-        Ok(filled(encode_fetch(&self.answer, version, correlation_id)?, self.records))
+        Ok(fill_slots(encode_fetch(&self.answer, version, correlation_id)?, self.records))
     }
 }
 
 /// Fills the slots of the frame. `records` is indexed by topic and partition of the response.
-pub(crate) fn filled(frame: FetchFrame, mut records: Vec<Vec<Vec<Chunk>>>) -> Vec<Part> {
+pub(crate) fn fill_slots(frame: FetchFrame, mut records: Vec<Vec<Vec<Chunk>>>) -> Vec<Part> {
     let mut parts = Vec::with_capacity(frame.pieces.len());
     for piece in frame.pieces {
         match piece {
@@ -97,13 +97,13 @@ pub(crate) fn outcome(found: &PartitionRead) -> Outcome {
             high_watermark: read.bounds.high_watermark,
             log_start: read.bounds.log_start,
             bytes: read.len,
-            is_special: false,
+            is_mandatory: false,
         },
         PartitionRead::Diverges(_, bounds) => {
-            Outcome { high_watermark: bounds.high_watermark, log_start: bounds.log_start, bytes: 0, is_special: true }
+            Outcome { high_watermark: bounds.high_watermark, log_start: bounds.log_start, bytes: 0, is_mandatory: true }
         }
         PartitionRead::Failed(_) => {
-            Outcome { high_watermark: Offset::NONE, log_start: Offset::NONE, bytes: 0, is_special: true }
+            Outcome { high_watermark: Offset::NONE, log_start: Offset::NONE, bytes: 0, is_mandatory: true }
         }
     }
 }

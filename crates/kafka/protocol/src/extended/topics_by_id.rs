@@ -1,8 +1,8 @@
 //! OffsetCommit and OffsetFetch version 10: topics are identified by id (KIP-848).
 
 use super::{
-    get_array, get_bool, get_known, get_some_text, get_text, get_uuid, known, put_bool, put_count, put_known,
-    put_no_tags, put_text, put_uuid, size_of, skip_tags, wrapper,
+    get_array, get_bool, get_nullable_string, get_string, get_structs, get_uuid, put_bool, put_count, put_no_tags,
+    put_string, put_structs, put_uuid, size_of, skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -12,15 +12,15 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use uuid::Uuid;
 
 /// First version with topic ids.
-const BY_ID: i16 = 10;
+const TOPIC_IDS_SINCE: i16 = 10;
 /// Codec version for the partitions of a commit, which have not changed since.
-const PARTITIONS: i16 = 9;
+const NESTED_VERSION: i16 = 9;
 
 /// OffsetCommit request with the topic ids of version 10.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct OffsetCommitRequest {
     /// Fields of earlier versions. Since version 10 the topics have no names.
-    pub message: known::OffsetCommitRequest,
+    pub message: upstream::OffsetCommitRequest,
     /// Topic ids by topic index, empty before version 10.
     pub topic_ids: Vec<Uuid>,
 }
@@ -29,17 +29,17 @@ wrapper!(OffsetCommitRequest, 10);
 
 impl Decodable for OffsetCommitRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < BY_ID {
-            return known::OffsetCommitRequest::decode(buf, version).map(Self::from);
+        if version < TOPIC_IDS_SINCE {
+            return upstream::OffsetCommitRequest::decode(buf, version).map(Self::from);
         }
-        let message = known::OffsetCommitRequest::default()
-            .with_group_id(get_some_text(buf)?.into())
+        let message = upstream::OffsetCommitRequest::default()
+            .with_group_id(get_string(buf)?.into())
             .with_generation_id_or_member_epoch(buf.try_get_i32()?)
-            .with_member_id(get_some_text(buf)?)
-            .with_group_instance_id(get_text(buf)?);
+            .with_member_id(get_string(buf)?)
+            .with_group_instance_id(get_nullable_string(buf)?);
         let topics = get_array(buf, |buf| {
             let id = get_uuid(buf)?;
-            let partitions = get_known(buf, PARTITIONS)?;
+            let partitions = get_structs(buf, NESTED_VERSION)?;
             skip_tags(buf)?;
             Ok((OffsetCommitRequestTopic::default().with_partitions(partitions), id))
         })?;
@@ -51,18 +51,18 @@ impl Decodable for OffsetCommitRequest {
 
 impl Encodable for OffsetCommitRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < BY_ID {
+        if version < TOPIC_IDS_SINCE {
             return self.message.encode(buf, version);
         }
-        put_text(buf, Some(&self.group_id))?;
+        put_string(buf, Some(&self.group_id))?;
         buf.put_i32(self.generation_id_or_member_epoch);
-        put_text(buf, Some(&self.member_id))?;
-        put_text(buf, self.group_instance_id.as_ref())?;
+        put_string(buf, Some(&self.member_id))?;
+        put_string(buf, self.group_instance_id.as_ref())?;
         put_count(buf, Some(self.topics.len()))?;
         let ids = self.topic_ids.iter().copied().chain(std::iter::repeat(Uuid::nil()));
         for (topic, id) in self.topics.iter().zip(ids) {
             put_uuid(buf, id);
-            put_known(buf, &topic.partitions, PARTITIONS)?;
+            put_structs(buf, &topic.partitions, NESTED_VERSION)?;
             put_no_tags(buf);
         }
         put_no_tags(buf);
@@ -78,7 +78,7 @@ impl Encodable for OffsetCommitRequest {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct OffsetFetchRequest {
     /// Fields of earlier versions. Since version 10 the topics have no names.
-    pub message: known::OffsetFetchRequest,
+    pub message: upstream::OffsetFetchRequest,
     /// Topic ids by group and topic index, empty before version 10.
     pub topic_ids: Vec<Vec<Uuid>>,
 }
@@ -88,8 +88,8 @@ wrapper!(OffsetFetchRequest, 10);
 /// Reads a group and the ids of its topics.
 fn get_group<B: ByteBuf>(buf: &mut B) -> Result<(OffsetFetchRequestGroup, Vec<Uuid>)> {
     let group = OffsetFetchRequestGroup::default()
-        .with_group_id(get_some_text(buf)?.into())
-        .with_member_id(get_text(buf)?)
+        .with_group_id(get_string(buf)?.into())
+        .with_member_id(get_nullable_string(buf)?)
         .with_member_epoch(buf.try_get_i32()?);
     let topics = get_array(buf, |buf| {
         let id = get_uuid(buf)?;
@@ -104,8 +104,8 @@ fn get_group<B: ByteBuf>(buf: &mut B) -> Result<(OffsetFetchRequestGroup, Vec<Uu
 }
 
 fn put_group<B: ByteBufMut>(buf: &mut B, group: &OffsetFetchRequestGroup, ids: &[Uuid]) -> Result<()> {
-    put_text(buf, Some(&group.group_id))?;
-    put_text(buf, group.member_id.as_ref())?;
+    put_string(buf, Some(&group.group_id))?;
+    put_string(buf, group.member_id.as_ref())?;
     buf.put_i32(group.member_epoch);
     put_count(buf, group.topics.as_ref().map(Vec::len))?;
     let ids = ids.iter().copied().chain(std::iter::repeat(Uuid::nil()));
@@ -121,21 +121,21 @@ fn put_group<B: ByteBufMut>(buf: &mut B, group: &OffsetFetchRequestGroup, ids: &
 
 impl Decodable for OffsetFetchRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < BY_ID {
-            return known::OffsetFetchRequest::decode(buf, version).map(Self::from);
+        if version < TOPIC_IDS_SINCE {
+            return upstream::OffsetFetchRequest::decode(buf, version).map(Self::from);
         }
         let groups = get_array(buf, get_group)?;
         let require_stable = get_bool(buf)?;
         skip_tags(buf)?;
         let (groups, topic_ids) = groups.unwrap_or_default().into_iter().unzip();
-        let message = known::OffsetFetchRequest::default().with_groups(groups).with_require_stable(require_stable);
+        let message = upstream::OffsetFetchRequest::default().with_groups(groups).with_require_stable(require_stable);
         Ok(Self { message, topic_ids })
     }
 }
 
 impl Encodable for OffsetFetchRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < BY_ID {
+        if version < TOPIC_IDS_SINCE {
             return self.message.encode(buf, version);
         }
         put_count(buf, Some(self.groups.len()))?;

@@ -5,8 +5,8 @@
 
 use super::stored::{ShareKey, ShareState, ShareStates, StateChange, Summary, WriteState};
 use crate::config::PARKED_MAX;
+use crate::context::write_error;
 use crate::effects::WriteError;
-use crate::turn::not_written;
 use crate::{Error, Write};
 use millstream_types::{Now, Ticket, TimestampMs, Waiter};
 use std::collections::{BTreeMap, VecDeque};
@@ -64,7 +64,7 @@ enum StateRequest {
 
 #[derive(Debug)]
 struct PendingRequest {
-    ask: StateRequest,
+    operation: StateRequest,
     waiter: Waiter,
     at: TimestampMs,
 }
@@ -72,7 +72,7 @@ struct PendingRequest {
 /// Changes that are being written. A snapshot round has those of several share partitions.
 struct Pending {
     changes: Vec<StateChange>,
-    asked: PendingRequest,
+    request: PendingRequest,
 }
 
 /// A snapshot round.
@@ -150,22 +150,25 @@ impl StateShard {
         waiter: Waiter,
         now: Now,
     ) -> StateEffects {
-        self.ask(key, PendingRequest { ask: StateRequest::Initialize { state_epoch, start }, waiter, at: now.wall })
+        self.submit(
+            key,
+            PendingRequest { operation: StateRequest::Initialize { state_epoch, start }, waiter, at: now.wall },
+        )
     }
 
     /// WriteShareGroupState: stores completed records of a partition leader.
     pub fn write(&mut self, key: &ShareKey, write: WriteState, waiter: Waiter, now: Now) -> StateEffects {
-        self.ask(key, PendingRequest { ask: StateRequest::Write(write), waiter, at: now.wall })
+        self.submit(key, PendingRequest { operation: StateRequest::Write(write), waiter, at: now.wall })
     }
 
     /// DeleteShareGroupState.
     pub fn delete(&mut self, key: &ShareKey, waiter: Waiter, now: Now) -> StateEffects {
-        self.ask(key, PendingRequest { ask: StateRequest::Delete, waiter, at: now.wall })
+        self.submit(key, PendingRequest { operation: StateRequest::Delete, waiter, at: now.wall })
     }
 
     /// ReadShareGroupState. It fences leaders with an epoch below `leader_epoch`.
     pub fn read(&mut self, key: &ShareKey, leader_epoch: i32, waiter: Waiter, now: Now) -> StateEffects {
-        self.ask(key, PendingRequest { ask: StateRequest::Read { leader_epoch }, waiter, at: now.wall })
+        self.submit(key, PendingRequest { operation: StateRequest::Read { leader_epoch }, waiter, at: now.wall })
     }
 
     /// ReadShareGroupStateSummary.
@@ -187,11 +190,11 @@ impl StateShard {
         let (busy, free): (Vec<&ShareKey>, Vec<&ShareKey>) =
             self.states.keys().partition(|key| self.busy.contains_key(key));
         let changes: Vec<StateChange> = free.iter().filter_map(|key| self.states.snapshot(key, now.wall)).collect();
-        let asked = || PendingRequest { ask: StateRequest::Snapshot, waiter, at: now.wall };
+        let request = || PendingRequest { operation: StateRequest::Snapshot, waiter, at: now.wall };
         let left = busy.len() + usize::from(!changes.is_empty());
         for key in busy {
             if let Some(waiting) = self.busy.get_mut(key) {
-                waiting.push_back(asked());
+                waiting.push_back(request());
             }
         }
         if left == 0 {
@@ -200,7 +203,7 @@ impl StateShard {
         }
         self.round = Some(Round { waiter, left, outcome: Ok(()) });
         if !changes.is_empty() {
-            self.push(changes, asked(), &mut effects);
+            self.push(changes, request(), &mut effects);
         }
         effects
     }
@@ -208,7 +211,7 @@ impl StateShard {
     /// Handles the outcome of a write.
     pub fn written(&mut self, ticket: Ticket, outcome: Result<(), WriteError>) -> StateEffects {
         let mut effects = StateEffects::default();
-        let Some(Pending { changes, asked }) = self.pending.remove(&ticket) else { return effects };
+        let Some(Pending { changes, request }) = self.pending.remove(&ticket) else { return effects };
         let keys: Vec<ShareKey> = changes.iter().filter_map(StateChange::key).cloned().collect();
         let Some(first) = keys.first() else { return effects };
         let outcome = match outcome {
@@ -216,11 +219,11 @@ impl StateShard {
                 changes.into_iter().for_each(|change| self.states.replay(change));
                 Ok(())
             }
-            Err(cause) => Err(not_written(&first.group, cause)),
+            Err(cause) => Err(write_error(&first.group, cause)),
         };
-        self.answer(first, outcome, asked, &mut effects);
+        self.answer(first, outcome, request, &mut effects);
         for key in &keys {
-            self.go_on(key, &mut effects);
+            self.resume_waiting(key, &mut effects);
         }
         effects
     }
@@ -229,37 +232,37 @@ impl StateShard {
     pub fn unload(&mut self) -> StateEffects {
         let mut effects = StateEffects::default();
         let gone = |key: &ShareKey| Err(Error::NotCoordinator { group: key.group.to_string() });
-        for (_, Pending { changes, asked }) in std::mem::take(&mut self.pending) {
+        for (_, Pending { changes, request }) in std::mem::take(&mut self.pending) {
             if let Some(key) = changes.first().and_then(StateChange::key) {
-                self.answer(key, gone(key), asked, &mut effects);
+                self.answer(key, gone(key), request, &mut effects);
             }
         }
         for (key, waiting) in std::mem::take(&mut self.busy) {
-            for asked in waiting {
-                self.answer(&key, gone(&key), asked, &mut effects);
+            for request in waiting {
+                self.answer(&key, gone(&key), request, &mut effects);
             }
         }
         effects
     }
 
-    fn ask(&mut self, key: &ShareKey, asked: PendingRequest) -> StateEffects {
+    fn submit(&mut self, key: &ShareKey, request: PendingRequest) -> StateEffects {
         let mut effects = StateEffects::default();
         match self.busy.get_mut(key) {
             Some(waiting) if waiting.len() >= PARKED_MAX => {
                 let error = Error::CoordinatorNotAvailable { group: key.group.to_string() };
-                self.answer(key, Err(error), asked, &mut effects);
+                self.answer(key, Err(error), request, &mut effects);
             }
-            Some(waiting) => waiting.push_back(asked),
-            None => self.decide(key, asked, &mut effects),
+            Some(waiting) => waiting.push_back(request),
+            None => self.decide(key, request, &mut effects),
         }
         effects
     }
 
     /// Handles the requests that waited for a write, up to the next write.
-    fn go_on(&mut self, key: &ShareKey, effects: &mut StateEffects) {
+    fn resume_waiting(&mut self, key: &ShareKey, effects: &mut StateEffects) {
         let mut waiting = self.busy.remove(key).unwrap_or_default();
-        while let Some(asked) = waiting.pop_front() {
-            self.decide(key, asked, effects);
+        while let Some(request) = waiting.pop_front() {
+            self.decide(key, request, effects);
             if let Some(busy) = self.busy.get_mut(key) {
                 busy.extend(waiting);
                 return;
@@ -267,30 +270,30 @@ impl StateShard {
         }
     }
 
-    fn decide(&mut self, key: &ShareKey, asked: PendingRequest, effects: &mut StateEffects) {
-        let decided = match &asked.ask {
+    fn decide(&mut self, key: &ShareKey, request: PendingRequest, effects: &mut StateEffects) {
+        let decided = match &request.operation {
             StateRequest::Initialize { state_epoch, start } => {
-                self.states.initialize(key, *state_epoch, *start, asked.at).map(Some)
+                self.states.initialize(key, *state_epoch, *start, request.at).map(Some)
             }
-            StateRequest::Write(write) => self.states.write(key, write, asked.at).map(Some),
+            StateRequest::Write(write) => self.states.write(key, write, request.at).map(Some),
             StateRequest::Delete => Ok(self.states.delete(key)),
             StateRequest::Read { leader_epoch } => self.states.read(key, *leader_epoch),
-            StateRequest::Snapshot => Ok(self.states.snapshot(key, asked.at)),
+            StateRequest::Snapshot => Ok(self.states.snapshot(key, request.at)),
         };
         match decided {
-            Ok(Some(change)) => self.push(vec![change], asked, effects),
-            Ok(None) => self.answer(key, Ok(()), asked, effects),
-            Err(error) => self.answer(key, Err(error), asked, effects),
+            Ok(Some(change)) => self.push(vec![change], request, effects),
+            Ok(None) => self.answer(key, Ok(()), request, effects),
+            Err(error) => self.answer(key, Err(error), request, effects),
         }
     }
 
     /// Requests a write of `changes`.
-    fn push(&mut self, changes: Vec<StateChange>, asked: PendingRequest, effects: &mut StateEffects) {
+    fn push(&mut self, changes: Vec<StateChange>, request: PendingRequest, effects: &mut StateEffects) {
         let keys: Vec<ShareKey> = changes.iter().filter_map(StateChange::key).cloned().collect();
         let Some(records) = changes.iter().map(StateChange::encode).collect::<Option<Vec<_>>>() else {
             // The group name is too long for the layout.
             if let Some(first) = keys.first() {
-                self.answer(first, Err(Error::InvalidGroupId), asked, effects);
+                self.answer(first, Err(Error::InvalidGroupId), request, effects);
             }
             return;
         };
@@ -298,7 +301,7 @@ impl StateShard {
         self.tickets += 1;
         self.records += u64::try_from(records.len()).unwrap_or(0);
         self.busy.extend(keys.into_iter().map(|key| (key, VecDeque::new())));
-        self.pending.insert(ticket, Pending { changes, asked });
+        self.pending.insert(ticket, Pending { changes, request });
         effects.writes.push(Write { ticket, records, transaction: None });
     }
 
@@ -307,10 +310,10 @@ impl StateShard {
         &mut self,
         key: &ShareKey,
         outcome: Result<(), Error>,
-        asked: PendingRequest,
+        request: PendingRequest,
         effects: &mut StateEffects,
     ) {
-        let reply = match asked.ask {
+        let reply = match request.operation {
             StateRequest::Snapshot => return self.count_round(outcome, effects),
             StateRequest::Read { .. } => {
                 StateReply::Read(outcome.and_then(|()| self.states.found(key).cloned().map(Box::new)))
@@ -319,7 +322,7 @@ impl StateShard {
                 StateReply::Stored(outcome)
             }
         };
-        effects.replies.push((asked.waiter, reply));
+        effects.replies.push((request.waiter, reply));
     }
 
     /// Counts one finished write of a snapshot round.

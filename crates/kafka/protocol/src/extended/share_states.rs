@@ -1,8 +1,8 @@
 //! WriteShareGroupState and ReadShareGroupStateSummary version 1: the number of completed deliveries (KIP-1226).
 
 use super::{
-    get_array, get_known, get_some_text, get_text, get_uuid, known, put_count, put_known, put_no_tags, put_text,
-    put_uuid, size_of, skip_tags, wrapper,
+    get_array, get_nullable_string, get_string, get_structs, get_uuid, put_count, put_no_tags, put_string, put_structs,
+    put_uuid, size_of, skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::read_share_group_state_summary_response::{
@@ -13,9 +13,9 @@ use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// First version with the count.
-const TELLS_COUNT: i16 = 1;
+const COMPLETE_COUNT_SINCE: i16 = 1;
 /// Codec version for the state batches of a partition, which have not changed since.
-const BATCHES: i16 = 0;
+const NESTED_VERSION: i16 = 0;
 /// Value of an unknown count.
 const UNKNOWN: i32 = -1;
 
@@ -23,7 +23,7 @@ const UNKNOWN: i32 = -1;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct WriteShareGroupStateRequest {
     /// Fields of earlier versions.
-    pub message: known::WriteShareGroupStateRequest,
+    pub message: upstream::WriteShareGroupStateRequest,
     /// Number of completed deliveries of each partition, in the order of all partitions. Missing entries are unknown.
     pub complete: Vec<i32>,
 }
@@ -32,10 +32,10 @@ wrapper!(WriteShareGroupStateRequest, 1);
 
 impl Decodable for WriteShareGroupStateRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < TELLS_COUNT {
-            return known::WriteShareGroupStateRequest::decode(buf, version).map(Self::from);
+        if version < COMPLETE_COUNT_SINCE {
+            return upstream::WriteShareGroupStateRequest::decode(buf, version).map(Self::from);
         }
-        let message = known::WriteShareGroupStateRequest::default().with_group_id(get_some_text(buf)?);
+        let message = upstream::WriteShareGroupStateRequest::default().with_group_id(get_string(buf)?);
         let mut complete = Vec::new();
         let topics = get_array(buf, |buf| {
             let topic = Topic::default().with_topic_id(get_uuid(buf)?);
@@ -46,7 +46,7 @@ impl Decodable for WriteShareGroupStateRequest {
                     .with_leader_epoch(buf.try_get_i32()?)
                     .with_start_offset(buf.try_get_i64()?);
                 complete.push(buf.try_get_i32()?);
-                let partition = partition.with_state_batches(get_known(buf, BATCHES)?);
+                let partition = partition.with_state_batches(get_structs(buf, NESTED_VERSION)?);
                 skip_tags(buf)?;
                 Ok(partition)
             })?;
@@ -60,11 +60,11 @@ impl Decodable for WriteShareGroupStateRequest {
 
 impl Encodable for WriteShareGroupStateRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < TELLS_COUNT {
+        if version < COMPLETE_COUNT_SINCE {
             return self.message.encode(buf, version);
         }
         let mut complete = self.complete.iter().copied().chain(std::iter::repeat(UNKNOWN));
-        put_text(buf, Some(&self.group_id))?;
+        put_string(buf, Some(&self.group_id))?;
         put_count(buf, Some(self.topics.len()))?;
         for topic in &self.topics {
             put_uuid(buf, topic.topic_id);
@@ -75,7 +75,7 @@ impl Encodable for WriteShareGroupStateRequest {
                 buf.put_i32(partition.leader_epoch);
                 buf.put_i64(partition.start_offset);
                 buf.put_i32(complete.next().unwrap_or(UNKNOWN));
-                put_known(buf, &partition.state_batches, BATCHES)?;
+                put_structs(buf, &partition.state_batches, NESTED_VERSION)?;
                 put_no_tags(buf);
             }
             put_no_tags(buf);
@@ -93,7 +93,7 @@ impl Encodable for WriteShareGroupStateRequest {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ReadShareGroupStateSummaryResponse {
     /// Fields of earlier versions.
-    pub message: known::ReadShareGroupStateSummaryResponse,
+    pub message: upstream::ReadShareGroupStateSummaryResponse,
     /// Number of completed deliveries of each partition, in the order of all partitions. Missing entries are unknown.
     pub complete: Vec<i32>,
 }
@@ -102,8 +102,8 @@ wrapper!(ReadShareGroupStateSummaryResponse, 1);
 
 impl Decodable for ReadShareGroupStateSummaryResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < TELLS_COUNT {
-            return known::ReadShareGroupStateSummaryResponse::decode(buf, version).map(Self::from);
+        if version < COMPLETE_COUNT_SINCE {
+            return upstream::ReadShareGroupStateSummaryResponse::decode(buf, version).map(Self::from);
         }
         let mut complete = Vec::new();
         let results = get_array(buf, |buf| {
@@ -112,7 +112,7 @@ impl Decodable for ReadShareGroupStateSummaryResponse {
                 let partition = PartitionResult::default()
                     .with_partition(buf.try_get_i32()?)
                     .with_error_code(buf.try_get_i16()?)
-                    .with_error_message(get_text(buf)?)
+                    .with_error_message(get_nullable_string(buf)?)
                     .with_state_epoch(buf.try_get_i32()?)
                     .with_leader_epoch(buf.try_get_i32()?)
                     .with_start_offset(buf.try_get_i64()?);
@@ -124,14 +124,14 @@ impl Decodable for ReadShareGroupStateSummaryResponse {
             Ok(topic.with_partitions(partitions.unwrap_or_default()))
         })?;
         skip_tags(buf)?;
-        let message = known::ReadShareGroupStateSummaryResponse::default().with_results(results.unwrap_or_default());
+        let message = upstream::ReadShareGroupStateSummaryResponse::default().with_results(results.unwrap_or_default());
         Ok(Self { message, complete })
     }
 }
 
 impl Encodable for ReadShareGroupStateSummaryResponse {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < TELLS_COUNT {
+        if version < COMPLETE_COUNT_SINCE {
             return self.message.encode(buf, version);
         }
         let mut complete = self.complete.iter().copied().chain(std::iter::repeat(UNKNOWN));
@@ -142,7 +142,7 @@ impl Encodable for ReadShareGroupStateSummaryResponse {
             for partition in &topic.partitions {
                 buf.put_i32(partition.partition);
                 buf.put_i16(partition.error_code);
-                put_text(buf, partition.error_message.as_ref())?;
+                put_string(buf, partition.error_message.as_ref())?;
                 buf.put_i32(partition.state_epoch);
                 buf.put_i32(partition.leader_epoch);
                 buf.put_i64(partition.start_offset);

@@ -21,9 +21,9 @@ impl Broker {
         mut options: impl Iterator<Item = &'a str>,
     ) -> Result<(), Failure> {
         if !name.is_empty() {
-            self.check_is_me(name)?;
+            self.check_is_this_broker(name)?;
         }
-        let Some(fixed) = options.find(|option| self.is_fixed(option)) else { return Ok(()) };
+        let Some(fixed) = options.find(|option| self.is_read_only(option)) else { return Ok(()) };
         let instead = match TLS_CONFIGS.iter().any(|definition| definition.name == fixed) {
             true => format!("set it for a listener ({LISTENER_PREFIX}NAME.{fixed})"),
             false => "set it in its configuration and restart it".to_owned(),
@@ -32,18 +32,18 @@ impl Broker {
         Err(Failure::new(ResponseError::InvalidRequest, message))
     }
 
-    fn is_fixed(&self, option: &str) -> bool {
+    fn is_read_only(&self, option: &str) -> bool {
         if ListenerOption::named(option).is_some() {
             return false;
         }
         let of_listener = option.strip_prefix(LISTENER_PREFIX).and_then(|rest| rest.split_once('.'));
         let base = of_listener.map_or(option, |(_, base)| base);
         let own = BROKER_CONFIGS.iter().any(|definition| definition.name == base && !definition.dynamic);
-        own || self.settings.told.iter().any(|of_node| of_node.name == base)
+        own || self.settings.node_options.iter().any(|of_node| of_node.name == base)
     }
 
     /// Checks that the running broker can apply these options. `name` is the broker, or empty for all brokers.
-    pub(crate) async fn check_running(&self, name: &str, set: &[(&str, &str)]) -> Result<(), Failure> {
+    pub(crate) async fn check_dynamic_values(&self, name: &str, set: &[(&str, &str)]) -> Result<(), Failure> {
         let wrong = set.iter().find_map(|(option, value)| match *option {
             THREADS => check_threads(value, self.threads()).err(),
             OVERRIDES => address_counts(value).err(),

@@ -1,7 +1,7 @@
 //! Share fetch response, and its records, which are still in their files.
 
 use crate::codes::Failure;
-use crate::fetch::answer::filled;
+use crate::fetch::response::fill_slots;
 use crate::shares::fetch::AcquireResult;
 use crate::shares::session::Partition;
 use bytes::Bytes;
@@ -16,13 +16,13 @@ use millstream_types::{BrokerId, LeaderEpoch};
 
 /// A response under construction.
 #[derive(Debug, Default)]
-pub(crate) struct ShareAssembly {
+pub(crate) struct ShareFetchResponseBuilder {
     pub(crate) answer: ShareFetchAnswer,
     /// Records by topic and partition of the response.
     records: Vec<Vec<Vec<Chunk>>>,
 }
 
-impl ShareAssembly {
+impl ShareFetchResponseBuilder {
     /// Creates an error response for the whole request.
     pub(crate) fn refused(failure: Failure) -> Self {
         let code = failure.code.code();
@@ -46,7 +46,7 @@ impl ShareAssembly {
             AcquireResult::Nothing => {}
             AcquireResult::Records { chunks: found, len, acquired } => {
                 (chunks, records_len) = (found, len);
-                data.acquired_records = acquired.into_iter().map(told).collect();
+                data.acquired_records = acquired.into_iter().map(acquired_records).collect();
             }
             AcquireResult::Failed(failure) => {
                 data.error_code = failure.code.code();
@@ -90,7 +90,7 @@ impl ShareAssembly {
 
     /// Encodes the frame. The records stay in their files.
     pub(crate) fn encode(self, version: i16, correlation_id: i32) -> Result<Vec<Part>, Error> {
-        Ok(filled(encode_share_fetch(&self.answer, version, correlation_id)?, self.records))
+        Ok(fill_slots(encode_share_fetch(&self.answer, version, correlation_id)?, self.records))
     }
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn endpoint(broker: BrokerId, host: &str, port: u16, rack: Option<&st
         .with_rack(rack.map(|rack| StrBytes::from_string(rack.to_owned())))
 }
 
-fn told(acquired: Acquired) -> AcquiredRecords {
+fn acquired_records(acquired: Acquired) -> AcquiredRecords {
     AcquiredRecords::default()
         .with_first_offset(acquired.first)
         .with_last_offset(acquired.last)

@@ -46,7 +46,7 @@ pub(crate) struct Replaced {
 
 /// A write whose outcome the shell has not reported yet.
 #[derive(Debug)]
-pub(crate) struct Outstanding {
+pub(crate) struct PendingWrite {
     pub(crate) ticket: Ticket,
     pub(crate) changes: Vec<Change>,
     pub(crate) then: Continuation,
@@ -57,7 +57,7 @@ pub(crate) struct Outstanding {
 /// Writes in progress, in log order.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    pub(crate) queue: VecDeque<Outstanding>,
+    pub(crate) queue: VecDeque<PendingWrite>,
     next: u64,
 }
 
@@ -69,7 +69,7 @@ impl Pending {
 }
 
 /// Context of one decision.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) config: &'a Config,
     pub(crate) cluster: &'a dyn Cluster,
@@ -78,7 +78,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) effects: &'a mut Effects,
 }
 
-impl Turn<'_> {
+impl Context<'_> {
     pub(crate) fn reply(&mut self, waiter: Waiter, reply: Reply) {
         self.effects.replies.push((waiter, reply));
     }
@@ -92,7 +92,7 @@ impl Turn<'_> {
         self.write_in(None, changes, then)
     }
 
-    /// Like [`Turn::write`], within `transaction` if there is one.
+    /// Like [`Context::write`], within `transaction` if there is one.
     pub(crate) fn write_in(
         &mut self,
         transaction: Option<Producer>,
@@ -102,7 +102,7 @@ impl Turn<'_> {
         let Some(records) = changes.iter().map(Change::encode).collect::<Option<Vec<_>>>() else { return Err(then) };
         let ticket = Ticket(self.pending.next_ticket());
         self.effects.writes.push(Write { ticket, records, transaction });
-        self.pending.queue.push_back(Outstanding { ticket, changes, then, held: Vec::new() });
+        self.pending.queue.push_back(PendingWrite { ticket, changes, then, held: Vec::new() });
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl Turn<'_> {
 }
 
 /// Error for a request to `group` whose records could not be written.
-pub(crate) fn not_written(group: &str, cause: WriteError) -> Error {
+pub(crate) fn write_error(group: &str, cause: WriteError) -> Error {
     let group = group.to_owned();
     match cause {
         WriteError::NotAvailable => Error::CoordinatorNotAvailable { group },

@@ -1,8 +1,8 @@
 //! DescribeLogDirs version 5: reports whether a log directory is cordoned (KIP-1066).
 
 use super::{
-    get_array, get_bool, get_known, get_some_text, known, put_bool, put_count, put_known, put_no_tags, put_text,
-    size_of, skip_tags, wrapper,
+    get_array, get_bool, get_string, get_structs, put_bool, put_count, put_no_tags, put_string, put_structs, size_of,
+    skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -10,15 +10,15 @@ use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// First version with the cordoned flag.
-const TELLS_CORDONED: i16 = 5;
+const CORDONED_SINCE: i16 = 5;
 /// Codec version for the topics of a log directory, which have not changed since.
-const TOPICS: i16 = 4;
+const NESTED_VERSION: i16 = 4;
 
 /// DescribeLogDirs response with the fields of version 5.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DescribeLogDirsResponse {
     /// Fields of earlier versions.
-    pub message: known::DescribeLogDirsResponse,
+    pub message: upstream::DescribeLogDirsResponse,
     /// Cordoned flag of each log directory, by index. Missing entries are not cordoned.
     pub cordoned: Vec<bool>,
 }
@@ -27,17 +27,17 @@ wrapper!(DescribeLogDirsResponse, 5);
 
 impl Decodable for DescribeLogDirsResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < TELLS_CORDONED {
-            return known::DescribeLogDirsResponse::decode(buf, version).map(Self::from);
+        if version < CORDONED_SINCE {
+            return upstream::DescribeLogDirsResponse::decode(buf, version).map(Self::from);
         }
-        let message = known::DescribeLogDirsResponse::default()
+        let message = upstream::DescribeLogDirsResponse::default()
             .with_throttle_time_ms(buf.try_get_i32()?)
             .with_error_code(buf.try_get_i16()?);
         let results = get_array(buf, |buf| {
             let result = DescribeLogDirsResult::default()
                 .with_error_code(buf.try_get_i16()?)
-                .with_log_dir(get_some_text(buf)?)
-                .with_topics(get_known(buf, TOPICS)?)
+                .with_log_dir(get_string(buf)?)
+                .with_topics(get_structs(buf, NESTED_VERSION)?)
                 .with_total_bytes(buf.try_get_i64()?)
                 .with_usable_bytes(buf.try_get_i64()?);
             let is_cordoned = get_bool(buf)?;
@@ -52,7 +52,7 @@ impl Decodable for DescribeLogDirsResponse {
 
 impl Encodable for DescribeLogDirsResponse {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < TELLS_CORDONED {
+        if version < CORDONED_SINCE {
             return self.message.encode(buf, version);
         }
         buf.put_i32(self.throttle_time_ms);
@@ -61,8 +61,8 @@ impl Encodable for DescribeLogDirsResponse {
         let cordoned = self.cordoned.iter().copied().chain(std::iter::repeat(false));
         for (result, is_cordoned) in self.results.iter().zip(cordoned) {
             buf.put_i16(result.error_code);
-            put_text(buf, Some(&result.log_dir))?;
-            put_known(buf, &result.topics, TOPICS)?;
+            put_string(buf, Some(&result.log_dir))?;
+            put_structs(buf, &result.topics, NESTED_VERSION)?;
             buf.put_i64(result.total_bytes);
             buf.put_i64(result.usable_bytes);
             put_bool(buf, is_cordoned);

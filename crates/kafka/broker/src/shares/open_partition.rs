@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{oneshot, watch};
 
 /// An open share partition.
-pub(crate) struct Opened {
+pub(crate) struct OpenPartition {
     pub(crate) key: ShareKey,
     pub(crate) log: PartitionHandle,
     /// Leader epoch for which the share partition was opened.
@@ -19,9 +19,9 @@ pub(crate) struct Opened {
     pub(super) state_epoch: i32,
     pub(super) state: Mutex<State>,
     /// Serializes reads. Two concurrent reads would return the same records, and only one could acquire them.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) read_lock: tokio::sync::Mutex<()>,
     /// Incremented whenever new records may be available.
-    pub(super) moved: watch::Sender<u64>,
+    pub(super) records_available: watch::Sender<u64>,
     /// Time of the last use, in elapsed milliseconds.
     used_at: AtomicU64,
     /// Set when this instance must not be used any more, for example after a newer leader took over.
@@ -39,7 +39,7 @@ pub(super) struct State {
 /// Result of a write.
 pub(crate) type Outcome = Result<(), Failure>;
 
-impl Opened {
+impl OpenPartition {
     pub(super) fn new(
         key: ShareKey,
         log: PartitionHandle,
@@ -53,8 +53,8 @@ impl Opened {
             leader_epoch,
             state_epoch,
             state: Mutex::new(State { partition, queue: Queue::default(), has_start }),
-            turn: tokio::sync::Mutex::default(),
-            moved: watch::Sender::new(0),
+            read_lock: tokio::sync::Mutex::default(),
+            records_available: watch::Sender::new(0),
             used_at: AtomicU64::new(0),
             fenced: AtomicBool::new(false),
         }
@@ -66,7 +66,7 @@ impl Opened {
     }
 
     /// Returns whether this instance is obsolete.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_obsolete(&self) -> bool {
         let bounds = self.log.bounds();
         let is_closed = *self.log.high_watermark().borrow() == millstream_types::Offset::NONE;
         self.fenced.load(Ordering::Acquire)
@@ -86,23 +86,23 @@ impl Opened {
             return false;
         }
         let state = self.state.lock();
-        state.has_start && state.queue.is_empty() && state.partition.is_at_rest()
+        state.has_start && state.queue.is_empty() && state.partition.is_idle()
     }
 
     /// Subscribes to notifications that new records may be available.
-    pub(crate) fn moves(&self) -> watch::Receiver<u64> {
-        self.moved.subscribe()
+    pub(crate) fn wakeups(&self) -> watch::Receiver<u64> {
+        self.records_available.subscribe()
     }
 
     /// Marks this instance as obsolete and wakes waiting requests.
     pub(super) fn fence(&self) {
         self.fenced.store(true, Ordering::Release);
-        self.tell();
+        self.notify_readers();
     }
 
     /// Notifies waiting requests that new records may be available.
-    pub(super) fn tell(&self) {
-        self.moved.send_modify(|count| *count += 1);
+    pub(super) fn notify_readers(&self) {
+        self.records_available.send_modify(|count| *count += 1);
     }
 
     /// Applies acknowledgements of `member`. The receiver returns the result of the write; it is `None` if there is
@@ -113,11 +113,11 @@ impl Opened {
     pub(super) fn acknowledge(
         &self,
         member: &str,
-        said: &[Acknowledgement],
+        acks: &[Acknowledgement],
         now_ms: u64,
     ) -> Result<Option<oneshot::Receiver<Outcome>>, Failure> {
         let mut state = self.state.lock();
-        let write = state.partition.acknowledge(member, said, now_ms)?;
+        let write = state.partition.acknowledge(member, acks, now_ms)?;
         Ok(write.map(|write| state.queue.push(write)))
     }
 

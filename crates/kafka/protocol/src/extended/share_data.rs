@@ -1,22 +1,23 @@
 //! ShareFetch and ShareAcknowledge version 2: acquire mode (KIP-1206) and lock renewal (KIP-1222).
 
 use super::{
-    get_bool, get_known, get_text, known, put_bool, put_known, put_no_tags, put_text, size_of, skip_tags, wrapper,
+    get_bool, get_nullable_string, get_structs, put_bool, put_no_tags, put_string, put_structs, size_of, skip_tags,
+    upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// First version with the new fields.
-const TELLS_MORE: i16 = 2;
+const RENEWAL_SINCE: i16 = 2;
 /// Codec version for the nested structs, which are the same in later versions.
-const PARTS: i16 = 1;
+const NESTED_VERSION: i16 = 1;
 
 /// ShareFetch request with the fields of version 2.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ShareFetchRequest {
     /// Fields of earlier versions.
-    pub message: known::ShareFetchRequest,
+    pub message: upstream::ShareFetchRequest,
     /// Acquire mode: 0 acquires whole batches, 1 acquires at most the requested number of records.
     pub share_acquire_mode: i8,
     /// Set if the request renews acquisition locks.
@@ -27,12 +28,12 @@ wrapper!(ShareFetchRequest, 2);
 
 impl Decodable for ShareFetchRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < TELLS_MORE {
-            return known::ShareFetchRequest::decode(buf, version).map(Self::from);
+        if version < RENEWAL_SINCE {
+            return upstream::ShareFetchRequest::decode(buf, version).map(Self::from);
         }
-        let message = known::ShareFetchRequest::default()
-            .with_group_id(get_text(buf)?.map(Into::into))
-            .with_member_id(get_text(buf)?)
+        let message = upstream::ShareFetchRequest::default()
+            .with_group_id(get_nullable_string(buf)?.map(Into::into))
+            .with_member_id(get_nullable_string(buf)?)
             .with_share_session_epoch(buf.try_get_i32()?)
             .with_max_wait_ms(buf.try_get_i32()?)
             .with_min_bytes(buf.try_get_i32()?)
@@ -40,7 +41,9 @@ impl Decodable for ShareFetchRequest {
             .with_max_records(buf.try_get_i32()?)
             .with_batch_size(buf.try_get_i32()?);
         let (share_acquire_mode, is_renew_ack) = (buf.try_get_i8()?, get_bool(buf)?);
-        let message = message.with_topics(get_known(buf, PARTS)?).with_forgotten_topics_data(get_known(buf, PARTS)?);
+        let message = message
+            .with_topics(get_structs(buf, NESTED_VERSION)?)
+            .with_forgotten_topics_data(get_structs(buf, NESTED_VERSION)?);
         skip_tags(buf)?;
         Ok(Self { message, share_acquire_mode, is_renew_ack })
     }
@@ -48,11 +51,11 @@ impl Decodable for ShareFetchRequest {
 
 impl Encodable for ShareFetchRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < TELLS_MORE {
+        if version < RENEWAL_SINCE {
             return self.message.encode(buf, version);
         }
-        put_text(buf, self.group_id.as_ref().map(|group| &group.0))?;
-        put_text(buf, self.member_id.as_ref())?;
+        put_string(buf, self.group_id.as_ref().map(|group| &group.0))?;
+        put_string(buf, self.member_id.as_ref())?;
         buf.put_i32(self.share_session_epoch);
         buf.put_i32(self.max_wait_ms);
         buf.put_i32(self.min_bytes);
@@ -61,8 +64,8 @@ impl Encodable for ShareFetchRequest {
         buf.put_i32(self.batch_size);
         buf.put_i8(self.share_acquire_mode);
         put_bool(buf, self.is_renew_ack);
-        put_known(buf, &self.topics, PARTS)?;
-        put_known(buf, &self.forgotten_topics_data, PARTS)?;
+        put_structs(buf, &self.topics, NESTED_VERSION)?;
+        put_structs(buf, &self.forgotten_topics_data, NESTED_VERSION)?;
         put_no_tags(buf);
         Ok(())
     }
@@ -76,7 +79,7 @@ impl Encodable for ShareFetchRequest {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ShareAcknowledgeRequest {
     /// Fields of earlier versions.
-    pub message: known::ShareAcknowledgeRequest,
+    pub message: upstream::ShareAcknowledgeRequest,
     /// Set if the request renews acquisition locks.
     pub is_renew_ack: bool,
 }
@@ -85,15 +88,15 @@ wrapper!(ShareAcknowledgeRequest, 2);
 
 impl Decodable for ShareAcknowledgeRequest {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < TELLS_MORE {
-            return known::ShareAcknowledgeRequest::decode(buf, version).map(Self::from);
+        if version < RENEWAL_SINCE {
+            return upstream::ShareAcknowledgeRequest::decode(buf, version).map(Self::from);
         }
-        let message = known::ShareAcknowledgeRequest::default()
-            .with_group_id(get_text(buf)?.map(Into::into))
-            .with_member_id(get_text(buf)?)
+        let message = upstream::ShareAcknowledgeRequest::default()
+            .with_group_id(get_nullable_string(buf)?.map(Into::into))
+            .with_member_id(get_nullable_string(buf)?)
             .with_share_session_epoch(buf.try_get_i32()?);
         let is_renew_ack = get_bool(buf)?;
-        let message = message.with_topics(get_known(buf, PARTS)?);
+        let message = message.with_topics(get_structs(buf, NESTED_VERSION)?);
         skip_tags(buf)?;
         Ok(Self { message, is_renew_ack })
     }
@@ -101,14 +104,14 @@ impl Decodable for ShareAcknowledgeRequest {
 
 impl Encodable for ShareAcknowledgeRequest {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < TELLS_MORE {
+        if version < RENEWAL_SINCE {
             return self.message.encode(buf, version);
         }
-        put_text(buf, self.group_id.as_ref().map(|group| &group.0))?;
-        put_text(buf, self.member_id.as_ref())?;
+        put_string(buf, self.group_id.as_ref().map(|group| &group.0))?;
+        put_string(buf, self.member_id.as_ref())?;
         buf.put_i32(self.share_session_epoch);
         put_bool(buf, self.is_renew_ack);
-        put_known(buf, &self.topics, PARTS)?;
+        put_structs(buf, &self.topics, NESTED_VERSION)?;
         put_no_tags(buf);
         Ok(())
     }
@@ -122,7 +125,7 @@ impl Encodable for ShareAcknowledgeRequest {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ShareAcknowledgeResponse {
     /// Fields of earlier versions.
-    pub message: known::ShareAcknowledgeResponse,
+    pub message: upstream::ShareAcknowledgeResponse,
     /// Duration of an acquisition lock.
     pub acquisition_lock_timeout_ms: i32,
 }
@@ -131,15 +134,17 @@ wrapper!(ShareAcknowledgeResponse, 2);
 
 impl Decodable for ShareAcknowledgeResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-        if version < TELLS_MORE {
-            return known::ShareAcknowledgeResponse::decode(buf, version).map(Self::from);
+        if version < RENEWAL_SINCE {
+            return upstream::ShareAcknowledgeResponse::decode(buf, version).map(Self::from);
         }
-        let message = known::ShareAcknowledgeResponse::default()
+        let message = upstream::ShareAcknowledgeResponse::default()
             .with_throttle_time_ms(buf.try_get_i32()?)
             .with_error_code(buf.try_get_i16()?)
-            .with_error_message(get_text(buf)?);
+            .with_error_message(get_nullable_string(buf)?);
         let acquisition_lock_timeout_ms = buf.try_get_i32()?;
-        let message = message.with_responses(get_known(buf, PARTS)?).with_node_endpoints(get_known(buf, PARTS)?);
+        let message = message
+            .with_responses(get_structs(buf, NESTED_VERSION)?)
+            .with_node_endpoints(get_structs(buf, NESTED_VERSION)?);
         skip_tags(buf)?;
         Ok(Self { message, acquisition_lock_timeout_ms })
     }
@@ -147,15 +152,15 @@ impl Decodable for ShareAcknowledgeResponse {
 
 impl Encodable for ShareAcknowledgeResponse {
     fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-        if version < TELLS_MORE {
+        if version < RENEWAL_SINCE {
             return self.message.encode(buf, version);
         }
         buf.put_i32(self.throttle_time_ms);
         buf.put_i16(self.error_code);
-        put_text(buf, self.error_message.as_ref())?;
+        put_string(buf, self.error_message.as_ref())?;
         buf.put_i32(self.acquisition_lock_timeout_ms);
-        put_known(buf, &self.responses, PARTS)?;
-        put_known(buf, &self.node_endpoints, PARTS)?;
+        put_structs(buf, &self.responses, NESTED_VERSION)?;
+        put_structs(buf, &self.node_endpoints, NESTED_VERSION)?;
         put_no_tags(buf);
         Ok(())
     }
