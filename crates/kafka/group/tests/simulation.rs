@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 enum ClientStep {
     Nothing,
     Joining(Waiter),
-    JoinResponse(JoinResponse),
+    Joined(JoinResponse),
     Syncing(JoinResponse, Waiter),
     Working(JoinResponse),
 }
@@ -134,7 +134,7 @@ impl Simulation {
             ClientStep::Nothing => self.join(index),
             ClientStep::Joining(_) | ClientStep::Syncing(..) if self.rng.below(30) == 0 => self.crash(index),
             ClientStep::Joining(_) | ClientStep::Syncing(..) => {}
-            ClientStep::JoinResponse(joined) => self.sync(index, joined),
+            ClientStep::Joined(joined) => self.sync(index, joined),
             ClientStep::Working(joined) => self.work(index, &joined),
         }
     }
@@ -278,7 +278,7 @@ impl Simulation {
         let first = self.seen.generations.entry(joined.generation).or_insert((protocol.clone(), joined.leader.clone()));
         assert_eq!(first.0, protocol, "one generation has one protocol");
         self.clients[index].member.clone_from(&joined.member);
-        self.clients[index].doing = ClientStep::JoinResponse(joined);
+        self.clients[index].doing = ClientStep::Joined(joined);
     }
 
     fn saw_sync(&mut self, index: usize, joined: JoinResponse, synced: &SyncResponse) {
