@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// Timeout for any operation. Generous because the machine is shared, but a hanging node is still detected.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum duration of an acknowledgement while the node handles errors.
 const ACK_MS_MAX: f64 = 20_000.0;
 
@@ -64,18 +64,18 @@ impl Bystander {
             }
         });
         let mut bystander = Self { process, stdin, lines, topic, acked: 0 };
-        bystander.goes_on();
+        bystander.wait_for_progress();
         bystander
     }
 
     /// Waits until further records are acknowledged, which shows that the node currently serves the producer.
-    pub fn goes_on(&mut self) {
+    pub fn wait_for_progress(&mut self) {
         while let Ok(line) = self.lines.try_recv() {
             self.note(&line);
         }
         let enough = self.acked + 10;
         while self.acked < enough {
-            let line = self.lines.recv_timeout(PATIENCE).expect("the bystander stopped getting acknowledgements");
+            let line = self.lines.recv_timeout(TIMEOUT).expect("the bystander stopped getting acknowledgements");
             self.note(&line);
         }
     }
@@ -89,7 +89,7 @@ impl Bystander {
     pub fn end(&mut self) -> Outcome {
         self.stdin = None;
         loop {
-            let line = self.lines.recv_timeout(2 * PATIENCE).expect("the bystander ends with what it saw");
+            let line = self.lines.recv_timeout(2 * TIMEOUT).expect("the bystander ends with what it saw");
             if line.get("done").is_none() {
                 continue;
             }
@@ -106,8 +106,8 @@ impl Bystander {
 
     /// Stops the producer and checks that it was not affected: no errors, no missing or slow acknowledgement, and
     /// another client reads every record once and in order.
-    pub fn unharmed(mut self, node: &Node) {
-        self.goes_on();
+    pub fn assert_unaffected(mut self, node: &Node) {
+        self.wait_for_progress();
         let seen = self.end();
         assert!(seen.errors.is_empty(), "the bystander saw errors: {:?}\nthe node's log:\n{}", seen.errors, node.log());
         assert_eq!(seen.acked.len() as u64, seen.sent, "every record is acknowledged");
@@ -120,7 +120,7 @@ impl Bystander {
     #[must_use]
     pub fn read_back(&self, node: &Node) -> Vec<u64> {
         // The loop ends when the last record is also committed.
-        let count = eventually("the bystander's topic is listed", PATIENCE, || {
+        let count = eventually("the bystander's topic is listed", TIMEOUT, || {
             let listed = node.ok(&["topic", "list", "-o", "json"]);
             let rows = listed.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             let row = rows.into_iter().find(|row| row["name"] == self.topic.as_str())?;

@@ -75,7 +75,7 @@ impl Family {
 
     /// Returns whether the client can send a record without a key and a value. kafka-python and aiokafka refuse it.
     #[must_use]
-    pub fn sends_records_of_nothing(self) -> bool {
+    pub fn sends_records_without_key_and_value(self) -> bool {
         !matches!(self, Self::KafkaPython | Self::Aiokafka)
     }
 
@@ -128,17 +128,17 @@ impl Family {
     /// compression codec.
     pub fn produce_each(self, bootstrap: &str, topics: &[(&str, &str)], records: &[Record]) {
         let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
-        let words = topics.iter().flat_map(|(topic, codec)| [*topic, *codec]);
-        self.run(&["produce", bootstrap].into_iter().chain(words).collect::<Vec<_>>(), &lines);
+        let args = topics.iter().flat_map(|(topic, codec)| [*topic, *codec]);
+        self.run(&["produce", bootstrap].into_iter().chain(args).collect::<Vec<_>>(), &lines);
     }
 
     /// Reads the given number of records from each topic in one process, sorted by topic, partition and offset.
     #[must_use]
     pub fn consume_each(self, bootstrap: &str, topics: &[(&str, usize)]) -> Vec<Record> {
-        let words: Vec<String> =
+        let args: Vec<String> =
             topics.iter().flat_map(|(topic, count)| [(*topic).to_owned(), count.to_string()]).collect();
-        let words = ["consume", bootstrap].into_iter().chain(words.iter().map(String::as_str));
-        let mut records = self.run(&words.collect::<Vec<_>>(), "");
+        let args = ["consume", bootstrap].into_iter().chain(args.iter().map(String::as_str));
+        let mut records = self.run(&args.collect::<Vec<_>>(), "");
         let place = |record: &Record| {
             (record["topic"].as_str().map(str::to_owned), record["partition"].as_i64(), record["offset"].as_i64())
         };
@@ -155,20 +155,20 @@ impl Family {
     /// Starts a member of a consumer group.
     #[must_use]
     pub fn group(self, bootstrap: &str, topic: &str, group: &str) -> Interactive {
-        self.group_by(&["group", bootstrap, topic, group])
+        self.spawn_interactive(&["group", bootstrap, topic, group])
     }
 
     /// Starts a member of a consumer group with the given group protocol: `classic` or `consumer`. Supported by the
     /// librdkafka and Java programs.
     #[must_use]
     pub fn group_with(self, bootstrap: &str, topic: &str, group: &str, protocol: &str) -> Interactive {
-        self.group_by(&["group", bootstrap, topic, group, protocol])
+        self.spawn_interactive(&["group", bootstrap, topic, group, protocol])
     }
 
     /// Starts the workload of the fault tests with `BOOTSTRAP TOPIC PAUSE_MS`. `runner` is a program that runs its
     /// arguments.
     #[must_use]
-    pub fn history(self, mut runner: Command, words: &[&str]) -> Interactive {
+    pub fn history(self, mut runner: Command, args: &[&str]) -> Interactive {
         let (program, verb) = match self {
             Self::Librdkafka => (script("history.py"), Some("librdkafka")),
             Self::KafkaPython => (script("history.py"), Some("kafka-python")),
@@ -177,11 +177,11 @@ impl Family {
             Self::Aiokafka | Self::Kafkajs | Self::Sarama => panic!("{self:?} has no such workload"),
         };
         runner.arg(program.get_program()).args(program.get_args()).args(verb);
-        Interactive::of(runner, words)
+        Interactive::of(runner, args)
     }
 
-    fn group_by(self, words: &[&str]) -> Interactive {
-        Interactive::of(self.command(), words)
+    fn spawn_interactive(self, args: &[&str]) -> Interactive {
+        Interactive::of(self.command(), args)
     }
 }
 
@@ -197,12 +197,12 @@ impl Interactive {
     /// acknowledgement mode, `implicit` or `explicit`. The group's `options` are set first.
     #[must_use]
     pub fn share_member(bootstrap: &str, topic: &str, group: &str, mode: &str, options: &[&str]) -> Self {
-        let words: Vec<&str> = [bootstrap, topic, group, mode].into_iter().chain(options.iter().copied()).collect();
-        Self::of(crate::kafka::java("-Xmx256m", "ShareMember"), &words)
+        let args: Vec<&str> = [bootstrap, topic, group, mode].into_iter().chain(options.iter().copied()).collect();
+        Self::of(crate::kafka::java("-Xmx256m", "ShareMember"), &args)
     }
 
-    fn of(mut command: Command, words: &[&str]) -> Self {
-        command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
+    fn of(mut command: Command, args: &[&str]) -> Self {
+        command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         Self::start(command)
     }
 

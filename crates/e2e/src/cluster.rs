@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// Deadline for joins, elections and replication. Generous because the machine is shared.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Several nodes that form one cluster.
 pub struct Cluster {
@@ -43,7 +43,7 @@ impl Cluster {
 
     /// Waits until `size` nodes run, all their replicas are in sync, and the cluster can survive the loss of any one.
     pub fn until_in_sync(&self, size: usize) {
-        eventually(&format!("{size} nodes are in sync"), PATIENCE, || {
+        eventually(&format!("{size} nodes are in sync"), TIMEOUT, || {
             let rows =
                 status(self.nodes.iter().find_map(|node| node.run_if_alive(&["cluster", "status", "-o", "json"]))?);
             let is_fine = |row: &Value| row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == "";
@@ -51,11 +51,11 @@ impl Cluster {
         });
     }
 
-    /// Returns the index of the home node, as known to the node `asked`.
+    /// Returns the index of the home node, as known to the node `observer`.
     #[must_use]
-    pub fn home(&self, asked: usize) -> usize {
-        eventually("the cluster has a home node", PATIENCE, || {
-            let rows = status(self.nodes[asked].run_if_alive(&["cluster", "status", "-o", "json"])?);
+    pub fn home(&self, observer: usize) -> usize {
+        eventually("the cluster has a home node", TIMEOUT, || {
+            let rows = status(self.nodes[observer].run_if_alive(&["cluster", "status", "-o", "json"])?);
             let home = rows.iter().find(|row| row["home"] == true && row["fenced"] == false)?;
             self.nodes.iter().position(|node| home["address"] == node.kafka.as_str())
         })

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Timeout for starting or stopping a JVM on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Cluster id of the Kafka node.
 const CLUSTER_ID: &str = "MillstreamPeerAAAAAAAA";
 
@@ -140,17 +140,17 @@ impl Kafka {
     /// Starts a node with an empty data folder and waits until it is ready.
     #[must_use]
     pub fn start() -> Self {
-        Self::start_as(None, &[])
+        Self::start_with_users(None, &[])
     }
 
     /// Starts a node with an additional SASL listener over plaintext (PLAIN and both SCRAM mechanisms). `users` are the
     /// names and passwords for PLAIN, and `settings` further properties.
     #[must_use]
     pub fn start_with_sasl(users: &[(&str, &str)], settings: &[&str]) -> Self {
-        Self::start_as(Some(users), settings)
+        Self::start_with_users(Some(users), settings)
     }
 
-    fn start_as(users: Option<&[(&str, &str)]>, settings: &[&str]) -> Self {
+    fn start_with_users(users: Option<&[(&str, &str)]>, settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let [broker, controller, sasl] = free_ports();
         let mut properties = properties(folder.path(), broker, controller);
@@ -186,7 +186,7 @@ impl Kafka {
         let mut command = java("-Xmx512m", "kafka.Kafka");
         command.arg(self.settings()).stdin(Stdio::null()).stdout(log).stderr(errors);
         let process = self.process.insert(command.spawn().expect("java can be started"));
-        eventually("Apache Kafka takes part in its cluster", PATIENCE, || {
+        eventually("Apache Kafka takes part in its cluster", TIMEOUT, || {
             let ended = process.try_wait().expect("the child can be polled");
             assert!(ended.is_none(), "Apache Kafka ended:\n{}", std::fs::read_to_string(&out).unwrap_or_default());
             has_brokers(&self.bootstrap).unwrap_or(false).then_some(())
@@ -199,7 +199,7 @@ impl Kafka {
         let mut process = self.process.take().expect("it runs");
         let sent = Command::new("kill").arg(process.id().to_string()).status().expect("kill can be run");
         assert!(sent.success(), "Apache Kafka was not running any more:\n{}", self.log());
-        eventually("Apache Kafka stops", PATIENCE, || process.try_wait().expect("the child can be polled"));
+        eventually("Apache Kafka stops", TIMEOUT, || process.try_wait().expect("the child can be polled"));
     }
 
     /// Kills the node with SIGKILL and starts it again.
@@ -249,7 +249,7 @@ fn has_brokers(address: &str) -> std::io::Result<bool> {
     // topics.
     let request = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 255, 255, 0, 0, 0, 0];
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(&request)?;
     // Length, correlation id and number of brokers.
     let mut head = [0; 12];

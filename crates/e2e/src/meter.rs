@@ -15,7 +15,7 @@ pub struct Meter {
 impl Meter {
     /// Starts a relay to `server`.
     #[must_use]
-    pub fn before(server: &str) -> Self {
+    pub fn in_front_of(server: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
         let (sent, server) = (Arc::new(AtomicU64::new(0)), server.to_owned());

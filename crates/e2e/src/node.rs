@@ -32,8 +32,8 @@ pub fn binary() -> PathBuf {
     path
 }
 
-fn serve(folder: &tempfile::TempDir, way: &StartOptions, kafka: &str, http: &str) -> Command {
-    let mut command = match way.runner.split_first() {
+fn serve(folder: &tempfile::TempDir, options: &StartOptions, kafka: &str, http: &str) -> Command {
+    let mut command = match options.runner.split_first() {
         None => Command::new(binary()),
         Some((program, args)) => {
             let mut command = Command::new(program);
@@ -42,14 +42,14 @@ fn serve(folder: &tempfile::TempDir, way: &StartOptions, kafka: &str, http: &str
         }
     };
     command.arg("serve").arg("--data-dir").arg(folder.path().join("data")).args(["--http", http]);
-    if !way.settings.iter().any(|setting| setting.starts_with("listeners=")) {
+    if !options.settings.iter().any(|setting| setting.starts_with("listeners=")) {
         command.args(["--kafka", kafka]);
-    } else if !way.settings.iter().any(|setting| setting.starts_with("cluster.listener=")) {
+    } else if !options.settings.iter().any(|setting| setting.starts_with("cluster.listener=")) {
         // On the default port, the nodes of another test could take this one for a member that has lost its disk.
         command.args(["--set", "cluster.listener=127.0.0.1:0"]);
     }
     command.args(["--set", "group.initial.rebalance.delay.ms=0"]).stdin(Stdio::null());
-    for setting in &way.settings {
+    for setting in &options.settings {
         command.args(["--set", setting]);
     }
     command
@@ -74,7 +74,7 @@ impl StartOptions {
 pub struct Node {
     process: Child,
     folder: Arc<tempfile::TempDir>,
-    way: StartOptions,
+    options: StartOptions,
     /// Sockets that keep the ports of an ended process from being given to other tests.
     reserved: Vec<TcpSocket>,
     /// Address of the Kafka listener.
@@ -100,27 +100,27 @@ impl Node {
     /// Starts a node through another program. `runner` gets the folder of the test, which will contain the data folder
     /// `data`, and returns the program with its arguments.
     #[must_use]
-    pub fn start_through(runner: impl FnOnce(&Path) -> Vec<String>, settings: &[&str]) -> Self {
+    pub fn start_with_runner(runner: impl FnOnce(&Path) -> Vec<String>, settings: &[&str]) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
-        let way = StartOptions { runner: runner(folder.path()), ..StartOptions::new(settings) };
-        Self::start_in(folder, way, "127.0.0.1:0", "127.0.0.1:0")
+        let options = StartOptions { runner: runner(folder.path()), ..StartOptions::new(settings) };
+        Self::start_in(folder, options, "127.0.0.1:0", "127.0.0.1:0")
     }
 
-    fn start_in(folder: Arc<tempfile::TempDir>, way: StartOptions, kafka: &str, http: &str) -> Self {
+    fn start_in(folder: Arc<tempfile::TempDir>, options: StartOptions, kafka: &str, http: &str) -> Self {
         let log = std::fs::File::options()
             .create(true)
             .append(true)
             .open(folder.path().join("node.log"))
             .expect("a log file can be made");
         occupy_default_cluster_port();
-        let mut command = serve(&folder, &way, kafka, http);
+        let mut command = serve(&folder, &options, kafka, http);
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the binary can be started");
         let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
         let (mut listeners, mut cluster, mut postgres) = (Vec::new(), String::new(), String::new());
         let http = loop {
             let line = lines.next().and_then(Result::ok);
-            let said = line.as_deref().and_then(|line| line.split_once(' '));
-            match said {
+            let parsed = line.as_deref().and_then(|line| line.split_once(' '));
+            match parsed {
                 Some(("kafka", address)) => listeners.push(address.to_owned()),
                 Some(("cluster", address)) => address.clone_into(&mut cluster),
                 Some(("postgres", address)) => address.clone_into(&mut postgres),
@@ -134,7 +134,7 @@ impl Node {
         Self {
             process,
             folder,
-            way,
+            options,
             reserved: Vec::new(),
             kafka: listeners[0].clone(),
             listeners,
@@ -170,13 +170,13 @@ impl Node {
     /// Starts the node again after it was killed or stopped, with the same settings, folder and ports.
     pub fn restart(&mut self) {
         let (kafka, http) = (self.kafka.clone(), self.http.clone());
-        let next = Self::start_in(self.folder.clone(), self.way.clone(), &kafka, &http);
+        let next = Self::start_in(self.folder.clone(), self.options.clone(), &kafka, &http);
         *self = next;
     }
 
     /// Restarts the node with another setting, as `NAME=VALUE`.
     pub fn restart_with(&mut self, setting: &str) {
-        self.way.settings.push(setting.to_owned());
+        self.options.settings.push(setting.to_owned());
         self.restart();
     }
 
@@ -189,7 +189,7 @@ impl Node {
     /// Starts the node with the same folder and ports, and kills it with SIGKILL after `moment`, even during startup.
     /// The node must not be running.
     pub fn start_and_kill(&mut self, moment: Duration) {
-        let mut command = serve(&self.folder, &self.way, &self.kafka, &self.http);
+        let mut command = serve(&self.folder, &self.options, &self.kafka, &self.http);
         self.process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the binary can be started");
         std::thread::sleep(moment);
         self.kill();
@@ -198,12 +198,12 @@ impl Node {
     /// Shuts the node down with SIGTERM and waits for its end. Returns whether it exited successfully.
     pub fn stop(&mut self) -> bool {
         self.signal("TERM");
-        self.ended_well()
+        self.wait_for_success()
     }
 
     /// Waits for the end of a process that the test has shut down in another way. Returns whether it exited
     /// successfully.
-    pub fn ended_well(&mut self) -> bool {
+    pub fn wait_for_success(&mut self) -> bool {
         let status = self.process.wait().expect("a stopped child ends");
         self.reserve_ports();
         status.success()
@@ -249,7 +249,7 @@ impl Node {
 
     /// Returns the name and password of the first user in the node's settings.
     fn first_user(&self) -> Option<(String, String)> {
-        let users = self.way.settings.iter().find_map(|setting| match setting.split_once('=')? {
+        let users = self.options.settings.iter().find_map(|setting| match setting.split_once('=')? {
             ("sasl.users", users) => Some(users.replace(',', "\n")),
             ("sasl.users.file", path) => std::fs::read_to_string(path).ok(),
             _ => None,

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Timeout for noticing that the connections of a killed node are closed.
-const CLOSING: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// API key of Produce.
 const PRODUCE: i16 = 0;
 
@@ -33,7 +33,7 @@ struct Shared {
 }
 
 /// Unanswered produce requests of one connection by correlation id.
-type Waiting = Arc<Mutex<HashMap<i32, Vec<u8>>>>;
+type Unanswered = Arc<Mutex<HashMap<i32, Vec<u8>>>>;
 
 impl Tap {
     /// Creates a proxy whose node is not known yet.
@@ -53,7 +53,7 @@ impl Tap {
     }
 
     /// Sets the address of the node.
-    pub fn lead_to(&self, node: &str) {
+    pub fn forward_to(&self, node: &str) {
         *self.shared.node.lock().expect("the lock is not poisoned") = Some(node.to_owned());
     }
 
@@ -66,7 +66,7 @@ impl Tap {
     /// was killed.
     #[must_use]
     pub fn unanswered(&self) -> Vec<Vec<u8>> {
-        eventually("a dead node's connections are closed", CLOSING, || {
+        eventually("a dead node's connections are closed", CLOSE_TIMEOUT, || {
             (self.shared.open.load(Ordering::SeqCst) == 0).then_some(())
         });
         std::mem::take(&mut *self.shared.lost.lock().expect("the lock is not poisoned"))
@@ -87,14 +87,14 @@ impl Shared {
         let (Ok(to_client), Ok(to_node)) = (client.try_clone(), node.try_clone()) else { return };
         let _ = (client.set_nodelay(true), node.set_nodelay(true));
         self.open.fetch_add(1, Ordering::SeqCst);
-        let waiting = Waiting::default();
+        let waiting = Unanswered::default();
         let sent = waiting.clone();
         std::thread::spawn(move || {
-            requests(client, &to_node, &sent);
+            forward_requests(client, &to_node, &sent);
             let _ = to_node.shutdown(Shutdown::Both);
         });
         std::thread::spawn(move || {
-            answers(node, &to_client, &waiting, &self.loses_next);
+            forward_responses(node, &to_client, &waiting, &self.loses_next);
             let _ = to_client.shutdown(Shutdown::Both);
             let left = std::mem::take(&mut *waiting.lock().expect("the lock is not poisoned"));
             self.lost.lock().expect("the lock is not poisoned").extend(left.into_values());
@@ -117,7 +117,7 @@ fn correlation(bytes: &[u8]) -> i32 {
     bytes.get(..4).map_or(-1, |bytes| i32::from_be_bytes(bytes.try_into().expect("four bytes")))
 }
 
-fn requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Waiting) {
+fn forward_requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Unanswered) {
     while let Some(frame) = frame(&mut client) {
         let is_produce = frame.get(4..6).is_some_and(|key| key == PRODUCE.to_be_bytes());
         let id = correlation(frame.get(8..).unwrap_or_default());
@@ -132,7 +132,7 @@ fn requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Waiting) {
     }
 }
 
-fn answers(mut node: TcpStream, mut client: &TcpStream, waiting: &Waiting, loses_next: &AtomicBool) {
+fn forward_responses(mut node: TcpStream, mut client: &TcpStream, waiting: &Unanswered, loses_next: &AtomicBool) {
     while let Some(frame) = frame(&mut node) {
         let id = correlation(&frame[4..]);
         let is_produce = waiting.lock().expect("the lock is not poisoned").contains_key(&id);

@@ -24,7 +24,7 @@ fn json(text: &str) -> Vec<Value> {
 }
 
 #[test]
-fn records_go_in_and_come_out() {
+fn records_round_trip() {
     let node = Node::start(&[]);
     assert_eq!(node.ok(&["topic", "create", "orders", "--partitions", "2"]), "orders: created with 2 partitions\n");
     produce(&node, &["orders", "--key-separator", ":"], "a:1\nb:2\nc:3\n");
@@ -42,14 +42,14 @@ fn records_go_in_and_come_out() {
 }
 
 #[test]
-fn a_new_node_warns_of_nothing() {
+fn new_node_logs_no_warnings() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "orders"]);
     assert!(!node.log().contains(" WARN "), "{}", node.log());
 }
 
 #[test]
-fn everything_is_there_after_a_stop_and_after_a_kill() {
+fn data_survives_a_stop_and_a_kill() {
     let mut node = Node::start(&[]);
     node.ok(&["topic", "create", "kept"]);
     produce(&node, &["kept"], "before the stop\n");
@@ -61,7 +61,7 @@ fn everything_is_there_after_a_stop_and_after_a_kill() {
 }
 
 #[test]
-fn sql_asks_a_raw_topic_and_one_with_a_schema() {
+fn sql_queries_topics_with_and_without_schema() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "people"]);
     produce(&node, &["people"], "{\"name\":\"Ada\",\"age\":36}\n{\"name\":\"Bob\",\"age\":\"old\"}\n");
@@ -71,8 +71,8 @@ fn sql_asks_a_raw_topic_and_one_with_a_schema() {
     node.ok(&["schema", "register", "people-value", schema.to_str().unwrap()]);
     for format in ["json", "table", "csv"] {
         let output = node.run(&["sql", "-o", format, "-c", "SELECT name, age FROM people"]);
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(told, "1 record does not fit the schema: see \"people$quarantine\"\n", "{format}");
+        let report = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(report, "1 record does not fit the schema: see \"people$quarantine\"\n", "{format}");
         let empty = node.run(&["sql", "-o", format, "-c", "SELECT 1 AS n WHERE false"]);
         assert!(empty.status.success() && empty.stderr.is_empty(), "{format}: {empty:?}");
     }
@@ -191,14 +191,14 @@ fn a_port_or_a_data_folder_in_use_is_named() {
 }
 
 #[test]
-fn without_a_node_it_says_how_to_start_one() {
+fn connection_error_explains_how_to_start_a_node() {
     let output = Command::new(binary()).args(["topic", "list", "--http", "127.0.0.1:1"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("start one with `millstream serve`"));
 }
 
 #[test]
-fn health_metrics_and_completions_are_there() {
+fn health_metrics_and_completions_are_served() {
     let node = Node::start(&[]);
     let get = |path: &str| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -11,9 +11,9 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const PARTITIONS: i64 = 3;
 /// Size of the largest value, and the matching topic limit.
 const LARGE: usize = 1 << 20;
-const TAKES_LARGE: &str = "max.message.bytes=2000000";
+const LARGE_MESSAGES_CONFIG: &str = "max.message.bytes=2000000";
 
-fn coded(content: &[u8]) -> Value {
+fn base64(content: &[u8]) -> Value {
     json!(STANDARD.encode(content))
 }
 
@@ -26,20 +26,20 @@ fn large() -> Vec<u8> {
 /// Returns records with null and empty keys and values, repeated header names, empty and null headers, a value of 1
 /// MiB, and old timestamps.
 fn records(writer: Family, topic: &str) -> Vec<Record> {
-    let headers = json!([["a", coded(b"1")], ["b", coded(&[0, 255])], ["a", coded(b"2")], ["", coded(b"no name")]]);
-    let nothing = if writer.sends_records_of_nothing() { json!(null) } else { coded(b"") };
-    let absent = if writer.sends_null_headers() { json!(null) } else { coded(b"null") };
+    let headers = json!([["a", base64(b"1")], ["b", base64(&[0, 255])], ["a", base64(b"2")], ["", base64(b"no name")]]);
+    let nothing = if writer.sends_records_without_key_and_value() { json!(null) } else { base64(b"") };
+    let absent = if writer.sends_null_headers() { json!(null) } else { base64(b"null") };
     let mut made = vec![
-        json!({"key": null, "value": coded(b"null key"), "headers": []}),
-        json!({"key": coded(b"tombstone"), "value": null, "headers": []}),
-        json!({"key": null, "value": nothing, "headers": [["empty", coded(b"")], ["null", absent]]}),
-        json!({"key": coded(b""), "value": coded(b""), "headers": []}),
-        json!({"key": coded(b"h"), "value": coded(b"headers"), "headers": headers}),
-        json!({"key": coded("caf\u{e9}".as_bytes()), "value": coded(topic.as_bytes()), "headers": [["\u{e9}", coded(b"x")]]}),
-        json!({"key": coded(b"large"), "value": coded(&large()), "headers": []}),
+        json!({"key": null, "value": base64(b"null key"), "headers": []}),
+        json!({"key": base64(b"tombstone"), "value": null, "headers": []}),
+        json!({"key": null, "value": nothing, "headers": [["empty", base64(b"")], ["null", absent]]}),
+        json!({"key": base64(b""), "value": base64(b""), "headers": []}),
+        json!({"key": base64(b"h"), "value": base64(b"headers"), "headers": headers}),
+        json!({"key": base64("caf\u{e9}".as_bytes()), "value": base64(topic.as_bytes()), "headers": [["\u{e9}", base64(b"x")]]}),
+        json!({"key": base64(b"large"), "value": base64(&large()), "headers": []}),
     ];
     for n in 0..40 {
-        made.push(json!({"key": coded(format!("k{n}").as_bytes()), "value": coded("text ".repeat(n).as_bytes()), "headers": []}));
+        made.push(json!({"key": base64(format!("k{n}").as_bytes()), "value": base64("text ".repeat(n).as_bytes()), "headers": []}));
     }
     for (n, record) in made.iter_mut().enumerate() {
         record["topic"] = json!(topic);
@@ -64,11 +64,11 @@ fn grouped(record: &mut Record) {
 }
 
 fn create(node: &Node, topic: &str) {
-    node.ok(&["topic", "create", topic, "--partitions", "3", "--config", "retention.ms=-1", "--config", TAKES_LARGE]);
+    node.ok(&["topic", "create", topic, "--partitions", "3", "--config", "retention.ms=-1", "--config", LARGE_MESSAGES_CONFIG]);
 }
 
 /// Returns the codecs of a topic's batches in the node's log, as Kafka's codec ids.
-fn codings_in_log(node: &Node, topic: &str) -> BTreeSet<u8> {
+fn codecs_in_log(node: &Node, topic: &str) -> BTreeSet<u8> {
     let mut found = BTreeSet::new();
     for partition in 0..PARTITIONS {
         let log = std::fs::read(node.data().join(format!("{topic}-{partition}/00000000000000000000.log"))).unwrap();
@@ -128,7 +128,7 @@ fn for_every_family<T: Send>(work: impl Fn(Family) -> T + Sync) -> Vec<T> {
 }
 
 #[test]
-fn every_family_reads_what_every_family_wrote_in_every_coding() {
+fn all_clients_interoperate_with_every_codec() {
     let node = Node::start(&[]);
     let topic_of = |writer: Family, codec: &str| format!("{writer:?}-{codec}");
     let topics: Vec<(Family, String)> =
@@ -146,7 +146,7 @@ fn every_family_reads_what_every_family_wrote_in_every_coding() {
         for (number, codec) in (0..).zip(CODECS) {
             // A client may send a batch uncompressed if compression does not shrink it, but the large one always
             // shrinks.
-            let found = codings_in_log(&node, &topic_of(writer, codec));
+            let found = codecs_in_log(&node, &topic_of(writer, codec));
             assert!(
                 found.contains(&number) && found.iter().all(|one| [0, number].contains(one)),
                 "{writer:?} was to write {codec} ({number}) and wrote {found:?}"
@@ -160,9 +160,9 @@ fn every_family_reads_what_every_family_wrote_in_every_coding() {
     let sizes: Vec<u64> =
         listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["records"].as_u64().unwrap()).collect();
     assert_eq!(sizes, vec![each as u64; topics.len()], "no record is there twice");
-    let asked: Vec<(&str, usize)> = topics.iter().map(|(_, topic)| (topic.as_str(), each)).collect();
+    let requested: Vec<(&str, usize)> = topics.iter().map(|(_, topic)| (topic.as_str(), each)).collect();
     let wrong =
-        for_every_family(|reader| differences(reader, &topics, &written, &reader.consume_each(&node.kafka, &asked)));
+        for_every_family(|reader| differences(reader, &topics, &written, &reader.consume_each(&node.kafka, &requested)));
     let wrong: Vec<String> = wrong.into_iter().flatten().collect();
     assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), topics.len() * Family::ALL.len(), wrong.join("\n"));
 }
@@ -179,49 +179,49 @@ fn every_family_administers_topics() {
 }
 
 /// Returns the partition and offset of each record that a member has read.
-fn places(member: &Interactive) -> Vec<(i64, i64)> {
+fn positions(member: &Interactive) -> Vec<(i64, i64)> {
     let place = |record: Record| (record["partition"].as_i64().unwrap(), record["offset"].as_i64().unwrap());
     member.records().into_iter().map(place).collect()
 }
 
 /// Two members share the partitions. One leaves, and the other takes over its partitions. A third member joins later
 /// and resumes at the committed offsets.
-fn a_group_rebalances_and_resumes(family: Family) {
+fn assert_group_rebalances_and_resumes(family: Family) {
     let node = Node::start(&[]);
     let (topic, group) = ("shared", "workers");
     create(&node, topic);
-    let patience = Duration::from_secs(60);
+    let timeout = Duration::from_secs(60);
     let first = family.group(&node.kafka, topic, group);
-    eventually("the first member holds all partitions", patience, || (first.assigned() == [0, 1, 2]).then_some(()));
+    eventually("the first member holds all partitions", timeout, || (first.assigned() == [0, 1, 2]).then_some(()));
     let written = records(Family::FranzGo, topic);
     let (one_each, others) = written.split_at(usize::try_from(PARTITIONS).unwrap());
     // After this record the member has a position in each partition. A librdkafka consumer that loses a partition while
     // it still looks up the position would read it again from the start.
     Family::FranzGo.produce(&node.kafka, topic, "none", one_each);
-    eventually("the first member has read from all partitions", patience, || {
+    eventually("the first member has read from all partitions", timeout, || {
         (first.records().len() == one_each.len()).then_some(())
     });
     let second = family.group(&node.kafka, topic, group);
-    eventually("both members hold some partitions", patience, || {
+    eventually("both members hold some partitions", timeout, || {
         let (a, b) = (first.assigned(), second.assigned());
         let together: BTreeSet<i64> = a.iter().chain(&b).copied().collect();
         (!a.is_empty() && !b.is_empty() && together.len() == 3 && a.len() + b.len() == 3).then_some(())
     });
     Family::FranzGo.produce(&node.kafka, topic, "none", others);
-    eventually("both together have read everything", patience, || {
+    eventually("both together have read everything", timeout, || {
         (first.records().len() + second.records().len() >= written.len()).then_some(())
     });
-    let read_by_second = places(&second);
+    let read_by_second = positions(&second);
     second.leave();
-    eventually("the member that stays takes all", patience, || (first.assigned() == [0, 1, 2]).then_some(()));
-    let read_by_first = places(&first);
+    eventually("the member that stays takes all", timeout, || (first.assigned() == [0, 1, 2]).then_some(()));
+    let read_by_first = positions(&first);
     first.leave();
 
     let more: Vec<Record> = records(Family::FranzGo, topic).into_iter().take(9).collect();
     Family::FranzGo.produce(&node.kafka, topic, "none", &more);
     let third = family.group(&node.kafka, topic, group);
-    let read = eventually("the third member has read what came after", patience, || {
-        let read = places(&third);
+    let read = eventually("the third member has read what came after", timeout, || {
+        let read = positions(&third);
         (read.len() >= more.len()).then_some(read)
     });
     assert_eq!(
@@ -234,35 +234,35 @@ fn a_group_rebalances_and_resumes(family: Family) {
 
 #[test]
 fn a_group_of_librdkafka_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::Librdkafka);
+    assert_group_rebalances_and_resumes(Family::Librdkafka);
 }
 
 #[test]
 fn a_group_of_kafka_python_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::KafkaPython);
+    assert_group_rebalances_and_resumes(Family::KafkaPython);
 }
 
 #[test]
 fn a_group_of_aiokafka_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::Aiokafka);
+    assert_group_rebalances_and_resumes(Family::Aiokafka);
 }
 
 #[test]
 fn a_group_of_kafkajs_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::Kafkajs);
+    assert_group_rebalances_and_resumes(Family::Kafkajs);
 }
 
 #[test]
 fn a_group_of_franz_go_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::FranzGo);
+    assert_group_rebalances_and_resumes(Family::FranzGo);
 }
 
 #[test]
 fn a_group_of_sarama_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::Sarama);
+    assert_group_rebalances_and_resumes(Family::Sarama);
 }
 
 #[test]
 fn a_group_of_java_rebalances_and_resumes() {
-    a_group_rebalances_and_resumes(Family::Java);
+    assert_group_rebalances_and_resumes(Family::Java);
 }

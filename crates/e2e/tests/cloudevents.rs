@@ -7,7 +7,7 @@ use millstream_e2e::{Family, Node, Record, eventually, run_script};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
@@ -19,7 +19,7 @@ enum Mode {
 impl Mode {
     const ALL: [Self; 3] = [Self::Structured, Self::Binary, Self::Batch];
 
-    fn word(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Self::Structured => "structured",
             Self::Binary => "binary",
@@ -50,14 +50,14 @@ fn events(program: &str, mode: Mode) -> Vec<Value> {
     }
     for (n, event) in made.iter_mut().enumerate() {
         event["specversion"] = json!("1.0");
-        event["source"] = json!(format!("/{program}/{}", mode.word()));
+        event["source"] = json!(format!("/{program}/{}", mode.name()));
         event["id"] = json!(n.to_string());
     }
     made
 }
 
 /// Normalizes a timestamp: `.250000+00:00` and `.250Z` are the same time.
-fn instant(text: &str) -> String {
+fn normalized_time(text: &str) -> String {
     let text = text.replace("+00:00", "Z");
     let Some((whole, fraction)) = text.trim_end_matches('Z').split_once('.') else { return text };
     let fraction = fraction.trim_end_matches('0');
@@ -65,22 +65,22 @@ fn instant(text: &str) -> String {
 }
 
 /// Normalizes an event for comparison.
-fn plain(mut event: Value) -> Value {
-    if let Some(time) = event.get("time").and_then(Value::as_str).map(instant) {
+fn normalized(mut event: Value) -> Value {
+    if let Some(time) = event.get("time").and_then(Value::as_str).map(normalized_time) {
         event["time"] = json!(time);
     }
     event
 }
 
 /// Returns the event as it must arrive. In HTTP headers all attributes are strings.
-fn arrived(mode: Mode, event: &Value) -> Value {
+fn expected_event(mode: Mode, event: &Value) -> Value {
     let mut event = event.clone();
     if mode == Mode::Binary
         && let Some(count) = event.get("count").map(Value::to_string)
     {
         event["count"] = json!(count);
     }
-    plain(event)
+    normalized(event)
 }
 
 fn value_of(record: &Record) -> Value {
@@ -101,7 +101,7 @@ fn is_for_javascript(event: &Value) -> bool {
 }
 
 #[test]
-fn what_the_sdks_post_arrives_whole_is_routed_and_is_read_by_them() {
+fn sdk_events_round_trip_and_are_routed() {
     let node = Node::start(&[]);
     node.ok(&["bus", "create", "shop", "--partitions", "3"]);
     let pattern = json!({"type": ["order"], "data": {"amount": [{"numeric": [">", 100]}]}}).to_string();
@@ -113,7 +113,7 @@ fn what_the_sdks_post_arrives_whole_is_routed_and_is_read_by_them() {
             let events = events(program, mode);
             // A repeated event with the same source and id is a duplicate.
             let with_first_again = [&events[..], &events[..1]].concat();
-            let answers = run_script(program, &["post", &url, mode.word()], &with_first_again);
+            let answers = run_script(program, &["post", &url, mode.name()], &with_first_again);
             let sum = |field: &str| answers.iter().map(|answer| answer[field].as_u64().unwrap()).sum::<u64>();
             assert_eq!(
                 (sum("accepted"), sum("duplicates")),
@@ -129,18 +129,18 @@ fn what_the_sdks_post_arrives_whole_is_routed_and_is_read_by_them() {
         rows.lines().any(|row| row.contains("\"bus.shop\"") && row.contains(&format!("\"records\":{posted}"))),
         "{rows}"
     );
-    let routed = eventually("the rule has routed all that match", PATIENCE, || {
+    let routed = eventually("the rule has routed all that match", TIMEOUT, || {
         let lines = node.ok(&["topic", "consume", "large-orders"]);
         (lines.lines().count() == 6).then_some(lines)
     });
-    let routed: Vec<Value> = routed.lines().map(|line| plain(serde_json::from_str(line).unwrap())).collect();
-    let lying: Vec<Value> = records.iter().map(value_of).map(plain).collect();
-    let by_python: Vec<Value> = run_script("events.py", &["read"], &records).into_iter().map(plain).collect();
+    let routed: Vec<Value> = routed.lines().map(|line| normalized(serde_json::from_str(line).unwrap())).collect();
+    let lying: Vec<Value> = records.iter().map(value_of).map(normalized).collect();
+    let by_python: Vec<Value> = run_script("events.py", &["read"], &records).into_iter().map(normalized).collect();
     let scripted: Vec<Record> = records.iter().filter(|record| is_for_javascript(&value_of(record))).cloned().collect();
-    let by_javascript: Vec<Value> = run_script("events.js", &["read"], &scripted).into_iter().map(plain).collect();
+    let by_javascript: Vec<Value> = run_script("events.js", &["read"], &scripted).into_iter().map(normalized).collect();
     for program in ["events.py", "events.js"] {
         for mode in Mode::ALL {
-            let expected: Vec<Value> = events(program, mode).iter().map(|event| arrived(mode, event)).collect();
+            let expected: Vec<Value> = events(program, mode).iter().map(|event| expected_event(mode, event)).collect();
             let source = &expected[0]["source"];
             assert_eq!(of_source(&lying, source), expected, "{program} {mode:?}: as it lies in the topic");
             assert_eq!(of_source(&by_python, source), expected, "{program} {mode:?}: as the Python SDK reads it");

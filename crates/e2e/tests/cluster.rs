@@ -130,13 +130,13 @@ fn a_node_with_data_grows_to_three_under_load_and_is_killed() {
     // A client refreshes its metadata only every five minutes, so it needs the address of a future node.
     let second = reserved_address();
     let mut driver = Driver::start(&format!("{},{second}", cluster.bootstrap()), "input", PARTITIONS);
-    driver.goes_on();
+    driver.wait_for_progress();
     let join = format!("cluster.join={}", cluster.nodes[0].cluster);
     cluster.nodes.push(Node::start(&[&join, &format!("listeners=PLAINTEXT://{second}")]));
     cluster.grow(3, &[]);
-    driver.goes_on();
+    driver.wait_for_progress();
     cluster.nodes[0].kill();
-    driver.goes_on();
+    driver.wait_for_progress();
     until_exactly_once(&cluster.bootstrap(), "input", &driver.end(), |_| true);
 }
 
@@ -156,18 +156,18 @@ fn work_continues_after_the_home_node_is_killed() {
     first.ok(&["function", "deploy", "filtered", &component, "--input", "input", "--to", "filtered"]);
     let member = Family::Java.group(&bootstrap, "input", "readers");
     let mut driver = Driver::start(&bootstrap, "input", PARTITIONS);
-    driver.goes_on();
+    driver.wait_for_progress();
     eventually("the group reads", PATIENCE, || (!member.records().is_empty()).then_some(()));
 
     let home = cluster.home(1);
     cluster.nodes[home].kill();
-    driver.goes_on();
+    driver.wait_for_progress();
     let next = cluster.home((home + 1) % 3);
     assert_ne!(next, home);
-    driver.goes_on();
+    driver.wait_for_progress();
     cluster.nodes[home].restart();
     cluster.until_in_sync(3);
-    driver.goes_on();
+    driver.wait_for_progress();
     let sent = driver.end();
 
     until_exactly_once(&bootstrap, "input", &sent, |_| true);

@@ -20,7 +20,7 @@ const GETS: &str = "millstream_tier_requests_total{operation=\"get\"}";
 const FETCHED: &str = "kafka_server_brokertopicmetrics_remotefetchbytes_total";
 
 /// SQL queries: counts and sums over all records, and selections by offset, partition and time.
-const QUESTIONS: [&str; 4] = [
+const QUERIES: [&str; 4] = [
     "SELECT _partition, count(*) AS n, min(_offset) AS first, max(_offset) AS last, count(_key) AS keys, sum(length(_value)) AS size
      FROM history GROUP BY _partition ORDER BY _partition",
     "SELECT _offset, _key, _value, _timestamp FROM history WHERE _partition = 1 AND _offset BETWEEN 2100 AND 2103 ORDER BY _offset",
@@ -43,8 +43,8 @@ fn rows(output: &str) -> Vec<Value> {
     output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn answers(node: &Node) -> Vec<Vec<Value>> {
-    let answers = QUESTIONS.map(|question| rows(&node.ok(&["sql", "-o", "json", "-c", question])));
+fn query_results(node: &Node) -> Vec<Vec<Value>> {
+    let answers = QUERIES.map(|query| rows(&node.ok(&["sql", "-o", "json", "-c", query])));
     assert!(answers.iter().all(|answer| !answer.is_empty()), "{answers:?}");
     answers.into()
 }
@@ -64,10 +64,10 @@ fn create(node: &Node, topic: &str, segment_bytes: &str) {
 
 /// Checks that `system.segments` and `tier status` agree, and returns the states of the segments.
 fn states_of_segments(node: &Node) -> Vec<String> {
-    let question = "SELECT partition, state, count(*) AS segments, sum(bytes) AS bytes, min(base_offset) AS first, max(next_offset) AS last,
+    let query = "SELECT partition, state, count(*) AS segments, sum(bytes) AS bytes, min(base_offset) AS first, max(next_offset) AS last,
                            count(object) AS objects
                     FROM system.segments WHERE topic = 'history' GROUP BY partition, state ORDER BY state, partition";
-    let groups = rows(&node.ok(&["sql", "-o", "json", "-c", question]));
+    let groups = rows(&node.ok(&["sql", "-o", "json", "-c", query]));
     for status in rows(&node.ok(&["tier", "status", "history", "-o", "json"])) {
         let of_it: Vec<&Value> = groups.iter().filter(|group| group["partition"] == status["partition"]).collect();
         let sum = |field: &str, only: &str| -> u64 {
@@ -95,7 +95,7 @@ fn assert_read_from_the_store(node: &Node, before: &[Record]) {
 }
 
 /// Appends more records, checks that they can be offloaded too, and returns all records and query results.
-fn goes_on(node: &Node, before: Vec<Record>) -> (Vec<Record>, Vec<Vec<Value>>) {
+fn append_and_offload(node: &Node, before: Vec<Record>) -> (Vec<Record>, Vec<Vec<Value>>) {
     let more = &records(CODECS.len())[..10];
     Family::FranzGo.produce(&node.kafka, "history", "none", more);
     node.ok(&["tier", "offload", "history", "--drop-local"]);
@@ -109,10 +109,10 @@ fn goes_on(node: &Node, before: Vec<Record>) -> (Vec<Record>, Vec<Vec<Value>>) {
         |record: &&Record| record["offset"].as_u64() <= ends[record["partition"].as_u64().unwrap() as usize];
     let earlier = all.iter().filter(is_earlier);
     assert!(earlier.eq(&before), "what was there before is there as it was");
-    (all, answers(node))
+    (all, query_results(node))
 }
 
-fn assert_cold_is_the_same_topic(settings: &[String]) {
+fn assert_offload_is_transparent(settings: &[String]) {
     let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
     let mut node = Node::start(&settings);
     create(&node, "history", "segment.bytes=1048588");
@@ -124,7 +124,7 @@ fn assert_cold_is_the_same_topic(settings: &[String]) {
     let count = RECORDS_EACH * CODECS.len();
     let _ = run_script(TRANSACTIONAL, &["abort", &node.kafka, "history", "undone"], &[]);
     let before = Family::Librdkafka.consume(&node.kafka, "history", count);
-    let answered = answers(&node);
+    let answered = query_results(&node);
 
     node.ok(&["tier", "offload", "unwanted"]);
     node.ok(&["tier", "offload", "history"]);
@@ -136,7 +136,7 @@ fn assert_cold_is_the_same_topic(settings: &[String]) {
     assert!(status.iter().all(|row| row["local_start"] == row["high_watermark"]), "{status:?}");
     assert!(status.iter().all(|row| row["segments_cold"].as_u64() > Some(1) && row["bytes_hot"] == 0), "{status:?}");
     assert_read_from_the_store(&node, &before);
-    assert_eq!(answers(&node), answered);
+    assert_eq!(query_results(&node), answered);
     assert!(!node.log().contains("not-to-be-logged"));
     // The partition folders are deleted, like after a disk failure. Their offsets must not be assigned again.
     assert!(node.stop(), "{}", node.log());
@@ -146,32 +146,32 @@ fn assert_cold_is_the_same_topic(settings: &[String]) {
     std::fs::remove_dir_all(node.data().join("cold-cache")).unwrap();
     node.restart();
     assert_read_from_the_store(&node, &before);
-    assert_eq!(answers(&node), answered);
-    let (before, answered) = goes_on(&node, before);
+    assert_eq!(query_results(&node), answered);
+    let (before, answered) = append_and_offload(&node, before);
     drop(node);
 
     let fresh = Node::start(&settings);
     assert_eq!(fresh.ok(&["tier", "recover", "history"]), "history: recovered 2 partitions\n");
     assert_read_from_the_store(&fresh, &before);
-    assert_eq!(answers(&fresh), answered);
+    assert_eq!(query_results(&fresh), answered);
     // The bucket contains the aborted transaction and its abort marker.
     let read =
         |isolation: &str| run_script(TRANSACTIONAL, &["read", &fresh.kafka, "history", isolation, "2"], &[]).len();
     assert_eq!((read("read_committed"), read("read_uncommitted")), (before.len(), before.len() + 10));
     assert!(!fresh.ok(&["topic", "list"]).contains("unwanted"), "only what was asked for is recovered");
-    goes_on(&fresh, before);
+    append_and_offload(&fresh, before);
 }
 
 #[test]
-fn what_is_cold_in_a_folder_is_read_as_before_and_recovered_from_it_alone() {
+fn topic_offloaded_to_a_folder_is_readable_and_recoverable() {
     let store = tempfile::tempdir().unwrap();
-    assert_cold_is_the_same_topic(&[format!("tier.url={}", store.path().display())]);
+    assert_offload_is_transparent(&[format!("tier.url={}", store.path().display())]);
 }
 
 #[test]
-fn what_is_cold_in_s3_is_read_as_before_and_recovered_from_it_alone() {
+fn topic_offloaded_to_s3_is_readable_and_recoverable() {
     let moto = Moto::start();
-    assert_cold_is_the_same_topic(&Moto::settings(&moto.address));
+    assert_offload_is_transparent(&Moto::settings(&moto.address));
 }
 
 /// Reads one record like a client that needs no others.
@@ -187,15 +187,15 @@ fn one_record(library: &str, node: &Node, offset: u64) -> Value {
 }
 
 /// Returns the bytes transferred by a read: by the node's metric for the topic, and on the connection to the store.
-fn moved(node: &Node, store: &Meter, read: impl FnOnce()) -> (u64, u64) {
-    let before = settled(node, store);
+fn bytes_fetched(node: &Node, store: &Meter, read: impl FnOnce()) -> (u64, u64) {
+    let before = stable_counts(node, store);
     read();
-    let after = settled(node, store);
+    let after = stable_counts(node, store);
     (after.0 - before.0, after.1 - before.1)
 }
 
 /// Returns both counts once they stand still. A client's prefetch can outlast it, and the node counts a response only at its end.
-fn settled(node: &Node, store: &Meter) -> (u64, u64) {
+fn stable_counts(node: &Node, store: &Meter) -> (u64, u64) {
     let counts = || (node.metric(FETCHED), store.sent());
     eventually("the node reads nothing from the store", Duration::from_secs(60), || {
         let first = counts();
@@ -205,11 +205,11 @@ fn settled(node: &Node, store: &Meter) -> (u64, u64) {
 }
 
 #[test]
-fn one_record_of_a_cold_gibibyte_moves_at_most_8_mebibytes() {
+fn reading_one_cold_record_fetches_at_most_8_mib() {
     const GIBIBYTE: u64 = 1 << 30;
-    const MOST: u64 = 8 << 20;
+    const FETCHED_BYTES_MAX: u64 = 8 << 20;
     let moto = Moto::start();
-    let meter = Meter::before(&moto.address);
+    let meter = Meter::in_front_of(&moto.address);
     let settings = Moto::settings(&meter.address);
     let mut node = Node::start(&settings.iter().map(String::as_str).collect::<Vec<_>>());
     let config = ["segment.bytes=134217728", "retention.ms=-1", "remote.storage.enable=true"];
@@ -230,21 +230,21 @@ fn one_record_of_a_cold_gibibyte_moves_at_most_8_mebibytes() {
 
     let readers = [("kafka-python", first), ("librdkafka", second), ("greedy", third)];
     for ((library, offset), hot) in readers.into_iter().zip(hot) {
-        let (topic, wire) = moved(&node, &meter, || assert_eq!(one_record(library, &node, offset), hot));
+        let (topic, wire) = bytes_fetched(&node, &meter, || assert_eq!(one_record(library, &node, offset), hot));
         println!("{library}: one record moved {topic} bytes of the topic, {wire} on the wire");
         assert!(
-            topic > 0 && topic <= wire && wire <= MOST,
+            topic > 0 && topic <= wire && wire <= FETCHED_BYTES_MAX,
             "{library} moved {topic} bytes of the topic, {wire} on the wire"
         );
     }
-    let question = format!("SELECT _key, length(_value) AS n FROM archive WHERE _offset = {fourth}");
-    let (topic, wire) = moved(&node, &meter, || {
-        let answer = rows(&node.ok(&["sql", "-o", "json", "-c", &question]));
+    let query = format!("SELECT _key, length(_value) AS n FROM archive WHERE _offset = {fourth}");
+    let (topic, wire) = bytes_fetched(&node, &meter, || {
+        let answer = rows(&node.ok(&["sql", "-o", "json", "-c", &query]));
         assert_eq!(answer.len(), 1);
         assert_eq!(answer[0]["_key"], fourth.to_string());
     });
     println!("SQL: one record moved {topic} bytes of the topic, {wire} on the wire");
-    assert!(topic > 0 && topic <= wire && wire <= MOST, "SQL moved {topic} bytes of the topic, {wire} on the wire");
+    assert!(topic > 0 && topic <= wire && wire <= FETCHED_BYTES_MAX, "SQL moved {topic} bytes of the topic, {wire} on the wire");
 }
 
 #[test]

@@ -27,8 +27,8 @@ impl Console<'_> {
     /// Returns `count` records as printed by the console consumer, sorted.
     fn consume(&self, count: usize, args: &[&str]) -> Vec<String> {
         let count = count.to_string();
-        let asked = ["--max-messages", &count, "--timeout-ms", "60000", "--from-beginning"];
-        let mut lines: Vec<String> = self.run(CONSUMER, &[&asked, args].concat()).lines().map(str::to_owned).collect();
+        let requested = ["--max-messages", &count, "--timeout-ms", "60000", "--from-beginning"];
+        let mut lines: Vec<String> = self.run(CONSUMER, &[&requested, args].concat()).lines().map(str::to_owned).collect();
         lines.sort();
         lines
     }
@@ -42,7 +42,7 @@ fn line_of(table: &str, first: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn topics_and_configs_by_kafkas_tools() {
+fn kafka_tools_manage_topics_and_configs() {
     let node = Node::start(&[]);
     let console = Console(&node);
     let created = console
@@ -79,7 +79,7 @@ fn topics_and_configs_by_kafkas_tools() {
 }
 
 #[test]
-fn records_and_offsets_by_kafkas_tools() {
+fn kafka_tools_handle_records_and_offsets() {
     let node = Node::start(&[]);
     let console = Console(&node);
     node.ok(&["topic", "create", "orders", "--partitions", "3"]);
@@ -132,7 +132,7 @@ fn records_and_offsets_by_kafkas_tools() {
 }
 
 #[test]
-fn groups_by_kafkas_tools() {
+fn kafka_tools_manage_groups() {
     let node = Node::start(&[]);
     let console = Console(&node);
     node.ok(&["topic", "create", "lines"]);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const TOPIC: &str = "orders-1";
 const GROUP: &str = "workers";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a node with short session timeouts.
 fn node() -> Node {
@@ -40,26 +40,26 @@ fn read(members: &[&Interactive]) -> Vec<String> {
 }
 
 /// Waits until the members have read all expected records.
-fn have_read(members: &[&Interactive], expected: &BTreeSet<String>) {
-    eventually("everything is read", PATIENCE, || {
+fn wait_until_read(members: &[&Interactive], expected: &BTreeSet<String>) {
+    eventually("everything is read", TIMEOUT, || {
         let seen: BTreeSet<String> = read(members).into_iter().collect();
         expected.is_subset(&seen).then_some(())
     });
 }
 
-fn holds_all(member: &Interactive) {
-    eventually("the member holds all partitions", PATIENCE, || (member.assigned() == [0, 1, 2]).then_some(()));
+fn wait_until_owns_all(member: &Interactive) {
+    eventually("the member holds all partitions", TIMEOUT, || (member.assigned() == [0, 1, 2]).then_some(()));
 }
 
-fn share(one: &Interactive, other: &Interactive) {
-    eventually("both hold some partitions", PATIENCE, || {
+fn wait_until_balanced(one: &Interactive, other: &Interactive) {
+    eventually("both hold some partitions", TIMEOUT, || {
         let (a, b) = (one.assigned(), other.assigned());
         let together: BTreeSet<i64> = a.iter().chain(&b).copied().collect();
         (!a.is_empty() && !b.is_empty() && together.len() == 3 && a.len() + b.len() == 3).then_some(())
     });
 }
 
-fn is_listed_as(node: &Node, group_type: &str) {
+fn assert_group_type(node: &Node, group_type: &str) {
     let listed = node.ok(&["group", "list", "-o", "json"]);
     let rows: Vec<Value> = listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(rows[0]["group_type"], group_type, "{listed}");
@@ -70,31 +70,31 @@ fn is_listed_as(node: &Node, group_type: &str) {
 fn members_share_and_resume(family: Family) {
     let mut node = node();
     let first = family.group_with(&node.kafka, "^orders-.*", GROUP, "consumer");
-    holds_all(&first);
+    wait_until_owns_all(&first);
     let second = family.group_with(&node.kafka, TOPIC, GROUP, "consumer");
-    share(&first, &second);
+    wait_until_balanced(&first, &second);
     let mut expected = produce(&node, 0);
-    have_read(&[&first, &second], &expected);
-    is_listed_as(&node, "consumer");
+    wait_until_read(&[&first, &second], &expected);
+    assert_group_type(&node, "consumer");
 
     node.kill_and_restart();
     expected.extend(produce(&node, 9));
-    have_read(&[&first, &second], &expected);
+    wait_until_read(&[&first, &second], &expected);
     second.kill();
-    holds_all(&first);
+    wait_until_owns_all(&first);
     // The killed member may not have committed its last record. The first one reads that record before these.
-    have_read(&[&first], &produce(&node, 18));
+    wait_until_read(&[&first], &produce(&node, 18));
     first.leave();
 
     let more = produce(&node, 27);
     let third = family.group_with(&node.kafka, TOPIC, GROUP, "consumer");
-    have_read(&[&third], &more);
+    wait_until_read(&[&third], &more);
     assert_eq!(read(&[&third]).len(), more.len(), "{family:?} read again what was committed");
     third.leave();
 }
 
 #[test]
-fn kafkas_own_consumers_share_and_resume() {
+fn java_consumers_share_and_resume() {
     members_share_and_resume(Family::Java);
 }
 
@@ -112,39 +112,39 @@ fn a_live_group_switches_protocol_and_back_by_rolling_restarts() {
     // a group cannot be migrated while it has members.
     let member = |protocol: &str| Family::Java.group_with(&node.kafka, TOPIC, GROUP, protocol);
     let (first, second) = (member("classic"), member("classic"));
-    share(&first, &second);
+    wait_until_balanced(&first, &second);
     let mut expected = produce(&node, 0);
-    have_read(&[&first, &second], &expected);
-    is_listed_as(&node, "classic");
+    wait_until_read(&[&first, &second], &expected);
+    assert_group_type(&node, "classic");
     let mut all = read(&[&first, &second]);
 
     second.leave();
     let new = member("consumer");
-    share(&first, &new);
-    is_listed_as(&node, "consumer");
+    wait_until_balanced(&first, &new);
+    assert_group_type(&node, "consumer");
     let before = read(&[&first]).len();
     let more = produce(&node, 9);
-    have_read(&[&first, &new], &more);
+    wait_until_read(&[&first, &new], &more);
     all.extend(read(&[&first]).split_off(before));
     first.leave();
 
     let newer = member("consumer");
-    share(&new, &newer);
+    wait_until_balanced(&new, &newer);
     expected.extend(more);
     let last = produce(&node, 18);
-    have_read(&[&new, &newer], &last);
+    wait_until_read(&[&new, &newer], &last);
     expected.extend(last);
     all.extend(read(&[&new, &newer]));
 
     new.leave();
     let older = member("classic");
-    share(&newer, &older);
-    is_listed_as(&node, "consumer");
+    wait_until_balanced(&newer, &older);
+    assert_group_type(&node, "consumer");
     newer.leave();
-    holds_all(&older);
-    is_listed_as(&node, "classic");
+    wait_until_owns_all(&older);
+    assert_group_type(&node, "classic");
     let after = produce(&node, 27);
-    have_read(&[&older], &after);
+    wait_until_read(&[&older], &after);
     expected.extend(after);
     all.extend(read(&[&older]));
     all.sort_unstable();

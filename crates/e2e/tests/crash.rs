@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use driver::{Driver, Sent};
 use evidence::Kill;
 use millstream_e2e::{Family, Node, Record, Tap, eventually, run_script};
-use phases::{GROUPED, GROUPED_RECORDS, PHASES, Phase, Promises};
+use phases::{GROUPED, GROUPED_RECORDS, PHASES, Phase, Acknowledged};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,7 +24,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 const PARTITIONS: u64 = 3;
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 /// Minimum number of kills, out of 50, that must interrupt an append.
 const IN_FLIGHT_OF_50: usize = 30;
 
@@ -33,9 +33,9 @@ fn from_environment(name: &str, default: u64) -> u64 {
 }
 
 /// SplitMix64, for the timing of the kills.
-struct Draw(u64);
+struct Rng(u64);
 
-impl Draw {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -68,7 +68,7 @@ impl Lines {
 /// Starts the node with all deployments.
 fn prepare(tap: &Tap) -> (Node, Lines) {
     let node = Node::start(&[&format!("advertised.listeners=PLAINTEXT://{}", tap.address)]);
-    tap.lead_to(&node.kafka);
+    tap.forward_to(&node.kafka);
     let partitions = PARTITIONS.to_string();
     for (topic, more) in
         [("input", "remote.storage.enable=true"), ("lines", "retention.bytes=-1"), (GROUPED, "retention.bytes=-1")]
@@ -103,57 +103,57 @@ fn prepare(tap: &Tap) -> (Node, Lines) {
 }
 
 /// Enables or disables syncing each batch of `input` before its acknowledgement.
-fn syncs_each_append(node: &Node, is_wanted: bool) {
+fn set_sync_per_append(node: &Node, is_wanted: bool) {
     let messages = if is_wanted { 1 } else { i64::MAX };
     node.ok(&["topic", "alter", "input", "--config", &format!("flush.messages={messages}")]);
 }
 
 /// Runs one phase and kills the node in it. The node is running again when this returns.
-fn kill(node: &mut Node, tap: &Tap, (round, phase): (u64, Phase), draw: &mut Draw, promises: &mut Promises) -> Kill {
-    std::thread::sleep(draw.millis(150));
-    let underway = phases::begin(phase, round, node, &tap.address);
+fn kill(node: &mut Node, tap: &Tap, (round, phase): (u64, Phase), rng: &mut Rng, acknowledged: &mut Acknowledged) -> Kill {
+    std::thread::sleep(rng.millis(150));
+    let in_flight = phases::begin(phase, round, node, &tap.address);
     // Compiling a function and joining a group take a while, so a longer delay is needed to reach the later steps.
-    std::thread::sleep(draw.millis(if phase == Phase::Load { 100 } else { 600 }));
+    std::thread::sleep(rng.millis(if phase == Phase::Load { 100 } else { 600 }));
     node.kill();
     let kill = evidence::of(&tap.unanswered(), &node.data(), "input");
     if phase == Phase::Start {
-        node.start_and_kill(draw.millis(700));
+        node.start_and_kill(rng.millis(700));
     }
     node.restart();
-    promises.settle(phase, underway);
+    acknowledged.settle(phase, in_flight);
     kill
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_or_doubled_and_outputs_are_there_exactly_once() {
+fn records_are_processed_exactly_once_across_kills() {
     let (rounds, seed) = (from_environment("MILLSTREAM_CRASH_ROUNDS", 6), from_environment("MILLSTREAM_CRASH_SEED", 1));
-    let (mut draw, tap) = (Draw(seed), Tap::new());
+    let (mut rng, tap) = (Rng(seed), Tap::new());
     let (mut node, mut lines) = prepare(&tap);
     let mut driver = Driver::start(&tap.address, "input", PARTITIONS);
-    let (mut promises, mut kills) = (Promises::default(), Vec::new());
+    let (mut acknowledged, mut kills) = (Acknowledged::default(), Vec::new());
     for round in 0..rounds {
-        syncs_each_append(&node, (round + round / PHASES.len() as u64) % 2 == 1);
-        driver.goes_on();
-        lines.grow(200, draw.below(12));
+        set_sync_per_append(&node, (round + round / PHASES.len() as u64) % 2 == 1);
+        driver.wait_for_progress();
+        lines.grow(200, rng.below(12));
         let phase = PHASES[usize::try_from(round).unwrap() % PHASES.len()];
-        let kill = kill(&mut node, &tap, (round, phase), &mut draw, &mut promises);
+        let kill = kill(&mut node, &tap, (round, phase), &mut rng, &mut acknowledged);
         println!("round {round}: {phase:?}, {kill:?}");
         kills.push(kill);
     }
-    driver.goes_on();
+    driver.wait_for_progress();
     let sent = driver.end();
     lines.grow(1, 0);
-    promises.check(&node, &tap.address, PATIENCE);
+    acknowledged.check(&node, &tap.address, TIMEOUT);
     check_input(&node, &tap, &sent);
-    exactly(&node, "filtered", &sent, filtered);
-    exactly(&node, "followed", &sent, |number| Some(json!({"id": number})));
-    let doubled = everything(&node, "lines", "line", &(0..lines.count).collect::<Vec<_>>());
+    assert_exactly_once(&node, "filtered", &sent, filtered);
+    assert_exactly_once(&node, "followed", &sent, |number| Some(json!({"id": number})));
+    let doubled = assert_at_least_once(&node, "lines", "line", &(0..lines.count).collect::<Vec<_>>());
     let hit = |of: fn(&Kill) -> usize| kills.iter().filter(|kill| of(kill) > 0).count();
     let in_flight = hit(|kill| kill.unanswered);
     println!(
         "seed {seed}: {rounds} kills {:?}; {in_flight} with a produce request sent and not answered, {} of them with its batch in the log, {} with a torn log; \
          {} records acknowledged, each there once and in order, and what came of them too; {} lines, {doubled} of them written again after a restart",
-        promises.kills,
+        acknowledged.kills,
         hit(|kill| kill.logged),
         hit(|kill| kill.torn),
         sent.count,
@@ -173,13 +173,13 @@ fn filtered(number: u64) -> Option<Value> {
 
 /// Waits until a read-committed consumer sees the output `made` of each acknowledged record in `topic`, in order and
 /// nothing else.
-fn exactly(node: &Node, topic: &str, sent: &Sent, made: impl Fn(u64) -> Option<Value>) {
+fn assert_exactly_once(node: &Node, topic: &str, sent: &Sent, made: impl Fn(u64) -> Option<Value>) {
     let mut expected: BTreeMap<u64, Vec<Value>> = (0..PARTITIONS).map(|partition| (partition, Vec::new())).collect();
     for number in 0..sent.count {
         expected.entry(number % PARTITIONS).or_default().extend(made(number));
     }
     let count: usize = expected.values().map(Vec::len).sum();
-    eventually(&format!("{topic} has what came of {} records", sent.count), PATIENCE, || {
+    eventually(&format!("{topic} has what came of {} records", sent.count), TIMEOUT, || {
         let words = ["read", &node.kafka, topic, "read_committed", &PARTITIONS.to_string()];
         let mut seen: BTreeMap<u64, Vec<Value>> = (0..PARTITIONS).map(|partition| (partition, Vec::new())).collect();
         let lines = run_script("transactional.py", &words, &[]);
@@ -218,9 +218,9 @@ fn check_input(node: &Node, tap: &Tap, sent: &Sent) {
     let mut acked = sent.acked.clone();
     acked.sort_unstable();
     for (partition, read) in by_partition {
-        let told: Vec<(i64, u64)> =
+        let acked_offsets: Vec<(i64, u64)> =
             acked.iter().filter(|(_, of, _)| *of == partition).map(|(number, _, offset)| (*offset, *number)).collect();
-        assert_eq!(read, told, "partition {partition}: once each, in order, where the acknowledgements said");
+        assert_eq!(read, acked_offsets, "partition {partition}: once each, in order, where the acknowledgements said");
     }
 }
 
@@ -232,9 +232,9 @@ fn records(node: &Node, topic: &str) -> u64 {
 
 /// Waits until `topic` contains every one of `expected`, at least once. Returns the number of records written again
 /// after a restart.
-fn everything(node: &Node, topic: &str, field: &str, expected: &[u64]) -> u64 {
+fn assert_at_least_once(node: &Node, topic: &str, field: &str, expected: &[u64]) -> u64 {
     let mut read_at = 0;
-    eventually(&format!("{topic} has everything"), PATIENCE, || {
+    eventually(&format!("{topic} has everything"), TIMEOUT, || {
         let count = records(node, topic);
         if count < expected.len() as u64 || count == read_at {
             return None;

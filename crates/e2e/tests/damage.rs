@@ -25,7 +25,7 @@ fn log(node: &Node) -> PathBuf {
 }
 
 #[test]
-fn damaged_records_are_named_left_out_and_taken_out() {
+fn damaged_records_are_reported_skipped_and_repaired() {
     let mut node = Node::start(&[]);
     node.ok(&["topic", "create", "orders", "--partitions", "1"]);
     for value in VALUES {
@@ -62,7 +62,7 @@ fn damaged_records_are_named_left_out_and_taken_out() {
 }
 
 #[test]
-fn a_group_whose_partition_is_offline_is_not_said_to_be_missing() {
+fn offline_group_is_not_reported_as_missing() {
     let mut node = Node::start(&["offsets.topic.num.partitions=1"]);
     node.ok(&["topic", "create", "orders"]);
     node.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes"]);
@@ -75,26 +75,26 @@ fn a_group_whose_partition_is_offline_is_not_said_to_be_missing() {
 }
 
 #[test]
-fn groups_whose_files_were_deleted_are_not_said_to_be_missing() {
+fn groups_with_deleted_files_are_not_reported_as_missing() {
     let mut node = Node::start(&["offsets.topic.num.partitions=1"]);
     node.ok(&["topic", "create", "orders"]);
     node.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes"]);
     assert!(node.stop());
     std::fs::remove_dir_all(node.data().join("__consumer_offsets-0")).unwrap();
     node.restart();
-    eventually("the loss is named", Duration::from_secs(30), || node_says(&node, "deleted or lost"));
+    eventually("the loss is named", Duration::from_secs(30), || describe_fails_with(&node, "deleted or lost"));
     assert!(node.stop());
     node.ok(&["log", "repair", &node.data().display().to_string(), "--yes"]);
     node.restart();
-    eventually("the loss is accepted", Duration::from_secs(30), || node_says(&node, "does not exist"));
+    eventually("the loss is accepted", Duration::from_secs(30), || describe_fails_with(&node, "does not exist"));
 }
 
-fn node_says(node: &Node, words: &str) -> Option<()> {
+fn describe_fails_with(node: &Node, words: &str) -> Option<()> {
     node.fails(&["group", "describe", "billing"]).contains(words).then_some(())
 }
 
 #[test]
-fn secrets_are_neither_open_on_disk_nor_repeated_in_errors() {
+fn secrets_leak_neither_on_disk_nor_in_errors() {
     use std::os::unix::fs::PermissionsExt;
     let node = Node::start(&[]);
     assert_eq!(std::fs::metadata(node.data().join("metadata")).unwrap().permissions().mode() & 0o777, 0o700);

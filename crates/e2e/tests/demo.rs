@@ -38,7 +38,7 @@ fn python(program: &str, args: &[&Path], seed: Option<u64>) -> String {
 }
 
 /// Returns the folder of the demo's built-in data.
-fn carried() -> PathBuf {
+fn builtin_data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/data")
 }
 
@@ -69,7 +69,7 @@ fn demo(args: &[&str], temporary: &Path) -> (String, f64) {
 }
 
 /// Checks that the counts and results of the demo match those of DuckDB for the files in `data`.
-fn assert_answers_are_duckdbs(text: &str, data: &Path) {
+fn assert_matches_duckdb(text: &str, data: &Path) {
     let answers = python("answers.py", &[data], None);
     let expected: Vec<Table> = answers.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let [flights, cancelled, rejected, long, alerts] = expected[0][0].as_slice() else { panic!("{:?}", expected[0]) };
@@ -88,11 +88,11 @@ fn assert_answers_are_duckdbs(text: &str, data: &Path) {
 
 /// Checks that the flights were read from the store after their local segments were deleted.
 fn assert_read_from_the_store(text: &str) {
-    let told = text.lines().find_map(|line| {
+    let output = text.lines().find_map(|line| {
         let rest = line.trim().strip_prefix("For these answers the object store was read ")?;
         rest.strip_suffix(" bytes.")?.split_once(" times; the local logs of flights hold ")
     });
-    let (reads, local) = told.unwrap_or_else(|| panic!("the demo should tell of its reads:\n{text}"));
+    let (reads, local) = output.unwrap_or_else(|| panic!("the demo should tell of its reads:\n{text}"));
     // Each partition needs at least one read for the chunk index and one for a chunk.
     assert!(reads.parse::<u32>().unwrap() >= 8, "{text}");
     assert_eq!(local, "0", "{text}");
@@ -100,7 +100,7 @@ fn assert_read_from_the_store(text: &str) {
 }
 
 #[test]
-fn the_demo_ends_well_and_answers_as_duckdb_does() {
+fn demo_results_match_duckdb() {
     let temporary = tempfile::tempdir().unwrap();
     let (text, lost) = demo(&[], temporary.path());
     assert!(text.contains("328521 flights, 8255 cancelled, 0 rejected"), "{text}");
@@ -114,20 +114,20 @@ fn the_demo_ends_well_and_answers_as_duckdb_does() {
     assert_read_from_the_store(&text);
     assert!(text.contains("its temporary folder is removed"), "{text}");
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0, "the temporary folder should be gone");
-    assert_answers_are_duckdbs(&text, &carried());
+    assert_matches_duckdb(&text, &builtin_data());
 }
 
 #[test]
-fn over_a_perturbed_sample_the_demo_answers_as_duckdb_does() {
+fn demo_results_match_duckdb_on_a_perturbed_sample() {
     let given = std::env::var("MILLSTREAM_DEMO_SEED").ok();
     let seed = given.map_or_else(|| RandomState::new().hash_one(0), |seed| seed.parse().unwrap());
     println!("MILLSTREAM_DEMO_SEED={seed} runs this again");
     let temporary = tempfile::tempdir().unwrap();
     let (sample, data) = (temporary.path().join("sample"), temporary.path().join("data"));
     std::fs::create_dir(&sample).unwrap();
-    python("perturb.py", &[&carried(), &sample], Some(seed));
+    python("perturb.py", &[&builtin_data(), &sample], Some(seed));
     let (text, _) =
         demo(&["--flights", sample.to_str().unwrap(), "--data-dir", data.to_str().unwrap()], &std::env::temp_dir());
-    assert_answers_are_duckdbs(&text, &sample);
+    assert_matches_duckdb(&text, &sample);
     assert_read_from_the_store(&text);
 }

@@ -54,7 +54,7 @@ fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> 
 }
 
 #[test]
-fn answers_differ_from_apache_kafkas_only_where_the_document_says_so() {
+fn responses_differ_from_kafka_only_as_documented() {
     let (mut node, mut kafka) = start(USERS, &[]);
     let mut printed = compare("differential/main.py", "talk", &node, &kafka);
     // Acknowledged changes must survive the kill.
@@ -82,6 +82,6 @@ fn assert_explained(printed: &[Value]) {
     totals.iter().for_each(|totals| eprintln!("{totals}"));
     let totals = totals.last().expect("it ends with what it asked");
     assert!(totals["versions"].as_u64().unwrap() >= VERSIONS_MIN, "{totals}");
-    let told = differences.iter().take(20).map(|line| line.to_string()).collect::<Vec<_>>().join("\n");
-    assert!(differences.is_empty(), "{} differences that no row of the document explains:\n{told}", differences.len());
+    let output = differences.iter().take(20).map(|line| line.to_string()).collect::<Vec<_>>().join("\n");
+    assert!(differences.is_empty(), "{} differences that no row of the document explains:\n{output}", differences.len());
 }

@@ -36,7 +36,7 @@ fn compare(cases: &[Vec<String>]) -> Vec<String> {
 }
 
 #[test]
-fn random_patterns_mean_what_event_ruler_says() {
+fn random_patterns_match_as_in_event_ruler() {
     let seed = std::env::var("MILLSTREAM_PATTERN_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut generator = Generator::new(seed);
     let cases: Vec<Vec<String>> = (0..PATTERNS).map(|_| generator.case(EVENTS)).collect();
@@ -50,7 +50,7 @@ fn random_patterns_mean_what_event_ruler_says() {
 
 /// The differences that `docs/reference/event-patterns.md` lists: pattern, event, Event Ruler's answer and our answer.
 #[test]
-fn listed_differences_are_as_listed() {
+fn documented_differences_are_accurate() {
     let cases = [
         (r#"{"a":[{"cidr":"10.0.0.1/32"}]}"#, r#"{"a":"10.0.0.1"}"#, "refused", "1"),
         (r#"{"a":[{"numeric":[">",9007199254740993]}]}"#, r#"{"a":9007199254740994}"#, "refused", "1"),

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 /// Small segments, so that there are several, and an index interval that some batches reach alone and others only
 /// together.
 const CONFIGS: [&str; 3] = ["segment.bytes=1048576", "index.interval.bytes=20000", "retention.ms=-1"];
-const STAMPED: &str = "message.timestamp.type=LogAppendTime";
+const LOG_APPEND_TIME: &str = "message.timestamp.type=LogAppendTime";
 /// Number of batches per topic, with all five codecs, idempotent and plain.
 const BATCHES: i64 = 250;
 const SEED: &str = "11";
@@ -33,7 +33,7 @@ fn send(bootstrap: &str, topic: &str, from: i64, to: i64) -> (Vec<i64>, usize) {
 /// Creates the topics and fills those that both brokers have, and `only`, which exists on this broker alone.
 fn write(bootstrap: &str, only: &str) -> (Vec<i64>, Vec<Record>) {
     batches(&[&["create", bootstrap, "plain,ours,theirs"], &CONFIGS[..]].concat());
-    batches(&[&["create", bootstrap, "stamped", STAMPED], &CONFIGS[..]].concat());
+    batches(&[&["create", bootstrap, "stamped", LOG_APPEND_TIME], &CONFIGS[..]].concat());
     send(bootstrap, "plain", 0, BATCHES);
     send(bootstrap, "stamped", 0, BATCHES);
     let (offsets, records) = send(bootstrap, only, 0, BATCHES);
@@ -98,9 +98,9 @@ fn assert_dump_passes(ours: &Path, theirs: &Path) {
     let (dumped, wanted) = [ours, theirs].map(|folder| dump(folder, &["log", "index", "timeindex"], &options)).into();
     assert!(dumped == wanted, "the dump tool sees other records than in Apache Kafka's files");
     for complaint in ["Mismatches", "isvalid: false", "not monotonically", "timestamp mismatch", "Found"] {
-        assert!(!dumped.contains(complaint), "the dump tool complains:\n{}", complaints(&dumped, complaint));
+        assert!(!dumped.contains(complaint), "the dump tool complains:\n{}", matching_lines(&dumped, complaint));
     }
-    assert!(dumped.matches("isvalid: true").count() >= BATCHES as usize, "{}", complaints(&dumped, "isvalid"));
+    assert!(dumped.matches("isvalid: true").count() >= BATCHES as usize, "{}", matching_lines(&dumped, "isvalid"));
 }
 
 /// Checks that the producer snapshots have the same entries. Kafka writes them in hash map order, Millstream sorted by
@@ -116,13 +116,13 @@ fn assert_same_producers(ours: &Path, theirs: &Path) {
     assert_eq!(ours, theirs);
 }
 
-fn complaints(dumped: &str, about: &str) -> String {
+fn matching_lines(dumped: &str, about: &str) -> String {
     dumped.lines().filter(|line| line.contains(about)).take(10).collect::<Vec<_>>().join("\n")
 }
 
 /// Replaces an empty partition folder of one broker by a closed one of the other. The topic id of the target cluster is
 /// preserved.
-fn hand_over(from: &Path, to: &Path) {
+fn copy_partition(from: &Path, to: &Path) {
     for entry in fs::read_dir(to).unwrap().map(|entry| entry.unwrap().path()) {
         if !entry.ends_with("partition.metadata") {
             fs::remove_file(entry).unwrap();
@@ -156,7 +156,7 @@ fn folder(data: &Path, topic: &str) -> PathBuf {
 }
 
 #[test]
-fn apache_kafka_and_this_node_write_the_same_files_and_serve_each_others() {
+fn log_files_are_interchangeable_with_kafkas() {
     let (mut kafka, mut node) = (Kafka::start(), Node::start(&SETTINGS));
     let fill = |bootstrap: &str, only: &str| (write(bootstrap, only), compaction::write(bootstrap, &FIRST_TIMESTAMP));
     let ((ours, end), (theirs, their_end)) = std::thread::scope(|scope| {
@@ -184,9 +184,9 @@ fn apache_kafka_and_this_node_write_the_same_files_and_serve_each_others() {
     compaction::assert_internal_topics_decode(&node.data());
 
     let [our_folder, kafkas_place] = both("ours");
-    hand_over(&our_folder, &kafkas_place);
+    copy_partition(&our_folder, &kafkas_place);
     let [our_place, kafkas_folder] = both("theirs");
-    hand_over(&kafkas_folder, &our_place);
+    copy_partition(&kafkas_folder, &our_place);
     kafka.restart();
     node.restart();
     assert_served(&kafka.bootstrap, "ours", &ours);

@@ -20,7 +20,7 @@ fn kcat_at(address: &str, words: &str, input: &str) -> String {
 }
 
 #[test]
-fn kcat_does_what_it_does_with_kafka() {
+fn kcat_produces_consumes_and_queries() {
     let node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
     node.ok(&["topic", "create", "t", "--partitions", "2"]);
     for (partition, codec) in ["lz4", "zstd"].into_iter().enumerate() {

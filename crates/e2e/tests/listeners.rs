@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LISTENERS: &str = "listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,MTLS://127.0.0.1:0,PW://127.0.0.1:0,\
                          SCRAM://127.0.0.1:0,SHORT://127.0.0.1:0";
 const PROTOCOLS: &str =
@@ -108,15 +108,15 @@ fn each_family_uses_each_listener(node: &Node, keys: &Keys) {
                     listeners[4]["reauthentications"] = json!(2);
                 }
                 let expected: Vec<String> = (0..10).map(|number| format!("{family} {number}")).collect();
-                for (listener, told) in listeners.iter().zip(round_trip(family, &listeners)) {
-                    assert_eq!(told, json!({"listener": listener["name"], "values": expected}), "{family}");
+                for (listener, output) in listeners.iter().zip(round_trip(family, &listeners)) {
+                    assert_eq!(output, json!({"listener": listener["name"], "values": expected}), "{family}");
                 }
             });
         }
     });
 }
 
-fn who_has_no_key_is_told(node: &Node, keys: &Keys) {
+fn invalid_credentials_are_refused(node: &Node, keys: &Keys) {
     let [plaintext, ssl, mtls, password, scram, _] = &node.listeners[..] else { panic!("{:?}", node.listeners) };
     let ca = keys.path("ca.pem");
     let refused = [
@@ -134,8 +134,8 @@ fn who_has_no_key_is_told(node: &Node, keys: &Keys) {
         listener
     });
     let words = |family: &str| -> Vec<String> {
-        let told = round_trip(family, &refused);
-        told.iter().map(|told| told["values"][0].as_str().unwrap().to_owned()).collect()
+        let output = round_trip(family, &refused);
+        output.iter().map(|output| output["values"][0].as_str().unwrap().to_owned()).collect()
     };
     let java = words("java");
     let invalid = "Authentication failed during authentication due to invalid credentials with SASL mechanism";
@@ -146,18 +146,18 @@ fn who_has_no_key_is_told(node: &Node, keys: &Keys) {
     assert!(java[4].starts_with("IllegalSaslStateException: "), "{}", java[4]);
     assert!(java[5].starts_with("SslAuthenticationException: "), "{}", java[5]);
     let go = words("franz-go");
-    assert!(go[..3].iter().all(|told| told.contains("SASL_AUTHENTICATION_FAILED")), "{go:?}");
+    assert!(go[..3].iter().all(|output| output.contains("SASL_AUTHENTICATION_FAILED")), "{go:?}");
     assert!(go[3].contains("UNSUPPORTED_SASL_MECHANISM") && go[4].contains("ILLEGAL_SASL_STATE"), "{go:?}");
     let librdkafka: Vec<String> = {
-        let told = round_trip("librdkafka", &refused[..2]);
-        told.iter().map(|told| told["values"][0].to_string()).collect()
+        let output = round_trip("librdkafka", &refused[..2]);
+        output.iter().map(|output| output["values"][0].to_string()).collect()
     };
     assert!(
         librdkafka[0].contains("Invalid username or password") && librdkafka[1].contains(invalid),
         "{librdkafka:?}"
     );
     peers_of_another_protocol_are_closed(plaintext, ssl);
-    the_log_says_why(node);
+    refusals_are_logged(node);
 }
 
 /// Sends TLS to a plaintext listener, and a Kafka request to a TLS listener.
@@ -166,7 +166,7 @@ fn peers_of_another_protocol_are_closed(plaintext: &str, ssl: &str) {
         [(plaintext, &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..]), (ssl, &[0, 0, 0, 9, 0, 18, 0, 0, 0, 0, 0, 1, 0])]
     {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(bytes).unwrap();
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
@@ -174,8 +174,8 @@ fn peers_of_another_protocol_are_closed(plaintext: &str, ssl: &str) {
     }
 }
 
-fn the_log_says_why(node: &Node) {
-    for said in [
+fn refusals_are_logged(node: &Node) {
+    for message in [
         "the client was rejected: Authentication failed: Invalid username or password",
         "the client was rejected: unknown user, or the proof does not match the password",
         "the SASL mechanism \"SCRAM-SHA-256\" is not in sasl.enabled.mechanisms",
@@ -183,7 +183,7 @@ fn the_log_says_why(node: &Node) {
         "the client does not use TLS: set security.protocol=SSL or SASL_SSL",
         "ssl.client.auth=required: configure a certificate in the client",
     ] {
-        eventually(said, PATIENCE, || node.log().contains(said).then_some(()));
+        eventually(message, TIMEOUT, || node.log().contains(message).then_some(()));
     }
     assert!(!node.log().contains("panicked"), "{}", node.log());
     assert!(node.metric("millstream_authentications_total{listener=\"SCRAM\",outcome=\"failed\"}") >= 4);
@@ -197,11 +197,11 @@ fn a_listener_gets_another_certificate(node: &Node, keys: &Keys) {
         let args = [&at[..], &["--alter", "--add-config", &option]].concat();
         ("kafka.admin.ConfigCommand", args.into_iter().map(str::to_owned).collect::<Vec<_>>(), "")
     };
-    let told = kafka_tools(&[to(&keys.path("none.pem")), to(&keys.path("other-server.pem"))]);
-    assert!(told[0].0 != 0 && told[0].1.contains("none.pem: it can't be read"), "{told:?}");
-    assert!(told[1].0 == 0 && told[1].1.contains("Completed updating config for broker 1."), "{told:?}");
+    let output = kafka_tools(&[to(&keys.path("none.pem")), to(&keys.path("other-server.pem"))]);
+    assert!(output[0].0 != 0 && output[0].1.contains("none.pem: it can't be read"), "{output:?}");
+    assert!(output[1].0 == 0 && output[1].1.contains("Completed updating config for broker 1."), "{output:?}");
     let taken = "certificates were reloaded";
-    eventually(taken, PATIENCE, || node.log().contains(taken).then_some(()));
+    eventually(taken, TIMEOUT, || node.log().contains(taken).then_some(()));
     let listener =
         json!({"name": "SSL", "bootstrap": node.listeners[1], "ca": keys.path("other-ca.pem"), "topic": "java-SSL"});
     assert_eq!(round_trip("java", &[listener])[0]["values"][0], "java 0");
@@ -237,10 +237,10 @@ fn every_listener_accepts_only_valid_credentials() {
     let done = kafka_tool(configs, &[&at[..], &["--alter", "--add-config", password]].concat());
     assert!(done.contains("Completed updating config for user bob."), "{done}");
     each_family_uses_each_listener(&node, &keys);
-    let told = kafka_tool(configs, &[&at[..], &["--describe"]].concat());
-    assert!(told.contains("SCRAM-SHA-512=iterations=8192"), "{told}");
+    let output = kafka_tool(configs, &[&at[..], &["--describe"]].concat());
+    assert!(output.contains("SCRAM-SHA-512=iterations=8192"), "{output}");
     assert_eq!(node.metric("millstream_authentications_total{listener=\"SHORT\",outcome=\"failed\"}"), 0);
-    who_has_no_key_is_told(&node, &keys);
+    invalid_credentials_are_refused(&node, &keys);
     a_listener_gets_another_certificate(&node, &keys);
     a_broken_certificate_is_named(&keys);
 }

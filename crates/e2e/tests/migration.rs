@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of partitions, all with the same number of records.
 const PARTITIONS: u64 = 2;
 
@@ -33,7 +33,7 @@ fn read(bootstrap: &str) -> Vec<Vec<u64>> {
 }
 
 #[test]
-fn a_topic_and_a_group_move_to_a_node_by_mirrormaker() {
+fn mirrormaker_migrates_a_topic_and_a_group() {
     let kafka = Kafka::start();
     let mut node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
     let of_kafka = |tool: &str, args: &[&str]| {
@@ -63,14 +63,14 @@ fn a_topic_and_a_group_move_to_a_node_by_mirrormaker() {
     let path = folder.path().join("mirror.properties");
     std::fs::write(&path, settings(&kafka, &node)).unwrap();
     let mirror = JavaProgram::start("org.apache.kafka.connect.mirror.MirrorMaker", &[path.to_str().unwrap()]);
-    eventually("the topic is there", PATIENCE, || node.ok(&["topic", "list"]).contains("\norders ").then_some(()));
+    eventually("the topic is there", TIMEOUT, || node.ok(&["topic", "list"]).contains("\norders ").then_some(()));
     send(1_000..2_000);
     node.kill_and_restart();
     send(2_000..3_000);
     commit(1_400);
     let whole = read(&kafka.bootstrap);
-    eventually("every record is there once", PATIENCE, || (read(&node.kafka) == whole).then_some(()));
-    let offsets = eventually("the group is there", PATIENCE, || {
+    eventually("every record is there once", TIMEOUT, || (read(&node.kafka) == whole).then_some(()));
+    let offsets = eventually("the group is there", TIMEOUT, || {
         let group = node.run(&["group", "describe", "billing", "-o", "json"]);
         let group: Value = serde_json::from_slice(&group.stdout).ok()?;
         group["offsets"].as_array().filter(|offsets| offsets.len() == whole.len()).cloned()

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn get(node: &Node, path: &str) -> String {
     let mut stream = TcpStream::connect(&node.http).unwrap();
@@ -55,20 +55,20 @@ fn produce(node: &Node, topic: &str, count: usize) {
 }
 
 #[test]
-fn groups_and_their_lag_are_what_they_are_when_metrics_are_read() {
+fn group_and_lag_metrics_are_current() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "orders"]);
     produce(&node, "orders", 10);
     let member = Family::Librdkafka.group(&node.kafka, "orders", "billing");
     let state = |state: &str| format!("kafka_coordinator_group_groupmetadatamanager_numgroups{{state=\"{state}\"}}");
     let lag = "millstream_group_lag{group=\"billing\",partition=\"0\",topic=\"orders\"}";
-    eventually("the group has read all", PATIENCE, || {
+    eventually("the group has read all", TIMEOUT, || {
         let metrics = metrics(&node);
         (metrics.get(&state("Stable")) == Some(&1.0) && metrics.get(lag) == Some(&0.0)).then_some(())
     });
     member.leave();
     produce(&node, "orders", 7);
-    let now = eventually("the group is empty and behind", PATIENCE, || {
+    let now = eventually("the group is empty and behind", TIMEOUT, || {
         let metrics = metrics(&node);
         (metrics.get(&state("Empty")) == Some(&1.0) && metrics.get(lag) == Some(&7.0)).then_some(metrics)
     });
@@ -84,7 +84,7 @@ fn groups_and_their_lag_are_what_they_are_when_metrics_are_read() {
 }
 
 #[test]
-fn what_the_node_does_is_counted_under_kafkas_names_where_kafka_has_one() {
+fn metrics_use_kafkas_names() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "orders", "--partitions", "3"]);
     node.ok(&["stream", "create", "CREATE STREAM copied AS SELECT _value FROM orders"]);
@@ -97,7 +97,7 @@ fn what_the_node_does_is_counted_under_kafkas_names_where_kafka_has_one() {
     for _ in 0..2 {
         node.ok(&["bus", "put", "shop", event.to_str().unwrap()]);
     }
-    let now = eventually("the stream has read all", PATIENCE, || {
+    let now = eventually("the stream has read all", TIMEOUT, || {
         let now = metrics(&node);
         let read = now.get("millstream_task_records_in_total{kind=\"stream\",name=\"copied\"}") == Some(&100.0);
         let lag = now.get("millstream_task_lag{kind=\"stream\",name=\"copied\",partition=\"0\",topic=\"orders\"}");
@@ -137,8 +137,8 @@ fn a_topic_default_from_startup_applies_and_is_described_as_in_kafka() {
         for (topic, value, source) in
             [("inherits", "3600000", "STATIC_BROKER_CONFIG"), ("sets", "5000000", "DYNAMIC_TOPIC_CONFIG")]
         {
-            let told = python(&node.kafka, "defaults.py", &[topic, "retention.ms"]).remove(0);
-            assert_eq!(told, json!({"value": value, "source": source}), "{topic}");
+            let output = python(&node.kafka, "defaults.py", &[topic, "retention.ms"]).remove(0);
+            assert_eq!(output, json!({"value": value, "source": source}), "{topic}");
         }
         assert!(node.stop());
         // The node reads the metadata log again, which does not contain this setting.
@@ -159,7 +159,7 @@ fn a_topic_default_from_startup_applies_and_is_described_as_in_kafka() {
 }
 
 #[test]
-fn an_option_is_in_force_when_its_change_is_answered() {
+fn changed_option_applies_before_the_response() {
     let node = Node::start(&[]);
     for n in 0..3 {
         let topic = format!("t{n}");
@@ -173,14 +173,14 @@ fn an_option_is_in_force_when_its_change_is_answered() {
 }
 
 #[test]
-fn the_apis_document_keeps_openapis_rules_and_describes_what_is_served() {
+fn openapi_document_is_valid_and_accurate() {
     let node = Node::start(&[]);
     node.ok(&["topic", "create", "orders", "--config", "remote.storage.enable=true"]);
     node.ok(&["stream", "create", "CREATE STREAM copied AS SELECT _value FROM orders"]);
     node.ok(&["bus", "create", "shop"]);
-    let asked = python(&node.http, "described.py", &[]);
+    let checked = python(&node.http, "described.py", &[]);
     let answered = |path: &str| {
-        let found = asked.iter().find(|line| line["path"] == path);
+        let found = checked.iter().find(|line| line["path"] == path);
         found.unwrap_or_else(|| panic!("{path} was not asked")).clone()
     };
     for path in ["/v1/topics", "/v1/streams", "/v1/buses", "/v1/tier", "/v1/cluster", "/v1/connector-types"] {
@@ -192,7 +192,7 @@ fn the_apis_document_keeps_openapis_rules_and_describes_what_is_served() {
 }
 
 #[test]
-fn a_request_that_has_begun_is_answered_before_the_node_stops_and_nothing_is_left_to_recover() {
+fn shutdown_completes_requests_and_needs_no_recovery() {
     let mut node = Node::start(&[]);
     node.ok(&["topic", "create", "orders"]);
     let body = json!({"records": [{"value": "the last one"}]}).to_string();
@@ -205,27 +205,27 @@ fn a_request_that_has_begun_is_answered_before_the_node_stops_and_nothing_is_lef
     )
     .unwrap();
     // Waits until the node has read the request. A shutdown only waits for requests that have started.
-    eventually("the request is in the node's hands", PATIENCE, || {
+    eventually("the request is in the node's hands", TIMEOUT, || {
         let waiting = format!(
             "{:?}",
-            std::fs::read_to_string("/proc/net/tcp").unwrap().lines().find(|line| unread(line, &node.http))
+            std::fs::read_to_string("/proc/net/tcp").unwrap().lines().find(|line| has_unread_bytes(line, &node.http))
         );
         (waiting == "None").then_some(())
     });
     assert!(Command::new("kill").args(["-TERM", &node.pid().to_string()]).status().unwrap().success());
-    eventually("the node takes nothing new", PATIENCE, || TcpStream::connect(&node.http).is_err().then_some(()));
+    eventually("the node takes nothing new", TIMEOUT, || TcpStream::connect(&node.http).is_err().then_some(()));
     stream.write_all(second.as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"appended\":1"), "{answer}\n{}", node.log());
-    assert!(node.ended_well(), "{}", node.log());
+    assert!(node.wait_for_success(), "{}", node.log());
     assert!(node.data().join(".kafka_cleanshutdown").exists(), "the marker of a clean end is missing");
     node.restart();
     assert_eq!(node.ok(&["topic", "consume", "orders"]), "the last one\n");
 }
 
 /// Returns whether a line of the kernel's socket table is a connection to `address` with unread bytes.
-fn unread(line: &str, address: &str) -> bool {
+fn has_unread_bytes(line: &str, address: &str) -> bool {
     let port: u16 = address.rsplit_once(':').unwrap().1.parse().unwrap();
     let fields: Vec<&str> = line.split_whitespace().collect();
     let local = fields.get(1).is_some_and(|local| local.ends_with(&format!(":{port:04X}")));
@@ -234,9 +234,9 @@ fn unread(line: &str, address: &str) -> bool {
 
 /// Returns the data folders as reported by Kafka's own tool: whether each has an error, and its number of partitions.
 fn folders_by_kafkas_tool(node: &Node) -> BTreeMap<String, (bool, usize)> {
-    let told = kafka_tool("org.apache.kafka.tools.LogDirsCommand", &["--bootstrap-server", &node.kafka, "--describe"]);
-    let told: Value = serde_json::from_str(told.lines().last().unwrap()).unwrap();
-    let folders = told["brokers"][0]["logDirs"].as_array().unwrap();
+    let output = kafka_tool("org.apache.kafka.tools.LogDirsCommand", &["--bootstrap-server", &node.kafka, "--describe"]);
+    let output: Value = serde_json::from_str(output.lines().last().unwrap()).unwrap();
+    let folders = output["brokers"][0]["logDirs"].as_array().unwrap();
     let one = |folder: &Value| {
         let name = folder["logDir"].as_str().unwrap().to_owned();
         (name, (folder["error"].is_null(), folder["partitions"].as_array().unwrap().len()))
@@ -257,31 +257,31 @@ fn a_removed_data_folder_fails_alone_and_returns_without_a_restart() {
     let is_there = |topic: &&String| third.join(format!("{topic}-0")).is_dir();
     let (there, elsewhere): (Vec<&String>, Vec<&String>) = topics.iter().partition(is_there);
     assert!(there.len() >= 2 && elsewhere.len() >= 2, "a third of all are in each: {there:?}");
-    let told = folders_by_kafkas_tool(&node);
-    assert_eq!(told.len(), 3);
-    assert!(told.values().all(|(is_well, partitions)| *is_well && *partitions >= 2), "{told:?}");
+    let output = folders_by_kafkas_tool(&node);
+    assert_eq!(output.len(), 3);
+    assert!(output.values().all(|(is_healthy, partitions)| *is_healthy && *partitions >= 2), "{output:?}");
 
     std::fs::rename(&third, &away).unwrap();
     let offline = |node: &Node| node.metric("kafka_log_logmanager_offlinelogdirectorycount");
-    eventually("the folder is missed", PATIENCE, || (offline(&node) == 1).then_some(()));
+    eventually("the folder is missed", TIMEOUT, || (offline(&node) == 1).then_some(()));
     for _ in 0..2 {
         for topic in &elsewhere {
             produce(&node, topic, 10);
         }
-        let told = run_script("once.py", &[&node.kafka, there[0], "1"], &[]);
-        assert_eq!(told, [json!({"told": "_MSG_TIMED_OUT"})], "it has no leader, as in Kafka");
+        let output = run_script("once.py", &[&node.kafka, there[0], "1"], &[]);
+        assert_eq!(output, [json!({"told": "_MSG_TIMED_OUT"})], "it has no leader, as in Kafka");
         // The same must hold for a node that was started without the folder.
         if node.log().matches("the partitions in it").count() < 2 {
             node.kill_and_restart();
         }
     }
-    let told = folders_by_kafkas_tool(&node);
-    assert_eq!(told[third.to_str().unwrap()], (false, 0));
-    assert_eq!(told.values().filter(|(is_well, _)| *is_well).count(), 2, "{told:?}");
+    let output = folders_by_kafkas_tool(&node);
+    assert_eq!(output[third.to_str().unwrap()], (false, 0));
+    assert_eq!(output.values().filter(|(is_healthy, _)| *is_healthy).count(), 2, "{output:?}");
     assert!(!third.exists(), "nothing is written where a disk is to be");
 
     std::fs::rename(&away, &third).unwrap();
-    eventually("the folder is used again", PATIENCE, || (offline(&node) == 0).then_some(()));
+    eventually("the folder is used again", TIMEOUT, || (offline(&node) == 0).then_some(()));
     for topic in &there {
         produce(&node, topic, 10);
         assert_eq!(Family::FranzGo.consume(&node.kafka, topic, 20).len(), 20, "{topic}");
@@ -301,11 +301,11 @@ fn move_by_kafkas_tool(node: &Node, topic: &str, folder: &Path) {
         let args = [&["--bootstrap-server", &node.kafka, "--reassignment-json-file", plan], args].concat();
         kafka_tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", &args)
     };
-    let told = run(&["--execute", "--replica-alter-log-dirs-throttle", "100000000"]);
+    let output = run(&["--execute", "--replica-alter-log-dirs-throttle", "100000000"]);
     let begun = format!("Successfully started moving log directory to {} for replica {topic}-0", folder.display());
-    assert!(told.contains(&begun), "{told}");
+    assert!(output.contains(&begun), "{output}");
     let is_there = format!("Reassignment of replica {topic}-0-1 completed successfully.");
-    eventually("the replica is there", PATIENCE, || run(&["--verify"]).contains(&is_there).then_some(()));
+    eventually("the replica is there", TIMEOUT, || run(&["--verify"]).contains(&is_there).then_some(()));
 }
 
 /// Sets the flag when dropped, even after a panic.
@@ -361,7 +361,7 @@ fn a_restarted_node_is_ready_when_its_partitions_and_deployments_are() {
     node.ok(&["rule", "create", "copy", "--bus", "shop", "--pattern", pattern, "--to-topic", "copied"]);
     for id in 0..4 {
         node.kill_and_restart();
-        eventually("the node is ready", PATIENCE, || (get(&node, "/readyz") == "ready\n").then_some(()));
+        eventually("the node is ready", TIMEOUT, || (get(&node, "/readyz") == "ready\n").then_some(()));
         let rules: Value = serde_json::from_str(&get(&node, "/v1/rules")).unwrap();
         assert_eq!(rules[0]["state"], "running", "{rules}");
         let event = node.folder().join("event.json");

@@ -136,7 +136,7 @@ fn users_log_in_over_tls_and_have_only_their_rights() {
 }
 
 #[test]
-fn only_the_default_port_gives_way_and_other_machines_need_users() {
+fn only_the_default_port_falls_back_and_remote_clients_need_users() {
     let nodes = [Node::start(&[]), Node::start(&[]), Node::start(&["postgres.listener=off"])];
     assert!(nodes[0].postgres != nodes[1].postgres && nodes[2].postgres.is_empty());
     for (address, words) in

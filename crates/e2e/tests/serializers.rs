@@ -69,7 +69,7 @@ fn people() -> Vec<Value> {
 }
 
 /// Returns the schema id in the header of a value: a zero byte, then four bytes of the id.
-fn framed(line: &Value) -> u32 {
+fn schema_id(line: &Value) -> u32 {
     let bytes = STANDARD.decode(line["bytes"].as_str().unwrap_or_else(|| panic!("not written: {line}"))).unwrap();
     assert_eq!(bytes[0], 0);
     u32::from_be_bytes(bytes[1..5].try_into().unwrap())
@@ -107,26 +107,26 @@ fn round_trips(versions: &Versions) {
     let registry = Registry { node: &node, kind: versions.kind, url: format!("http://{}", node.http) };
     let topic = "people";
     node.ok(&["topic", "create", topic]);
-    let written = registers_by_itself_and_evolves(versions, &registry, topic);
-    let written = asks_for_what_is_there(versions, &registry, topic, written);
-    sees_the_fields(&node, versions.kind, &written);
+    let written = auto_register_and_evolve(versions, &registry, topic);
+    let written = use_registered_schemas(versions, &registry, topic, written);
+    assert_sql_reads_fields(&node, versions.kind, &written);
 }
 
 /// Serializers register schemas automatically. Returns the written values.
-fn registers_by_itself_and_evolves(versions: &Versions, registry: &Registry<'_>, topic: &str) -> Vec<Value> {
+fn auto_register_and_evolve(versions: &Versions, registry: &Registry<'_>, topic: &str) -> Vec<Value> {
     let node = registry.node;
     let automatic = json!({"auto.register.schemas": true});
 
     // The serializer registers the first version once.
     let written = registry.write(topic, &versions.first, &automatic, &people());
-    let first = framed(&written[0]);
-    assert_eq!(framed(&written[1]), first);
+    let first = schema_id(&written[0]);
+    assert_eq!(schema_id(&written[1]), first);
     assert_eq!(registry.read(topic, 2, None), people());
 
     // The compatible schema becomes the next version. Readers decode each value with its own schema.
     let mut later = people().remove(0);
     later["nick"] = json!("Countess");
-    let wider = framed(&registry.write(topic, &versions.wider, &automatic, std::slice::from_ref(&later))[0]);
+    let wider = schema_id(&registry.write(topic, &versions.wider, &automatic, std::slice::from_ref(&later))[0]);
     assert_ne!(wider, first);
     let mut all = people();
     all.push(later);
@@ -151,7 +151,7 @@ fn registers_by_itself_and_evolves(versions: &Versions, registry: &Registry<'_>,
 
 /// Tests serializers that may not register schemas, and readers with their own schemas. Returns all values written so
 /// far.
-fn asks_for_what_is_there(
+fn use_registered_schemas(
     versions: &Versions,
     registry: &Registry<'_>,
     topic: &str,
@@ -165,9 +165,9 @@ fn asks_for_what_is_there(
     // A producer with an old schema and `use.latest.version` writes the latest schema. Without permission to register,
     // it must find the existing one.
     let latest = json!({"auto.register.schemas": false, "use.latest.version": true});
-    assert_eq!(framed(&registry.write(topic, &versions.first, &latest, std::slice::from_ref(&later))[0]), wider);
+    assert_eq!(schema_id(&registry.write(topic, &versions.first, &latest, std::slice::from_ref(&later))[0]), wider);
     let known = json!({"auto.register.schemas": false});
-    assert_eq!(framed(&registry.write(topic, &versions.first, &known, &people()[..1])[0]), first);
+    assert_eq!(schema_id(&registry.write(topic, &versions.first, &known, &people()[..1])[0]), first);
     let unknown = registry.write("strangers", &versions.first, &known, &people()[..1]).remove(0);
     assert_eq!((&unknown["status"], &unknown["code"]), (&json!(404), &json!(40401)), "{unknown}");
     all.extend([later, people().remove(0)]);
@@ -190,7 +190,7 @@ fn asks_for_what_is_there(
     all
 }
 
-fn sees_the_fields(node: &Node, kind: &str, written: &[Value]) {
+fn assert_sql_reads_fields(node: &Node, kind: &str, written: &[Value]) {
     let query =
         "SELECT name, age, score, visits, active, kind, tags, home['city'] AS city, nick FROM people ORDER BY _offset";
     let rows: Vec<Value> =

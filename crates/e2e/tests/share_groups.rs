@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TOPIC: &str = "orders";
-const LETTERS: &str = "dlq.orders";
+const DEAD_LETTER_TOPIC: &str = "dlq.orders";
 const GROUP: &str = "workers";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 
 /// Starts a node with short session and lock timeouts.
@@ -37,7 +37,7 @@ fn produce(node: &Node, values: &[&str]) {
 }
 
 /// Returns the delivery counts with which the members received each value.
-fn given(members: &[&Interactive]) -> BTreeMap<String, Vec<i64>> {
+fn deliveries(members: &[&Interactive]) -> BTreeMap<String, Vec<i64>> {
     let mut given: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for record in members.iter().flat_map(|member| member.records()) {
         let value = record["value"].as_str().unwrap().to_owned();
@@ -47,22 +47,22 @@ fn given(members: &[&Interactive]) -> BTreeMap<String, Vec<i64>> {
     given
 }
 
-fn are_given(members: &[&Interactive], expected: &[(&str, &[i64])]) {
+fn wait_for_deliveries(members: &[&Interactive], expected: &[(&str, &[i64])]) {
     let what = format!("{expected:?}");
-    eventually(&what, PATIENCE, || {
-        let given = given(members);
+    eventually(&what, TIMEOUT, || {
+        let given = deliveries(members);
         expected.iter().all(|(value, counts)| given.get(*value).is_some_and(|given| given == counts)).then_some(())
     });
 }
 
 /// Produces records one by one until `holder` acquires one and does not acknowledge it. The other member gets all
 /// previous ones.
-fn one_that_is_held(node: &Node, holder: &Interactive, other: &Interactive) -> String {
+fn produce_until_held(node: &Node, holder: &Interactive, other: &Interactive) -> String {
     for number in 0..50 {
         let value = format!("hold-{number}");
         produce(node, &[&value]);
-        let has = |member: &Interactive| given(&[member]).contains_key(&value);
-        let is_held = eventually("one of them has it", PATIENCE, || {
+        let has = |member: &Interactive| deliveries(&[member]).contains_key(&value);
+        let is_held = eventually("one of them has it", TIMEOUT, || {
             let is_held = has(holder);
             (is_held || has(other)).then_some(is_held)
         });
@@ -83,10 +83,10 @@ fn member(node: &Node, mode: &str, options: &[&str]) -> Interactive {
 }
 
 #[test]
-fn members_share_a_partition_and_nothing_acknowledged_comes_again() {
+fn acknowledged_share_records_are_never_redelivered() {
     let mut node = node();
     produce(&node, &["reject", "release-once", "release-always", "plain"]);
-    let letters = format!("errors.deadletterqueue.topic.name={LETTERS}");
+    let letters = format!("errors.deadletterqueue.topic.name={DEAD_LETTER_TOPIC}");
     let options = [
         "share.auto.offset.reset=earliest",
         "share.delivery.count.limit=3",
@@ -94,40 +94,40 @@ fn members_share_a_partition_and_nothing_acknowledged_comes_again() {
         "errors.deadletterqueue.copy.record.enable=true",
     ];
     let first = member(&node, "holding", &options);
-    are_given(
+    wait_for_deliveries(
         &[&first],
         &[("plain", &[1]), ("reject", &[1]), ("release-once", &[1, 2]), ("release-always", &[1, 2, 3])],
     );
     let dead: Vec<String> = Family::Librdkafka
-        .consume(&node.kafka, LETTERS, 2)
+        .consume(&node.kafka, DEAD_LETTER_TOPIC, 2)
         .iter()
         .map(|record| String::from_utf8(STANDARD.decode(record["value"].as_str().unwrap()).unwrap()).unwrap())
         .collect();
     assert_eq!(dead, ["reject", "release-always"], "what was given up is kept for somebody to look at");
 
     let second = member(&node, "explicit", &[]);
-    eventually("both are members", PATIENCE, || {
+    eventually("both are members", TIMEOUT, || {
         let described = tool(&node, &["--describe", "--group", GROUP, "--members"]);
         // Only the start of a line is compared, because the client id of a member also contains the group name.
         (described.lines().filter(|line| line.starts_with(GROUP)).count() == 2).then_some(())
     });
-    let held = one_that_is_held(&node, &first, &second);
+    let held = produce_until_held(&node, &first, &second);
     first.kill();
-    eventually("the other has it, and has said so", PATIENCE, || {
+    eventually("the other has it, and has said so", TIMEOUT, || {
         let is_settled = second.seen().last().is_some_and(|line| line.get("settled").is_some());
-        (is_settled && given(&[&second]).contains_key(&held)).then_some(())
+        (is_settled && deliveries(&[&second]).contains_key(&held)).then_some(())
     });
 
     node.kill_and_restart();
     produce(&node, &["after"]);
-    are_given(&[&second], &[("after", &[1])]);
-    assert_eq!(given(&[&second])[&held].len(), 1, "what was acknowledged before the kill was not given out again");
+    wait_for_deliveries(&[&second], &[("after", &[1])]);
+    assert_eq!(deliveries(&[&second])[&held].len(), 1, "what was acknowledged before the kill was not given out again");
     second.leave();
 
     let third = member(&node, "implicit", &[]);
     produce(&node, &["last"]);
-    are_given(&[&third], &[("last", &[1])]);
-    assert_eq!(given(&[&third]).len(), 1, "and is not now: {:?}", given(&[&third]));
+    wait_for_deliveries(&[&third], &[("last", &[1])]);
+    assert_eq!(deliveries(&[&third]).len(), 1, "and is not now: {:?}", deliveries(&[&third]));
     third.leave();
     administrators_see_and_set_offsets(&node);
 }
@@ -145,7 +145,7 @@ fn administrators_see_and_set_offsets(node: &Node) {
     assert_eq!(row[..4], [GROUP, TOPIC, "0", "0"], "{described}");
     assert!(row[4].parse::<usize>().unwrap() >= 7, "all is left: {described}");
     let again = member(node, "implicit", &[]);
-    are_given(&[&again], &[("plain", &[1]), ("last", &[1])]);
+    wait_for_deliveries(&[&again], &[("plain", &[1]), ("last", &[1])]);
     again.leave();
 
     tool(node, &["--delete-offsets", "--group", GROUP, "--topic", TOPIC]);

@@ -95,7 +95,7 @@ const fn long(classes: &'static [&str], passes: usize) -> Run {
 }
 
 /// Tests that a node does not pass, by name pattern, with the reason.
-const LEFT_OUT: &[(&str, &str)] = &[
+const EXCLUDED: &[(&str, &str)] = &[
     // The error messages of Millstream differ.
     ("ConsumerProtocolMigrationTest#testOnlineMigrationWithNonEmptyUserDataInAssignment", "the text of an error"),
     ("ConsumerGroupHeartbeatRequestTest#testEmptyConsumerGroupId", "the text of an error"),
@@ -119,11 +119,11 @@ const LEFT_OUT: &[(&str, &str)] = &[
 ];
 
 /// Number of JVMs that run in parallel. They mostly wait.
-const AT_ONCE: usize = 4;
+const PARALLEL_RUNS: usize = 4;
 
 #[test]
 fn apache_kafkas_own_tests_pass() {
-    let only = only();
+    let only = suite_filter();
     let is_wanted = |run: &&Run| match only.as_str() {
         "" => !run.is_long,
         "all" => true,
@@ -134,19 +134,19 @@ fn apache_kafkas_own_tests_pass() {
     let work = || {
         let mut failures = Vec::new();
         while let Some(run) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            failures.extend(twice(|| failure(run)));
+            failures.extend(retry_once(|| failure(run)));
         }
         failures
     };
     let failures: Vec<String> = std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(work)).collect();
+        let workers: Vec<_> = (0..PARALLEL_RUNS).map(|_| scope.spawn(work)).collect();
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// Repeats a failed run once. Returns the failure of the second attempt.
-fn twice(run: impl Fn() -> Option<String>) -> Option<String> {
+fn retry_once(run: impl Fn() -> Option<String>) -> Option<String> {
     eprintln!("{}", run()?);
     run()
 }
@@ -192,7 +192,7 @@ fn java(classes: &[&str], folder: &Path) -> Command {
     command.args(["--disable-ansi-colors", "--details=summary"]);
     command.arg("--config=junit.jupiter.extensions.autodetection.enabled=true");
     command.args(classes.iter().map(|class| format!("--select-class={class}")));
-    command.args(LEFT_OUT.iter().map(|(name, _)| format!("--exclude-methodname=.*{name}")));
+    command.args(EXCLUDED.iter().map(|(name, _)| format!("--exclude-methodname=.*{name}")));
     command.current_dir(folder);
     command
 }
@@ -205,12 +205,12 @@ const FRANZ_GO_RECORDS: &str = "5000";
 
 #[test]
 fn franz_gos_own_tests_pass() {
-    let skipped = match only().as_str() {
+    let skipped = match suite_filter().as_str() {
         "" => FRANZ_GO_LONG,
         "all" => FRANZ_GO_SOURCE,
         _ => return,
     };
-    let failure = twice(|| {
+    let failure = retry_once(|| {
         let node = Node::start(&[]);
         let mut tests = Command::new(clients_folder().join("go/franz-go.test"));
         tests.args(["-test.timeout=5m", "-test.skip", skipped]);
@@ -221,6 +221,6 @@ fn franz_gos_own_tests_pass() {
     assert_eq!(failure, None);
 }
 
-fn only() -> String {
+fn suite_filter() -> String {
     std::env::var("MILLSTREAM_SUITES").unwrap_or_default()
 }

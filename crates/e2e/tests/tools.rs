@@ -188,7 +188,7 @@ const CALLS: &[Call] = &[
 ];
 
 #[test]
-fn kafkas_console_tools_do_their_work() {
+fn kafka_console_tools_work() {
     let node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
     let address = format!("--bootstrap-server {}", node.kafka);
     let mut filled = vec![("@".to_owned(), address)];
@@ -267,7 +267,7 @@ fn settings(folder: &Path, bootstrap: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn kafka_connect_carries_a_file_through_the_node_though_both_are_killed() {
+fn kafka_connect_copies_a_file_across_kills() {
     let mut node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
     node.ok(&["topic", "create", "lines", "--partitions", "1"]);
     let folder = node.folder().to_owned();

@@ -37,7 +37,7 @@ fn node() -> Node {
     node
 }
 
-fn copied(node: &Node, answer: &Value) {
+fn assert_copied(node: &Node, answer: &Value) {
     assert_eq!(answer, &json!({"committed": 6, "aborted": 2}));
     eventually("the last transaction's markers", Duration::from_secs(30), || {
         (values(node, "out", "read_committed") == numbers()).then_some(())
@@ -53,7 +53,7 @@ fn librdkafka_copies_exactly_once() {
     let count = RECORDS.to_string();
     let copy = ["copy", &node.kafka, "in", "out", "copiers", "copier", &count];
     let answers = run_script(PROGRAM, &copy, &[]);
-    copied(&node, &answers[0]);
+    assert_copied(&node, &answers[0]);
 
     let leave = |node: &Node| run_script(PROGRAM, &["leave", &node.kafka, "out", "leaver"], &[]);
     assert_eq!(leave(&node), [json!({"left": 10})]);
@@ -67,10 +67,10 @@ fn librdkafka_copies_exactly_once() {
 }
 
 #[test]
-fn kafkas_own_clients_copy_exactly_once() {
+fn java_clients_copy_exactly_once() {
     let node = node();
     let printed = kafka_tool("Transactions", &[&node.kafka, "in", "out", "copiers", "copier", &RECORDS.to_string()]);
-    copied(&node, &serde_json::from_str(printed.trim()).unwrap());
+    assert_copied(&node, &serde_json::from_str(printed.trim()).unwrap());
     let tool = "org.apache.kafka.tools.TransactionsCommand";
     let listed = kafka_tool(tool, &["--bootstrap-server", &node.kafka, "list"]);
     assert!(listed.contains("copier"), "{listed}");
@@ -96,7 +96,7 @@ fn counts(node: &Node) -> BTreeMap<String, Vec<u64>> {
 }
 
 #[test]
-fn kafka_streams_counts_every_word_once_though_it_is_killed() {
+fn kafka_streams_counts_exactly_once_across_kills() {
     let kills = std::env::var("MILLSTREAM_STREAMS_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     // Open transactions of a killed instance must time out soon, because they block its successor.
     let node = Node::start(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=500"]);

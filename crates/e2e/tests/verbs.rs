@@ -26,7 +26,7 @@ fn with_node(line: &CommandLine, folder: &Path, settings: &[&str], work: impl Fn
 }
 
 #[test]
-fn every_verb_and_every_option_of_it_is_run() {
+fn every_command_and_option_is_run() {
     let line = CommandLine::walk();
     let folder = tempfile::tempdir().unwrap();
     let of = |name: &str| {
@@ -40,7 +40,7 @@ fn every_verb_and_every_option_of_it_is_run() {
             machine::demo(&line, &first);
             machine::checks(&line, &first);
             machine::cluster(&line, &first);
-            machine::help_is_the_same_by_word_and_by_option(&line);
+            machine::help_command_matches_help_option(&line);
         });
         scope.spawn(|| {
             with_node(&line, &second, &[], |shell| {
@@ -72,7 +72,7 @@ fn every_verb_and_every_option_of_it_is_run() {
 }
 
 #[test]
-fn what_nothing_ran_or_what_failed_is_named() {
+fn untested_commands_are_reported() {
     let line = CommandLine::walk();
     assert!(line.run(&["version"], "", &[]).status.success());
     assert!(line.run(&["config", "topic", "-o", "json"], "", &[]).status.success());

@@ -12,12 +12,12 @@ const LIMITS: Limits = Limits { decompressed_bytes_max: 1 << 18, records_max: 1 
 pub fn run(bytes: &[u8]) {
     read(bytes);
     if bytes.len() > CRC_COVERS_FROM {
-        read(&sealed(bytes));
+        read(&with_valid_crc(bytes));
     }
 }
 
 /// Returns the batch with a valid CRC.
-fn sealed(bytes: &[u8]) -> Vec<u8> {
+fn with_valid_crc(bytes: &[u8]) -> Vec<u8> {
     let mut sealed = bytes.to_vec();
     let crc = crc32c(&[&sealed[CRC_COVERS_FROM..]]);
     sealed[CRC_COVERS_FROM - 4..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());

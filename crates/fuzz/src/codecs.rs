@@ -24,11 +24,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let kafkas = batches::golden().into_iter().take(4).map(|batch| batch[BATCH_HEADER_BYTES..].to_vec());
     let ours = Codec::ALL.iter().filter(|codec| **codec != Codec::None);
     let values = [b"abcabcabc, and abc again".to_vec(), vec![b'x'; 5_000], vec![0; 2 * LIMIT]];
-    kafkas.chain(ours.flat_map(|codec| values.iter().filter_map(|value| packed(*codec, value)))).collect()
+    kafkas.chain(ours.flat_map(|codec| values.iter().filter_map(|value| compressed(*codec, value)))).collect()
 }
 
 /// Returns a record with this value, compressed.
-fn packed(codec: Codec, value: &[u8]) -> Option<Vec<u8>> {
+fn compressed(codec: Codec, value: &[u8]) -> Option<Vec<u8>> {
     let mut builder = BatchBuilder::new(codec);
     builder.push(TimestampMs(1_000), None, Some(value), []);
     let batch = builder.build(Offset(0), LeaderEpoch(0)).ok()?;

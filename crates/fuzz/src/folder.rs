@@ -32,7 +32,7 @@ pub enum FolderOutcome {
     /// The log was not opened.
     Refused,
     /// The log was opened, but a part of it could not be read or compacted.
-    Partly,
+    Partial,
     /// The log was opened, read and compacted.
     Whole,
 }
@@ -110,8 +110,8 @@ fn edited(content: &[u8], input: &mut Input<'_>) -> Option<Vec<u8>> {
             content.splice(at..end, piece.iter().copied());
         }
         4 => content.extend_from_slice(input.piece()),
-        5 => content.extend(sealed(input.piece())),
-        6 => lie(&mut content, at, input.piece()),
+        5 => content.extend(with_valid_crc(input.piece())),
+        6 => forge_batch(&mut content, at, input.piece()),
         _ => {
             let piece = input.piece();
             content.splice(at..at, piece.iter().copied());
@@ -121,7 +121,7 @@ fn edited(content: &[u8], input: &mut Input<'_>) -> Option<Vec<u8>> {
 }
 
 /// Returns the bytes as a batch with correct length and CRC, so that only reading its records reveals the damage.
-fn sealed(bytes: &[u8]) -> Vec<u8> {
+fn with_valid_crc(bytes: &[u8]) -> Vec<u8> {
     let mut batch = bytes.to_vec();
     batch.resize(batch.len().max(61), 0);
     let length = i32::try_from(batch.len() - 12).expect("short");
@@ -134,7 +134,7 @@ fn sealed(bytes: &[u8]) -> Vec<u8> {
 
 /// Overwrites a part of the batch at this position and corrects its CRC. The batch has a valid offset and length, but
 /// other fields are false.
-fn lie(content: &mut [u8], at: usize, piece: &[u8]) {
+fn forge_batch(content: &mut [u8], at: usize, piece: &[u8]) {
     let mut begin = 0;
     while let Some(length) = content.get(begin + 8..).and_then(|rest| rest.first_chunk::<4>()) {
         let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else { return };
@@ -195,7 +195,7 @@ async fn is_readable(log: &Log) -> bool {
     log.aborted(log.local_start(), log.log_end()).await.is_ok()
 }
 
-async fn look(files: &[(PathBuf, Bytes)], bytes: &[u8]) -> FolderOutcome {
+async fn use_folder(files: &[(PathBuf, Bytes)], bytes: &[u8]) -> FolderOutcome {
     let _ = decode_producer_snapshot(&Bytes::copy_from_slice(bytes), Path::new("x"));
     let mut input = Input(bytes);
     let Some((runtime, log)) = opened(files, &mut input).await else { return FolderOutcome::Refused };
@@ -215,7 +215,7 @@ async fn look(files: &[(PathBuf, Bytes)], bytes: &[u8]) -> FolderOutcome {
         let _ = is_readable(&log).await;
     }
     is_whole &= log.append(&[batch(1)], LeaderEpoch(9)).await.is_ok();
-    if is_whole { FolderOutcome::Whole } else { FolderOutcome::Partly }
+    if is_whole { FolderOutcome::Whole } else { FolderOutcome::Partial }
 }
 
 /// Runs the target with `bytes` as input.
@@ -242,5 +242,5 @@ pub fn exercise(bytes: &[u8]) -> FolderOutcome {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let tokio = builder.enable_time().start_paused(true).build().expect("a runtime");
     let files = TEMPLATE.get_or_init(|| tokio.block_on(template()));
-    tokio.block_on(look(files, bytes))
+    tokio.block_on(use_folder(files, bytes))
 }

@@ -4,7 +4,7 @@
 //! panics only if a parser breaks its contract.
 
 pub mod batches;
-pub mod carried;
+pub mod blobs;
 pub mod checkpoints;
 pub mod codecs;
 pub mod folder;
@@ -37,7 +37,7 @@ macro_rules! target {
 /// All targets.
 pub const TARGETS: &[Target] = &[
     target!(requests, ["/protocol/src/", "/kafka-protocol-"]),
-    target!(carried, ["/group/src/subscription.rs", "/protocol/src/telemetry.rs"]),
+    target!(blobs, ["/group/src/subscription.rs", "/protocol/src/telemetry.rs"]),
     target!(batches, ["/record/src/"]),
     target!(codecs, ["/record/src/codec", "/lz4_flex-", "/snap-", "/miniz_oxide-", "/flate2-"]),
     target!(folder, ["/storage/src/", "/record/src/"]),

@@ -47,15 +47,15 @@ pub fn run(bytes: &[u8]) {
     let (mut conversation, mut now_ms, mut is_over) = (Conversation::default(), 0, false);
     let mut input = Input(bytes);
     while !input.0.is_empty() {
-        let (kind, number, said) = (input.byte() % 4, input.byte(), input.piece());
-        let text = String::from_utf8_lossy(said);
+        let (kind, number, message) = (input.byte() % 4, input.byte(), input.piece());
+        let text = String::from_utf8_lossy(message);
         let request = match kind {
             0 => {
                 let mechanism = Mechanism::ALL.get(number / 2 % 5).map_or(&*text, |mechanism| mechanism.name());
                 let version = i16::try_from(number % 2).unwrap_or_default();
                 Request::Handshake { version, mechanism, nonce: NONCE.to_owned() }
             }
-            1 | 2 => Request::Authenticate(said),
+            1 | 2 => Request::Authenticate(message),
             _ => {
                 now_ms += 1_000 * u64::try_from(number).unwrap_or_default();
                 if number % 2 == 0 { Request::ApiVersions } else { Request::Other(&text) }
@@ -66,7 +66,7 @@ pub fn run(bytes: &[u8]) {
         is_over |= matches!(verdict, Verdict::Failed { .. });
         if matches!(verdict, Verdict::Authenticated { .. }) {
             assert_eq!(conversation.user().map(|user| &**user), Some(USER), "there is no other user");
-            assert!(knows_password(said), "{said:?} let somebody in");
+            assert!(knows_password(message), "{message:?} let somebody in");
         }
     }
 }
@@ -81,21 +81,21 @@ fn knows_password(token: &[u8]) -> bool {
 /// Returns logins with every mechanism, with the correct and a wrong password, and later re-authentications.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let said = |kind: u8, number: u8, bytes: &[u8]| [&[kind, number], &piece(bytes)[..]].concat();
-    let handshake = |mechanism: u8, version: u8| said(0, 2 * mechanism + version, b"");
-    let token = |bytes: &[u8]| said(1, 0, bytes);
+    let message = |kind: u8, number: u8, bytes: &[u8]| [&[kind, number], &piece(bytes)[..]].concat();
+    let handshake = |mechanism: u8, version: u8| message(0, 2 * mechanism + version, b"");
+    let token = |bytes: &[u8]| message(1, 0, bytes);
     let first = token(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
     let last = token(
         b"c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
     );
-    let plain = [handshake(0, 1), token(b"\0user\0pencil"), said(3, 1, b"Fetch")].concat();
+    let plain = [handshake(0, 1), token(b"\0user\0pencil"), message(3, 1, b"Fetch")].concat();
     vec![
-        [&plain[..], &said(3, 5, b"Produce"), &plain].concat(),
-        [handshake(0, 0), token(b"\0user\0pencil"), said(3, 31, b"Fetch")].concat(),
-        [handshake(0, 1), token(b"user\0user\0eraser"), said(3, 0, b"")].concat(),
-        [said(3, 0, b""), handshake(1, 1), first.clone(), last.clone(), said(3, 3, b"Fetch")].concat(),
+        [&plain[..], &message(3, 5, b"Produce"), &plain].concat(),
+        [handshake(0, 0), token(b"\0user\0pencil"), message(3, 31, b"Fetch")].concat(),
+        [handshake(0, 1), token(b"user\0user\0eraser"), message(3, 0, b"")].concat(),
+        [message(3, 0, b""), handshake(1, 1), first.clone(), last.clone(), message(3, 3, b"Fetch")].concat(),
         [handshake(2, 1), first, last].concat(),
-        [said(0, 7, b"GSSAPI"), said(3, 0, b"")].concat(),
+        [message(0, 7, b"GSSAPI"), message(3, 0, b"")].concat(),
         [handshake(1, 0), token(b"n,a=us=2Cer,n=us=3Der,r=abc,tokenauth=true")].concat(),
     ]
 }

@@ -38,17 +38,17 @@ pub fn run(bytes: &[u8]) {
     let (key, value) = (input.piece(), input.0);
     for value in [None, Some(value)] {
         match u8::try_from(kind).unwrap_or(GROUPS) {
-            GROUPS => again(key, value, |key, value| Change::decode(key, value, AT).ok(), Change::encode),
-            SHARES => again(key, value, |key, value| StateChange::decode(key, value, AT).ok(), StateChange::encode),
+            GROUPS => round_trip(key, value, |key, value| Change::decode(key, value, AT).ok(), Change::encode),
+            SHARES => round_trip(key, value, |key, value| StateChange::decode(key, value, AT).ok(), StateChange::encode),
             TRANSACTIONS => {
-                again(key, value, |key, value| TransactionChange::decode(key, value).ok(), TransactionChange::encode);
+                round_trip(key, value, |key, value| TransactionChange::decode(key, value).ok(), TransactionChange::encode);
             }
             _ => marker(key, value.unwrap_or_default()),
         }
     }
 }
 
-fn again<T: Debug + PartialEq>(
+fn round_trip<T: Debug + PartialEq>(
     key: &[u8],
     value: Option<&[u8]>,
     decode: impl Fn(&[u8], Option<&[u8]>) -> Option<T>,

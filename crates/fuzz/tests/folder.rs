@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 const SEEDS: u64 = 1_500;
 
 #[test]
-fn a_damaged_folder_is_refused_or_read_and_never_a_panic() {
+fn damaged_folder_never_panics() {
     assert_eq!(exercise(&[]), FolderOutcome::Whole, "the folder without damage");
     let seeds = std::env::var("MODEL_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS);
     let mut found: BTreeMap<String, u64> = BTreeMap::new();

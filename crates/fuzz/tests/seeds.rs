@@ -1,6 +1,6 @@
 //! Runs every fuzz target briefly, with its seeds and random mutations of them.
 use bytes::Bytes;
-use millstream_fuzz::{TARGETS, Target, carried, codecs, requests};
+use millstream_fuzz::{TARGETS, Target, blobs, codecs, requests};
 use millstream_group::subscription::{Subscription, read_assignment};
 use millstream_protocol::telemetry::points;
 use millstream_protocol::{SERVED, decode, supported};
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Time per target.
-const MOMENT: Duration = Duration::from_millis(300);
+const DURATION: Duration = Duration::from_millis(300);
 /// Minimum number of mutated inputs, regardless of the time.
 const MUTATED_MIN: u64 = 50;
 
@@ -20,7 +20,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn try_out(target: &Target, bytes: &[u8]) {
+fn run_target(target: &Target, bytes: &[u8]) {
     if catch_unwind(|| (target.run)(bytes)).is_err() {
         panic!("{}: {}", target.name, hex(bytes));
     }
@@ -51,10 +51,10 @@ fn fuzz_targets_pass_on_seeds_and_their_mutations() {
     for target in TARGETS {
         let seeds = (target.seeds)();
         assert!(!seeds.is_empty(), "{} has no seeds", target.name);
-        seeds.iter().for_each(|seed| try_out(target, seed));
+        seeds.iter().for_each(|seed| run_target(target, seed));
         let (random, begun, mut tried) = (SeededRandom::new(1), Instant::now(), 0_u64);
-        while tried < MUTATED_MIN || begun.elapsed() < MOMENT {
-            try_out(target, &mutated(&seeds, &random));
+        while tried < MUTATED_MIN || begun.elapsed() < DURATION {
+            run_target(target, &mutated(&seeds, &random));
             tried += 1;
         }
         println!("{}: {} seeds, {tried} near them", target.name, seeds.len());
@@ -65,13 +65,13 @@ fn fuzz_targets_pass_on_seeds_and_their_mutations() {
 fn every_version_of_every_request_is_among_the_seeds() {
     // Some seeds have versions that are not served.
     let decoded = requests::seeds().into_iter().filter_map(|seed| decode(seed.into()).ok());
-    let told: BTreeSet<(i16, i16)> = decoded.map(|request| (request.api as i16, request.version)).collect();
+    let covered: BTreeSet<(i16, i16)> = decoded.map(|request| (request.api as i16, request.version)).collect();
     let all = SERVED.iter().flat_map(|api| supported(*api).unwrap().map(|version| (*api as i16, version)));
-    assert_eq!(told, all.collect());
+    assert_eq!(covered, all.collect());
 }
 
 #[test]
-fn every_codec_is_reached_by_seeds_that_fit_and_by_one_that_does_not() {
+fn codec_seeds_cover_both_sides_of_the_limit() {
     let seeds: Vec<Bytes> = codecs::seeds().into_iter().map(Bytes::from).collect();
     for codec in Codec::ALL.into_iter().filter(|codec| *codec != Codec::None) {
         let outcomes: Vec<_> = seeds.iter().map(|seed| codec.decompress(seed, codecs::LIMIT)).collect();
@@ -81,8 +81,8 @@ fn every_codec_is_reached_by_seeds_that_fit_and_by_one_that_does_not() {
 }
 
 #[test]
-fn the_seeds_of_what_is_carried_are_whole() {
-    let seeds = carried::seeds();
+fn blob_seeds_are_valid() {
+    let seeds = blobs::seeds();
     let versions = seeds.iter().filter_map(|seed| Subscription::read(seed).ok().filter(|read| read.topics.len() == 2));
     assert_eq!(versions.map(|read| read.version).collect::<Vec<_>>(), [0, 1, 2, 3]);
     assert!(
@@ -94,7 +94,7 @@ fn the_seeds_of_what_is_carried_are_whole() {
 }
 
 #[test]
-fn every_entry_has_a_program_for_the_fuzzer() {
+fn every_target_has_a_libfuzzer_program() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer/fuzz_targets");
     let programs: BTreeSet<String> = std::fs::read_dir(folder)
         .unwrap()

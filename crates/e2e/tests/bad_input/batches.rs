@@ -1,6 +1,6 @@
 //! Malicious batches: wrong CRCs, impossible counts, deltas and lengths, unknown codecs, and decompression bombs.
 
-use crate::bad_input::harness::{Connection, api, fails_with, produce, produced, refused, resident_bytes, rows, says};
+use crate::bad_input::harness::{Connection, api, fails_with, produce, produced, assert_refused, resident_bytes, rows, assert_contains};
 use millstream_e2e::{Bystander, Node};
 use millstream_record::{BatchBuilder, Codec, crc32c};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
@@ -34,16 +34,16 @@ fn batch(codec: Codec, values: &[&[u8]]) -> Vec<u8> {
 fn tampered(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut made = batch(Codec::None, &[b"one", b"two", b"three"]);
     made[at..at + bytes.len()].copy_from_slice(bytes);
-    sealed(made)
+    with_valid_crc(made)
 }
 
-fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
+fn with_valid_crc(mut batch: Vec<u8>) -> Vec<u8> {
     let crc = crc32c(&[&batch[ATTRIBUTES..]]);
     batch[CRC..ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
     batch
 }
 
-fn without_seal(at: usize, bytes: &[u8]) -> Vec<u8> {
+fn with_stale_crc(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut made = batch(Codec::None, &[b"one", b"two", b"three"]);
     made[at..at + bytes.len()].copy_from_slice(bytes);
     made
@@ -54,7 +54,7 @@ fn cut(range: Range<usize>) -> Vec<u8> {
 }
 
 #[test]
-fn a_malformed_batch_is_refused_with_kafkas_code_and_not_stored() {
+fn malformed_batch_is_refused_with_kafkas_code() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "target"]);
@@ -66,11 +66,11 @@ fn a_malformed_batch_is_refused_with_kafkas_code_and_not_stored() {
     let both = |count: i32| {
         let mut made = tampered(RECORD_COUNT, &count.to_be_bytes());
         made[LAST_OFFSET_DELTA..LAST_OFFSET_DELTA + 4].copy_from_slice(&(count - 1).to_be_bytes());
-        sealed(made)
+        with_valid_crc(made)
     };
     let cases: Vec<(Vec<u8>, i16, &[&str])> = vec![
-        (without_seal(RECORDS + 8, b"x"), CORRUPT_MESSAGE, &["CRC"]),
-        (without_seal(CRC, &[0; 4]), CORRUPT_MESSAGE, &["CRC", "00000000"]),
+        (with_stale_crc(RECORDS + 8, b"x"), CORRUPT_MESSAGE, &["CRC"]),
+        (with_stale_crc(CRC, &[0; 4]), CORRUPT_MESSAGE, &["CRC", "00000000"]),
         (count(2), INVALID_RECORD, &["2 records", "delta"]),
         (count(i32::MAX), INVALID_RECORD, &["2147483647"]),
         (count(-1), INVALID_RECORD, &["-1"]),
@@ -99,8 +99,8 @@ fn a_malformed_batch_is_refused_with_kafkas_code_and_not_stored() {
     for (records, code, words) in cases {
         let (found, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 0, &records)));
         assert_eq!(found, code, "{words:?}: {message}");
-        says(&message, words);
-        bystander.goes_on();
+        assert_contains(&message, words);
+        bystander.wait_for_progress();
     }
     let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 9, &good)));
     assert_eq!(code, UNKNOWN_TOPIC_OR_PARTITION, "{message}");
@@ -108,7 +108,7 @@ fn a_malformed_batch_is_refused_with_kafkas_code_and_not_stored() {
     // The connection and the partition still work.
     assert_eq!(produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 0, &good))).1, 0);
     assert_eq!(node.ok(&["topic", "consume", "target"]), "one\ntwo\nthree\n");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 /// Maximum memory growth of the node by decompression bombs: the 64 MiB limit of a reader, multiplied by the number of
@@ -116,7 +116,7 @@ fn a_malformed_batch_is_refused_with_kafkas_code_and_not_stored() {
 const GROWTH_BYTES_MAX: u64 = 600 << 20;
 
 #[test]
-fn a_bomb_is_not_inflated_and_its_reader_says_which_batch_it_is() {
+fn decompression_bomb_is_reported_not_inflated() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let mut connection = Connection::open(&node);
@@ -131,17 +131,17 @@ fn a_bomb_is_not_inflated_and_its_reader_says_which_batch_it_is() {
         let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce(&topic, 0, &bomb)));
         assert_eq!(code, 0, "{message}");
         let words: [&str; 3] = [codec.name(), "67108864 bytes", &topic];
-        refused(&node, &["topic", "consume", &topic], 1, &words);
+        assert_refused(&node, &["topic", "consume", &topic], 1, &words);
         let query = format!("SELECT _value FROM \"{topic}\"");
-        refused(&node, &["sql", "-c", &query], 1, &[codec.name(), "67108864 bytes"]);
+        assert_refused(&node, &["sql", "-c", &query], 1, &[codec.name(), "67108864 bytes"]);
         let stream = format!("CREATE STREAM \"of-{codec}\" AS SELECT _value FROM \"{topic}\"");
         node.ok(&["stream", "create", &stream, "--no-wait"]);
         fails_with(&node, "stream", &format!("of-{codec}"), &[codec.name(), "67108864 bytes"]);
-        bystander.goes_on();
+        bystander.wait_for_progress();
     }
     let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "four bombs of 256 MiB make the node hold {grown} bytes more");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_malformed_compressed_batch_is_reported_by_its_readers() {
         let mut made = batch(Codec::Zstd, &[b"one", b"two", b"three"]);
         made[RECORD_COUNT..RECORDS].copy_from_slice(&count.to_be_bytes());
         made[LAST_OFFSET_DELTA..LAST_OFFSET_DELTA + 4].copy_from_slice(&(count - 1).to_be_bytes());
-        sealed(made)
+        with_valid_crc(made)
     };
     let broken = {
         let mut made = batch(Codec::Zstd, &[b"one", b"two", b"three"]);
@@ -161,21 +161,21 @@ fn a_malformed_compressed_batch_is_reported_by_its_readers() {
         made.extend(b"this is no zstd frame at all");
         let length = i32::try_from(made.len() - 12).unwrap();
         made[LENGTH..MAGIC - 4].copy_from_slice(&length.to_be_bytes());
-        sealed(made)
+        with_valid_crc(made)
     };
     for (name, records) in [("more", lies(5)), ("fewer", lies(2)), ("broken", broken)] {
         node.ok(&["topic", "create", name]);
         let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce(name, 0, &records)));
         assert_eq!(code, 0, "{message}");
         let place = format!("partition 0 of {name:?}");
-        refused(&node, &["topic", "consume", name], 1, &[&place, "offset 0"]);
-        refused(&node, &["sql", "-c", &format!("SELECT _value FROM {name}")], 1, &["the batch"]);
+        assert_refused(&node, &["topic", "consume", name], 1, &[&place, "offset 0"]);
+        assert_refused(&node, &["sql", "-c", &format!("SELECT _value FROM {name}")], 1, &["the batch"]);
         // Consumers can still read the records that follow.
         let good = batch(Codec::None, &[b"fine"]);
         let (_, offset, _) = produced(&mut connection.ask(api::PRODUCE, 8, &produce(name, 0, &good)));
         let from = ["topic", "consume", name, "-o", "json", "--from", &offset.to_string()];
         assert_eq!(rows(&node.ok(&from))[0]["value"], "fine");
-        bystander.goes_on();
+        bystander.wait_for_progress();
     }
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }

@@ -1,6 +1,6 @@
 //! Files with malformed lines, files in the wrong format, and topics that are deleted while a deployment uses them.
 
-use crate::bad_input::harness::{PATIENCE, deployment, fails_with, file, post, rows, says};
+use crate::bad_input::harness::{TIMEOUT, deployment, fails_with, file, post, rows, assert_contains};
 use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 
@@ -15,7 +15,7 @@ fn create(node: &Node, name: &str, settings: &[&str]) {
 }
 
 #[test]
-fn a_broken_line_is_named_and_goes_the_way_of_the_policy() {
+fn malformed_line_follows_the_error_policy() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let path = file(&node, "people.csv", "n,name\n1,a\n2,b,EXTRA\n3,c\n");
@@ -35,8 +35,8 @@ fn a_broken_line_is_named_and_goes_the_way_of_the_policy() {
     }
     let letters = rows(&node.ok(&["topic", "consume", "careful-dead-letters", "-o", "json"]));
     assert_eq!(letters[0]["value"], "2,b,EXTRA");
-    says(&letters[0]["headers"].to_string(), &[&place, "it has 3 values", "connector/careful"]);
-    bystander.goes_on();
+    assert_contains(&letters[0]["headers"].to_string(), &[&place, "it has 3 values", "connector/careful"]);
+    bystander.wait_for_progress();
     // After the correction the connector resumes at that line.
     std::fs::write(&path, "n,name\n1,a\n2,b\n3,c\n").unwrap();
     node.ok(&["connector", "resume", "strict"]);
@@ -44,11 +44,11 @@ fn a_broken_line_is_named_and_goes_the_way_of_the_policy() {
     let read = node.ok(&["topic", "consume", "strict"]);
     let last = "{\"n\":2,\"name\":\"b\"}\n{\"n\":3,\"name\":\"c\"}\n";
     assert!(read.ends_with(last), "a rewritten file is read again, at least once and in order: {read}");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_file_that_is_not_what_it_says_stops_its_connector_in_words() {
+fn file_in_the_wrong_format_stops_its_connector() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     let named = |name: &str| format!("path={}", node.folder().join(name).display());
@@ -82,13 +82,13 @@ fn a_file_that_is_not_what_it_says_stops_its_connector_in_words() {
     fails_with(&node, "connector", "folder", &["not a regular file"]);
     // A missing file may still appear, so the connector waits for it.
     let waiting = deployment(&node, "connector", "absent", |row| row["state"] == "retrying");
-    says(
+    assert_contains(
         waiting["error"].as_str().unwrap(),
         &["absent.csv does not exist on this node", "the connector reads it as soon as it exists"],
     );
     file(&node, "absent.csv", "n\n1\n");
     deployment(&node, "connector", "absent", |row| row["state"] == "finished");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 fn append(node: &Node, topic: &str, value: &str) {
@@ -99,7 +99,7 @@ fn append(node: &Node, topic: &str, value: &str) {
 }
 
 /// One deployment of each kind, all reading `input`.
-const FACES: [(&str, &str); 4] = [("function", "fn"), ("stream", "strm"), ("rule", "rul"), ("connector", "snk")];
+const DEPLOYMENTS: [(&str, &str); 4] = [("function", "fn"), ("stream", "strm"), ("rule", "rul"), ("connector", "snk")];
 
 fn deploy_all(node: &Node) {
     let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../functions/hostile/hostile.wasm");
@@ -119,32 +119,32 @@ fn a_topic_deleted_under_its_readers_stops_each_with_that_cause() {
     node.ok(&["topic", "create", "input"]);
     deploy_all(&node);
     append(&node, "input", r#"{"a":1}"#);
-    for (command, name) in FACES {
+    for (command, name) in DEPLOYMENTS {
         deployment(&node, command, name, |row| row["lag"] == 0 && row["records_in"] == 1);
     }
     node.ok(&["topic", "delete", "input"]);
-    for (command, name) in FACES {
+    for (command, name) in DEPLOYMENTS {
         fails_with(
             &node,
             command,
             name,
             &["the input topic \"input\" was deleted", "create it, then reset and resume"],
         );
-        bystander.goes_on();
+        bystander.wait_for_progress();
     }
     // A new topic with the same name is a different topic, so all of its records must be read.
     node.ok(&["topic", "create", "input"]);
     append(&node, "input", r#"{"a":1}"#);
-    for (command, name) in FACES {
+    for (command, name) in DEPLOYMENTS {
         node.ok(&[command, "reset", name, "--to", "earliest"]);
         node.ok(&[command, "resume", name]);
         deployment(&node, command, name, |row| row["state"] == "running" && row["lag"] == 0);
     }
     for output in ["fn-out", "strm", "rul-out"] {
         let count = || Some(node.ok(&["topic", "consume", output]).lines().count()).filter(|count| *count > 1);
-        assert_eq!(eventually("the new record is written", PATIENCE, count), 2, "{output}");
+        assert_eq!(eventually("the new record is written", TIMEOUT, count), 2, "{output}");
     }
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -167,16 +167,16 @@ fn a_topic_deleted_under_its_writers_is_reported_or_recreated() {
         });
         // Either the topic is created again and has the record, or the error names the topic.
         match row["error"].as_str() {
-            Some(error) => says(error, &[output]),
+            Some(error) => assert_contains(error, &[output]),
             None => assert_eq!(node.ok(&["topic", "consume", output]).lines().count(), 1, "{output}"),
         }
-        bystander.goes_on();
+        bystander.wait_for_progress();
     }
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn records_that_retention_would_delete_at_once_come_with_a_warning() {
+fn already_expired_records_cause_a_warning() {
     let node = Node::start(&[]);
     let warned = |args: &[&str]| {
         let output = node.run(args);

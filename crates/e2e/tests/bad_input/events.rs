@@ -1,6 +1,6 @@
 //! Invalid CloudEvents, buses and rules.
 
-use crate::bad_input::harness::{deployment, file, post, refused, says};
+use crate::bad_input::harness::{deployment, file, post, assert_refused, assert_contains};
 use millstream_e2e::{Bystander, Node};
 
 const ONE: &str = "application/cloudevents+json";
@@ -11,7 +11,7 @@ fn with(rest: &str) -> String {
 }
 
 /// Content type, body, and expected parts of the error message.
-fn no_events() -> Vec<(&'static str, String, &'static [&'static str])> {
+fn invalid_events() -> Vec<(&'static str, String, &'static [&'static str])> {
     vec![
         (
             ONE,
@@ -59,32 +59,32 @@ fn no_events() -> Vec<(&'static str, String, &'static [&'static str])> {
 }
 
 #[test]
-fn what_is_no_cloud_event_is_refused_by_the_attribute_that_is_wrong() {
+fn invalid_cloud_event_is_refused_with_the_attribute() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["bus", "create", "shop"]);
-    for (content_type, body, words) in no_events() {
+    for (content_type, body, words) in invalid_events() {
         let (status, answer) = post(&node, "/v1/buses/shop/events", &[("content-type", content_type)], body);
         assert_eq!(status, 400, "{answer}");
         let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
         assert_eq!(answer["error"]["kind"], "invalid");
-        says(answer["error"]["message"].as_str().unwrap(), words);
-        bystander.goes_on();
+        assert_contains(answer["error"]["message"].as_str().unwrap(), words);
+        bystander.wait_for_progress();
     }
     let binary = [("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-source", "/s")];
     let (status, answer) = post(&node, "/v1/buses/shop/events", &binary, "x");
     assert_eq!(status, 400, "{answer}");
-    says(&answer, &["type: expected a string, since it is required"]);
+    assert_contains(&answer, &["type: expected a string, since it is required"]);
     let event = with(r#""id":"1""#);
     let (status, answer) = post(&node, "/v1/buses/none/events", &[("content-type", ONE)], event.clone());
     assert_eq!(status, 404, "{answer}");
-    says(&answer, &["bus \\\"none\\\" does not exist", "millstream bus create none"]);
+    assert_contains(&answer, &["bus \\\"none\\\" does not exist", "millstream bus create none"]);
     let broken = file(&node, "broken.json", "{\"specversion\":");
-    refused(&node, &["bus", "put", "shop", &broken], 2, &["broken.json is not a CloudEvent in JSON", "column 15"]);
+    assert_refused(&node, &["bus", "put", "shop", &broken], 2, &["broken.json is not a CloudEvent in JSON", "column 15"]);
     // None of the invalid events is on the bus, which still accepts valid ones.
     assert_eq!(node.ok(&["topic", "consume", "bus.shop"]), "");
     assert_eq!(post(&node, "/v1/buses/shop/events", &[("content-type", ONE)], event).0, 202);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn an_invalid_rule_is_refused_with_the_field_name() {
     let bystander = Bystander::start(&node);
     node.ok(&["bus", "create", "shop"]);
     let create = |args: &[&str], code: i32, words: &[&str]| {
-        refused(&node, &[&["rule", "create", "r"], args].concat(), code, words);
+        assert_refused(&node, &[&["rule", "create", "r"], args].concat(), code, words);
     };
     let to = ["--to-topic", "out"];
     let on = |pattern: &'static str| ["--bus", "shop", "--to-topic", "out", "--pattern", pattern];
@@ -136,15 +136,15 @@ fn an_invalid_rule_is_refused_with_the_field_name() {
         2,
         &["--pattern can't be read: recursion limit exceeded"],
     );
-    refused(&node, &["bus", "create", "bad name"], 1, &["\"bus.bad name\"", "ASCII alphanumerics"]);
-    refused(&node, &["bus", "create", "shop"], 1, &["already exists"]);
-    refused(&node, &["bus", "describe", "none"], 1, &["bus \"none\" does not exist"]);
+    assert_refused(&node, &["bus", "create", "bad name"], 1, &["\"bus.bad name\"", "ASCII alphanumerics"]);
+    assert_refused(&node, &["bus", "create", "shop"], 1, &["already exists"]);
+    assert_refused(&node, &["bus", "describe", "none"], 1, &["bus \"none\" does not exist"]);
     assert!(node.ok(&["rule", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_record_that_is_no_event_does_not_stop_a_rule_that_skips_it() {
+fn rule_can_skip_invalid_events() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "mixed"]);
@@ -154,5 +154,5 @@ fn a_record_that_is_no_event_does_not_stop_a_rule_that_skips_it() {
     node.ok(&[&rule[..], &["--to-topic", "matched", "--dead-letter-topic", "letters"]].concat());
     deployment(&node, "rule", "ones", |row| row["lag"] == 0);
     assert_eq!(node.ok(&["topic", "consume", "matched"]).lines().count(), 2);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }

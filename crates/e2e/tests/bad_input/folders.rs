@@ -1,6 +1,6 @@
 //! Data folders of another version or node, damaged, or in use. Also occupied ports and a full disk.
 
-use crate::bad_input::harness::{PATIENCE, post, refused, rows, says};
+use crate::bad_input::harness::{TIMEOUT, post, assert_refused, rows, assert_contains};
 use millstream_e2e::{Bystander, Node, binary, eventually, run_script};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -9,14 +9,14 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 
 /// Runs a second `millstream serve`, which must fail with this exit code and message before it listens.
 #[track_caller]
-fn not_served(data: &Path, kafka: &str, http: &str, code: i32, words: &[&str]) {
+fn assert_serve_fails(data: &Path, kafka: &str, http: &str, code: i32, words: &[&str]) {
     let mut command = Command::new(binary());
     command.arg("serve").arg("--data-dir").arg(data).args(["--node-id", "1", "--kafka", kafka, "--http", http]);
     let output = command.output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{error}");
     assert!(output.stdout.is_empty(), "the node must not report that it is listening");
-    says(&error, words);
+    assert_contains(&error, words);
 }
 
 const ANY: &str = "127.0.0.1:0";
@@ -28,20 +28,20 @@ fn a_folder_or_port_in_use_is_reported_and_its_owner_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     let data = node.data();
     let name = data.to_str().unwrap();
-    not_served(&data, ANY, ANY, 1, &[name, "in use by another process", "stop that process, or choose another folder"]);
-    bystander.goes_on();
+    assert_serve_fails(&data, ANY, ANY, 1, &[name, "in use by another process", "stop that process, or choose another folder"]);
+    bystander.wait_for_progress();
     let taken = ["another process uses the port", "choose another port"];
-    not_served(folder.path(), &node.kafka, ANY, 1, &[&taken[..], &["can't listen on", &node.kafka]].concat());
-    not_served(folder.path(), ANY, &node.http, 1, &[&node.http, "HTTP"]);
+    assert_serve_fails(folder.path(), &node.kafka, ANY, 1, &[&taken[..], &["can't listen on", &node.kafka]].concat());
+    assert_serve_fails(folder.path(), ANY, &node.http, 1, &[&node.http, "HTTP"]);
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is written before ports are bound");
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
-    not_served(&file, ANY, ANY, 1, &[file.to_str().unwrap(), "Not a directory"]);
-    bystander.unharmed(&node);
+    assert_serve_fails(&file, ANY, ANY, 1, &[file.to_str().unwrap(), "Not a directory"]);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_folder_of_another_version_or_node_is_refused_and_left_as_it_is() {
+fn foreign_data_folder_is_refused_and_unchanged() {
     let mut node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     let mut other = Node::start(&[]);
@@ -63,11 +63,11 @@ fn a_folder_of_another_version_or_node_is_refused_and_left_as_it_is() {
         ("\u{0}\u{1}".to_owned(), ["is damaged", "it has no version", "restore the file"]),
     ] {
         std::fs::write(&meta, &content).unwrap();
-        not_served(&data, ANY, ANY, 1, &[&words[..], &["meta.properties"]].concat());
+        assert_serve_fails(&data, ANY, ANY, 1, &[&words[..], &["meta.properties"]].concat());
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), content, "the file is left as it is");
     }
     std::fs::remove_file(&meta).unwrap();
-    not_served(&data, ANY, ANY, 1, &["meta.properties", "the folder has a metadata log", "is missing"]);
+    assert_serve_fails(&data, ANY, ANY, 1, &["meta.properties", "the folder has a metadata log", "is missing"]);
     std::fs::write(&meta, &was).unwrap();
     // A metadata log of a future version.
     let log = std::fs::read_dir(data.join("metadata")).unwrap().map(|entry| entry.unwrap().path());
@@ -76,11 +76,11 @@ fn a_folder_of_another_version_or_node_is_refused_and_left_as_it_is() {
     let mut damaged = bytes.clone();
     damaged[..4].copy_from_slice(b"\xff\xff\xff\xff");
     std::fs::write(&log, &damaged).unwrap();
-    not_served(&data, ANY, ANY, 1, &["metadata", log.file_name().unwrap().to_str().unwrap()]);
+    assert_serve_fails(&data, ANY, ANY, 1, &["metadata", log.file_name().unwrap().to_str().unwrap()]);
     std::fs::write(&log, &bytes).unwrap();
     other.restart();
     assert!(other.ok(&["topic", "list"]).contains("kept"), "the topic survives the refused starts");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
     assert!(node.stop());
 }
 
@@ -104,10 +104,10 @@ impl SmallDisk {
             .spawn()
             .expect("unshare (util-linux) makes the namespace of a small disk");
         let stdin = holder.stdin.take().unwrap();
-        let mut said = String::new();
+        let mut message = String::new();
         let mut output = std::io::BufReader::new(holder.stdout.take().unwrap());
-        std::io::BufRead::read_line(&mut output, &mut said).unwrap();
-        assert_eq!(said, "mounted\n", "a full disk is tested on a tmpfs, which this machine does not let us mount");
+        std::io::BufRead::read_line(&mut output, &mut message).unwrap();
+        assert_eq!(message, "mounted\n", "a full disk is tested on a tmpfs, which this machine does not let us mount");
         Self { holder, _stdin: stdin, mount: mount.to_owned() }
     }
 
@@ -158,7 +158,7 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
         disk = Some(made);
         runner
     };
-    let mut node = Node::start_through(runner, &[]);
+    let mut node = Node::start_with_runner(runner, &[]);
     let disk = disk.unwrap();
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "target", "--config", "retention.ms=-1"]);
@@ -166,12 +166,12 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     disk.fill();
     // The last page of a log may have free space, so the value must be larger than a page.
     let large = "x".repeat(20_000);
-    let refusal = eventually("an append is refused", PATIENCE, || {
+    let refusal = eventually("an append is refused", TIMEOUT, || {
         let (status, answer) = append(&node, &large);
         (status != 200).then_some((status, answer))
     });
     assert_eq!(refusal.0, 503, "{}", refusal.1);
-    says(
+    assert_contains(
         &refusal.1,
         &["exhausted", "target-0", ".log: No space left on device", "free some space on the disk, and try again"],
     );
@@ -181,9 +181,9 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     assert_eq!(node.ok(&["topic", "consume", "target"]), "before\n");
     assert_eq!(rows(&node.ok(&["sql", "-o", "json", "-c", "SELECT count(*) AS n FROM target"]))[0]["n"], 1);
     disk.free();
-    eventually("the log takes appends again", PATIENCE, || (append(&node, "after").0 == 200).then_some(()));
+    eventually("the log takes appends again", TIMEOUT, || (append(&node, "after").0 == 200).then_some(()));
     // librdkafka retries the refused batches, so no record is lost or duplicated.
-    bystander.goes_on();
+    bystander.wait_for_progress();
     let seen = bystander.end();
     let kept = bystander.read_back(&node);
     let unique: BTreeSet<u64> = kept.iter().copied().collect();
@@ -198,7 +198,7 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
 }
 
 #[test]
-fn metadata_on_a_full_disk_is_refused_in_words_and_is_whole_after_a_restart() {
+fn metadata_survives_a_full_disk() {
     let mut disk = None;
     let runner = |folder: &Path| {
         let made = SmallDisk::mount(&folder.join("data"), "32m");
@@ -206,19 +206,19 @@ fn metadata_on_a_full_disk_is_refused_in_words_and_is_whole_after_a_restart() {
         disk = Some(made);
         runner
     };
-    let mut node = Node::start_through(runner, &[]);
+    let mut node = Node::start_with_runner(runner, &[]);
     let disk = disk.unwrap();
     node.ok(&["topic", "create", "target"]);
     assert_eq!(append(&node, "before").0, 200);
     disk.fill();
     // The last page of the metadata log has space for a few more records.
-    let error = eventually("a topic is refused", PATIENCE, || {
+    let error = eventually("a topic is refused", TIMEOUT, || {
         let name = format!("t{}", std::fs::read_dir(disk.path("")).unwrap().count());
         let output = node.run(&["topic", "create", &format!("{name}-{}", "x".repeat(200))]);
         let _ = node.run(&["topic", "delete", &format!("{name}-{}", "x".repeat(200))]);
         (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
     });
-    says(&error, &["No space left on device"]);
+    assert_contains(&error, &["No space left on device"]);
     assert_eq!(node.ok(&["topic", "consume", "target"]), "before\n", "existing records stay readable");
     disk.free();
     node.kill();
@@ -226,5 +226,5 @@ fn metadata_on_a_full_disk_is_refused_in_words_and_is_whole_after_a_restart() {
     node.ok(&["topic", "create", "another"]);
     assert_eq!(append(&node, "after").0, 200);
     assert_eq!(node.ok(&["topic", "consume", "target"]), "before\nafter\n");
-    refused(&node, &["topic", "create", "another"], 1, &["already exists"]);
+    assert_refused(&node, &["topic", "create", "another"], 1, &["already exists"]);
 }

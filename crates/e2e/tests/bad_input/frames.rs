@@ -1,21 +1,21 @@
 //! Invalid frames: random bytes, truncated frames, negative and huge sizes, impossible counts, and half-open
 //! connections.
 
-use crate::bad_input::harness::{Body, Connection, Draw, PATIENCE, api, request, resident_bytes};
+use crate::bad_input::harness::{Body, Connection, Rng, TIMEOUT, api, request, resident_bytes};
 use millstream_e2e::{Bystander, Node, eventually};
 
 /// Maximum memory growth of the node during a test, far less than the announced sizes.
 const GROWTH_BYTES_MAX: u64 = 128 << 20;
 
 /// Waits for a log line of the node that contains all `parts`.
-fn logged(node: &Node, parts: &[&str]) {
-    eventually(&format!("the node logs {parts:?}"), PATIENCE, || {
+fn wait_for_log(node: &Node, parts: &[&str]) {
+    eventually(&format!("the node logs {parts:?}"), TIMEOUT, || {
         node.log().lines().any(|line| parts.iter().all(|part| line.contains(part))).then_some(())
     });
 }
 
 /// Checks that a regular client is still served.
-fn serves(node: &Node) {
+fn assert_serves(node: &Node) {
     let mut versions = Connection::open(node).ask(api::API_VERSIONS, 0, &Body::default());
     assert_eq!(versions.i16(), 0);
 }
@@ -50,31 +50,31 @@ fn malformed_frames_close_their_connection_with_a_reason() {
         let mut connection = Connection::open(&node);
         connection.raw(&bytes);
         assert!(connection.closed().is_empty(), "{words:?}");
-        logged(&node, words);
-        bystander.goes_on();
+        wait_for_log(&node, words);
+        bystander.wait_for_progress();
     }
     // ApiVersions gets a response in any version, because clients send it first.
     let mut connection = Connection::open(&node);
     assert_eq!(connection.ask(api::API_VERSIONS, 99, &Body::default()).i16(), 35, "UNSUPPORTED_VERSION");
     assert_eq!(connection.ask(api::API_VERSIONS, 0, &Body::default()).i16(), 0, "the connection goes on");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn random_bytes_are_refused_however_they_come() {
+fn random_bytes_are_refused() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let before = resident_bytes(&node);
-    let mut draw = Draw(0x6261_6421);
+    let mut rng = Rng(0x6261_6421);
     for round in 0..400_u32 {
         let mut connection = Connection::open(&node);
-        let count = (draw.next() % 4_000) as usize;
-        let mut bytes = draw.bytes(count);
+        let count = (rng.next() % 4_000) as usize;
+        let mut bytes = rng.bytes(count);
         match round % 4 {
             0 => connection.raw(&bytes),
             1 => connection.frame(&bytes),
             // A valid header followed by an invalid body, for every API.
-            2 => connection.frame(&request((round / 4 % 75) as i16, (draw.next() % 10) as i16, &Body(bytes))),
+            2 => connection.frame(&request((round / 4 % 75) as i16, (rng.next() % 10) as i16, &Body(bytes))),
             _ => {
                 bytes.truncate(100);
                 let pieces = request(api::FETCH, 11, &Body(bytes));
@@ -85,11 +85,11 @@ fn random_bytes_are_refused_however_they_come() {
         // The connection must end, with or without a response.
         let _ = connection.closed();
     }
-    bystander.goes_on();
-    serves(&node);
+    bystander.wait_for_progress();
+    assert_serves(&node);
     let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "the node holds {grown} bytes more");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn hostile_counts_reserve_nothing() {
             connection.frame(&request(*api, *version, body));
             assert!(connection.closed().is_empty(), "{words:?}");
         }
-        logged(&node, words);
-        bystander.goes_on();
+        wait_for_log(&node, words);
+        bystander.wait_for_progress();
     }
     let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "the node holds {grown} bytes more");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -164,8 +164,8 @@ fn half_open_connections_are_cheap_and_get_closed() {
         connection.raw(beginning);
         silent.push(connection);
     }
-    serves(&node);
-    bystander.goes_on();
+    assert_serves(&node);
+    bystander.wait_for_progress();
     let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "400 silent connections that announce 10 GiB take {grown} bytes");
     for connection in &mut silent {
@@ -180,6 +180,6 @@ fn half_open_connections_are_cheap_and_get_closed() {
     for _ in 0..50 {
         Connection::open(&node).frame(&whole);
     }
-    serves(&node);
-    bystander.unharmed(&node);
+    assert_serves(&node);
+    bystander.assert_unaffected(&node);
 }

@@ -1,7 +1,7 @@
 //! Invalid components, components that import forbidden interfaces, and guests that loop, use too much memory, trap or
 //! return invalid results.
 
-use crate::bad_input::harness::{deployment, fails_with, file, post, refused, resident_bytes, rows, says};
+use crate::bad_input::harness::{deployment, fails_with, file, post, assert_refused, resident_bytes, rows, assert_contains};
 use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn produce_one(node: &Node, topic: &str) {
 }
 
 #[test]
-fn what_is_no_function_is_refused_when_it_is_deployed() {
+fn invalid_component_is_refused_at_deployment() {
     let node = Node::start(&["function.component.bytes=2000000"]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);
@@ -61,23 +61,23 @@ fn what_is_no_function_is_refused_when_it_is_deployed() {
         ),
     ];
     for (path, words) in files {
-        refused(&node, &["function", "deploy", "f", &path, "--input", "input", "--to", "output"], 1, &words);
+        assert_refused(&node, &["function", "deploy", "f", &path, "--input", "input", "--to", "output"], 1, &words);
     }
     let absent = ["function", "deploy", "f", "absent.wasm", "--input", "input", "--to", "output"];
-    refused(&node, &absent, 1, &["can't read absent.wasm", "No such file"]);
+    assert_refused(&node, &absent, 1, &["can't read absent.wasm", "No such file"]);
     assert!(node.ok(&["function", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn settings_of_a_function_that_are_wrong_are_named() {
+fn invalid_function_settings_are_named() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);
     let component = function("hostile/hostile.wasm");
     let deploy = |extra: &[&str], code: i32, words: &[&str]| {
         let args = [&["function", "deploy", "f", &component, "--input", "input"], extra].concat();
-        refused(&node, &args, code, words);
+        assert_refused(&node, &args, code, words);
     };
     deploy(&["--to", "input"], 1, &["topic \"input\" is both its input and its output", "Write to another topic"]);
     deploy(&["--to", "o", "--settings", "[1]"], 1, &["function f: settings is [1]", "expected a JSON object"]);
@@ -95,7 +95,7 @@ fn settings_of_a_function_that_are_wrong_are_named() {
     let endless = r#"{"deed":"configure-loop"}"#;
     deploy(&["--to", "o", "--settings", endless], 1, &["2000 ms of CPU time in configure", "cpu_ms"]);
     let name = ["function", "deploy", "bad name", &component, "--input", "input", "--to", "o"];
-    refused(&node, &name, 1, &["\"bad name\"", "1 to 100 letters, digits"]);
+    assert_refused(&node, &name, 1, &["\"bad name\"", "1 to 100 letters, digits"]);
     let spec = |fields: &str| format!(r#"{{"name":"f","spec":{{"component":"00","inputs":["input"]{fields}}}}}"#);
     let json = [("content-type", "application/json")];
     for (fields, words) in [
@@ -107,14 +107,14 @@ fn settings_of_a_function_that_are_wrong_are_named() {
     ] {
         let (status, answer) = post(&node, "/v1/functions", &json, spec(fields));
         assert_eq!(status, 400, "{answer}");
-        says(&answer, &words);
+        assert_contains(&answer, &words);
     }
     assert!(node.ok(&["function", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 /// Actions of the hostile guest, with the expected parts of the function's error.
-const DEEDS: [(&str, &[&str]); 14] = [
+const ACTIONS: [(&str, &[&str]); 14] = [
     ("loop", &["2000 ms of CPU time in process", "raise its limit cpu_ms"]),
     ("eat", &["bytes of memory in process", "its limit memory_bytes is 67108864"]),
     ("trap", &["trapped in process", "on purpose"]),
@@ -132,14 +132,14 @@ const DEEDS: [(&str, &[&str]); 14] = [
 ];
 
 #[test]
-fn a_guest_that_misbehaves_stops_its_own_function_and_no_other() {
+fn faulty_guest_stops_only_its_function() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);
     let plain = function("hostile/hostile.wasm");
     node.ok(&["function", "deploy", "good", &plain, "--input", "input", "--to", "good-output"]);
     let before = resident_bytes(&node);
-    for (deed, words) in DEEDS {
+    for (deed, words) in ACTIONS {
         let component = match deed {
             "exit" => function("hostile/hostile-wasi.wasm"),
             "connect" => function("hostile/hostile-sockets.wasm"),
@@ -149,28 +149,28 @@ fn a_guest_that_misbehaves_stops_its_own_function_and_no_other() {
         let args =
             ["function", "deploy", deed, &component, "--input", "input", "--to", "nowhere", "--settings", &settings];
         if deed == "connect" {
-            refused(&node, &args, 1, words);
+            assert_refused(&node, &args, 1, words);
         } else {
             node.ok(&args);
         }
     }
     produce_one(&node, "input");
-    for (deed, words) in DEEDS.iter().filter(|(deed, _)| *deed != "connect") {
+    for (deed, words) in ACTIONS.iter().filter(|(deed, _)| *deed != "connect") {
         fails_with(&node, "function", deed, words);
         let next = ["the record at offset 0 of input-0 can't be processed", "resume", "skip or dead-letter", "reset"];
         fails_with(&node, "function", deed, &next);
-        bystander.goes_on();
+        bystander.wait_for_progress();
     }
     // The hostile guests have produced no output, and the function next to them has worked.
     assert_eq!(node.ok(&["topic", "consume", "nowhere"]), "");
     deployment(&node, "function", "good", |row| row["records_out"] == 1 && row["state"] == "running");
     let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < GROWTH_BYTES_MAX, "the node holds {grown} bytes more");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_record_that_a_guest_traps_on_goes_the_way_of_the_policy() {
+fn trap_follows_the_error_policy() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);
@@ -194,6 +194,6 @@ fn a_record_that_a_guest_traps_on_goes_the_way_of_the_policy() {
         Some(rows(&node.ok(&["topic", "consume", "letters-dead-letter", "-o", "json"]))).filter(|rows| !rows.is_empty())
     });
     assert_eq!(letters[0]["value"], "seven");
-    says(&letters[0]["headers"].to_string(), &["seven", "trapped in process", "input"]);
-    bystander.unharmed(&node);
+    assert_contains(&letters[0]["headers"].to_string(), &["seven", "trapped in process", "input"]);
+    bystander.assert_unaffected(&node);
 }

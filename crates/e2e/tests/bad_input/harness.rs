@@ -10,7 +10,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Timeout for any operation. Generous because the machine is shared.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// API keys.
 pub mod api {
@@ -107,8 +107,8 @@ pub struct Connection(TcpStream);
 impl Connection {
     pub fn open(node: &Node) -> Self {
         let stream = TcpStream::connect(&node.kafka).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         Self(stream)
     }
 
@@ -168,9 +168,9 @@ pub fn rows(text: &str) -> Vec<Value> {
 }
 
 /// SplitMix64. All random values of a test come from a seed.
-pub struct Draw(pub u64);
+pub struct Rng(pub u64);
 
-impl Draw {
+impl Rng {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -185,7 +185,7 @@ impl Draw {
 
 /// Asserts that `text` contains all `parts`.
 #[track_caller]
-pub fn says(text: &str, parts: &[&str]) {
+pub fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not in: {text}");
     }
@@ -193,12 +193,12 @@ pub fn says(text: &str, parts: &[&str]) {
 
 /// Runs a command that must fail with this exit code and an error that contains all `parts`.
 #[track_caller]
-pub fn refused(node: &Node, args: &[&str], code: i32, parts: &[&str]) {
+pub fn assert_refused(node: &Node, args: &[&str], code: i32, parts: &[&str]) {
     let output = node.run(args);
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{args:?}: {error}");
     assert!(error.starts_with("error: "), "{error}");
-    says(&error, parts);
+    assert_contains(&error, parts);
 }
 
 /// Sends a POST request and returns the status and body of the response.
@@ -234,7 +234,7 @@ pub fn deployment(node: &Node, command: &str, name: &str, wanted: impl Fn(&Value
 #[track_caller]
 pub fn fails_with(node: &Node, command: &str, name: &str, parts: &[&str]) {
     let row = deployment(node, command, name, |row| row["state"] == "failed");
-    says(row["error"].as_str().unwrap_or_default(), parts);
+    assert_contains(row["error"].as_str().unwrap_or_default(), parts);
 }
 
 /// Writes a file into the folder of the test.

@@ -4,7 +4,7 @@
 //!
 //! `MILLSTREAM_HOSTILE_FRAMES` sets the number of frames, `MILLSTREAM_HOSTILE_SEED` the seed.
 
-use crate::bad_input::harness::{Draw, PATIENCE, api, resident_bytes};
+use crate::bad_input::harness::{Rng, TIMEOUT, api, resident_bytes};
 use crate::bad_input::shapes::Shapes;
 use millstream_e2e::{Bystander, Node, eventually};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ const FRAMES: u64 = 12_000;
 const SEED: u64 = 1;
 const THREADS: u64 = 4;
 /// APIs that must be among those tested: for records, authentication and share groups.
-const AMONG: [i16; 7] = [api::PRODUCE, 17, 36, 76, 78, 79, 90];
+const REQUIRED_APIS: [i16; 7] = [api::PRODUCE, 17, 36, 76, 78, 79, 90];
 /// Maximum number of frames that a connection sends before it reads.
 const BURST_MAX: u64 = 12;
 /// Maximum memory growth after the first tenth of the frames, which fills the pools and creates the named resources.
@@ -62,8 +62,8 @@ fn served(address: &str) -> Vec<(i16, i16)> {
 fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_nodelay(true).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_write_timeout(Some(TIMEOUT)).unwrap();
     stream
 }
 
@@ -85,18 +85,18 @@ fn read_frame(stream: &mut TcpStream) -> std::io::Result<Option<Vec<u8>>> {
 }
 
 /// Sends several frames over a new connection and reads the responses.
-fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -> FrameResults {
+fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], rng: &mut Rng) -> FrameResults {
     let mut met = FrameResults::default();
     let (mut bytes, mut awaited) = (Vec::new(), BTreeMap::new());
-    for correlation in 0..(1 + draw.next() % BURST_MAX) as i32 {
-        let of = apis[(draw.next() % apis.len() as u64) as usize];
+    for correlation in 0..(1 + rng.next() % BURST_MAX) as i32 {
+        let of = apis[(rng.next() % apis.len() as u64) as usize];
         // A malformed frame ends its connection, so it must be the last of its burst.
-        let wrong = draw.next().is_multiple_of(4);
-        let Some(made) = shapes.make(of, correlation, wrong, draw) else { continue };
+        let wrong = rng.next().is_multiple_of(4);
+        let Some(made) = shapes.make(of, correlation, wrong, rng) else { continue };
         bytes.extend((made.frame.len() as u32).to_be_bytes());
         bytes.extend(&made.frame);
         met.sent += 1;
-        met.whole += u64::from(made.is_whole);
+        met.whole += u64::from(made.is_well_formed);
         match made.is_silent {
             true => met.silent += 1,
             false => drop(awaited.insert(correlation, (of, made))),
@@ -114,7 +114,7 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -
                 let correlation = i32::from_be_bytes(answer[..4].try_into().unwrap());
                 let (_, made) = awaited.remove(&correlation).expect("one response for each request");
                 met.answered += 1;
-                met.wrong_answered += u64::from(!made.is_whole);
+                met.wrong_answered += u64::from(!made.is_well_formed);
             }
             Ok(None) => break,
             Err(error) => {
@@ -131,18 +131,18 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], draw: &mut Draw) -
 /// Sends at least `count` frames from several threads.
 fn send(address: &str, count: u64, seed: u64) -> FrameResults {
     let (shapes, apis) = (Shapes::read(), served(address));
-    let lacks = AMONG.iter().find(|api| !apis.iter().any(|(key, _)| key == *api));
+    let lacks = REQUIRED_APIS.iter().find(|api| !apis.iter().any(|(key, _)| key == *api));
     assert_eq!(lacks, None, "it is not advertised, so not sent");
-    let without_shape = apis.iter().find(|of| shapes.make(**of, 0, false, &mut Draw(seed)).is_none());
+    let without_shape = apis.iter().find(|of| shapes.make(**of, 0, false, &mut Rng(seed)).is_none());
     assert_eq!(without_shape, None, "it has no shape, and is not sent");
     let parts = std::thread::scope(|scope| {
         let send = |thread: u64| {
             let (shapes, apis) = (&shapes, &apis);
             move || {
-                let mut draw = Draw(seed.wrapping_mul(THREADS).wrapping_add(thread) << 32);
+                let mut rng = Rng(seed.wrapping_mul(THREADS).wrapping_add(thread) << 32);
                 let mut met = FrameResults::default();
                 while met.sent < count / THREADS {
-                    met += burst(address, shapes, apis, &mut draw);
+                    met += burst(address, shapes, apis, &mut rng);
                 }
                 met
             }
@@ -156,25 +156,25 @@ fn send(address: &str, count: u64, seed: u64) -> FrameResults {
 }
 
 #[test]
-fn hostile_frames_leave_the_node_as_it_was() {
+fn hostile_frames_do_not_harm_the_node() {
     let (count, seed) = (setting("MILLSTREAM_HOSTILE_FRAMES", FRAMES), setting("MILLSTREAM_HOSTILE_SEED", SEED));
     let node = Node::start(&[]);
-    let told = served(&node.kafka);
+    let advertised = served(&node.kafka);
     let mut bystander = Bystander::start(&node);
     let mut met = send(&node.kafka, count / 10, seed);
     let before = resident_bytes(&node);
     met += send(&node.kafka, count - count / 10, seed + 1);
-    bystander.goes_on();
+    bystander.wait_for_progress();
     // Group sessions expire and pools release their memory.
     let grown = || resident_bytes(&node).saturating_sub(before);
-    eventually(&format!("the node gives memory back: {} bytes more", grown()), 2 * PATIENCE, || {
+    eventually(&format!("the node gives memory back: {} bytes more", grown()), 2 * TIMEOUT, || {
         (grown() < GROWTH_BYTES_MAX).then_some(())
     });
-    eprintln!("{} versions of APIs", told.len());
+    eprintln!("{} versions of APIs", advertised.len());
     eprintln!("{met:?}; resident: {before} bytes after the first tenth, {} after all", resident_bytes(&node));
     // At least half of the frames must be valid and get a response.
     assert!(met.whole * 2 >= met.sent && met.answered * 2 >= met.sent, "{met:?}");
     assert!(met.closed * 20 >= met.sent, "few were refused: {met:?}");
-    assert_eq!(served(&node.kafka), told, "the node is there, as it was");
-    bystander.unharmed(&node);
+    assert_eq!(served(&node.kafka), advertised, "the node is there, as it was");
+    bystander.assert_unaffected(&node);
 }

@@ -1,6 +1,6 @@
 //! Offsets out of range, for fetching, listing, deleting and resetting. Also unknown partitions and topics.
 
-use crate::bad_input::harness::{Answer, Body, Connection, PATIENCE, api, fails_with, records, refused};
+use crate::bad_input::harness::{Answer, Body, Connection, TIMEOUT, api, fails_with, records, assert_refused};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 
 // Kafka error codes.
@@ -57,7 +57,7 @@ fn deleted(mut answer: Answer) -> i16 {
 }
 
 #[test]
-fn an_offset_or_partition_that_is_not_there_has_kafkas_code() {
+fn unknown_offset_or_partition_has_kafkas_code() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "short"]);
@@ -95,13 +95,13 @@ fn an_offset_or_partition_that_is_not_there_has_kafkas_code() {
         assert_eq!(deleted(connection.ask(api::DELETE_RECORDS, 1, &delete("short", 0, offset))), code, "{offset}");
     }
     assert_eq!(fetched(connection.ask(api::FETCH, 11, &fetch("short", 0, 1, -1))), OFFSET_OUT_OF_RANGE, "deleted");
-    bystander.goes_on();
+    bystander.wait_for_progress();
     // The first FindCoordinator request creates the coordinator. Until then, commits are not validated.
-    eventually("the group has a coordinator", PATIENCE, || {
+    eventually("the group has a coordinator", TIMEOUT, || {
         let mut found = connection.ask(api::FIND_COORDINATOR, 1, &Body::default().text("lost").i8(0));
         (found.i32() >= 0 && found.i16() == 0).then_some(())
     });
-    eventually("the coordinator has read its log", PATIENCE, || {
+    eventually("the coordinator has read its log", TIMEOUT, || {
         let tried = connection.ask(api::OFFSET_COMMIT, 7, &commit("short", 0, 1, ""));
         (first_code(tried) == 0).then_some(())
     });
@@ -111,7 +111,7 @@ fn an_offset_or_partition_that_is_not_there_has_kafkas_code() {
         let found = first_code(connection.ask(api::OFFSET_COMMIT, 7, &commit(topic, 0, 1, metadata)));
         assert_eq!(found, code, "a commit for {topic}");
     }
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -123,37 +123,37 @@ fn an_offset_out_of_range_is_reported_with_the_valid_range() {
     let consume = |from: &'static str| ["topic", "consume", "short", "--from", from];
     assert_eq!(node.ok(&consume("1")).lines().count(), 1);
     assert_eq!(node.ok(&consume("2")).lines().count(), 0);
-    refused(&node, &consume("500"), 1, &["offset 500", "\"short\"", "0 to 2"]);
-    refused(&node, &consume("yesterday"), 1, &["\"yesterday\"", "expected earliest, latest, an offset, or a time"]);
-    refused(&node, &["topic", "consume", "short", "--partition", "3"], 1, &["no partition 3", "0 to 0"]);
-    refused(
+    assert_refused(&node, &consume("500"), 1, &["offset 500", "\"short\"", "0 to 2"]);
+    assert_refused(&node, &consume("yesterday"), 1, &["\"yesterday\"", "expected earliest, latest, an offset, or a time"]);
+    assert_refused(&node, &["topic", "consume", "short", "--partition", "3"], 1, &["no partition 3", "0 to 0"]);
+    assert_refused(
         &node,
         &["topic", "consume", "absent"],
         1,
         &["topic \"absent\" does not exist", "millstream topic create absent"],
     );
-    refused(
+    assert_refused(
         &node,
         &["group", "reset", "g", "--topic", "short", "--to", "500", "--create"],
         1,
         &["offset 500", "\"short\"", "0 to 2"],
     );
-    refused(
+    assert_refused(
         &node,
         &["group", "reset", "g", "--topic", "absent", "--to", "0", "--create"],
         1,
         &["topic \"absent\" does not exist"],
     );
-    refused(&node, &["group", "describe", "absent"], 1, &["group \"absent\" does not exist", "millstream group list"]);
-    refused(&node, &["group", "delete", "absent"], 1, &["absent"]);
+    assert_refused(&node, &["group", "describe", "absent"], 1, &["group \"absent\" does not exist", "millstream group list"]);
+    assert_refused(&node, &["group", "delete", "absent"], 1, &["absent"]);
     node.ok(&["stream", "create", "CREATE STREAM kept AS SELECT _value FROM short"]);
-    refused(&node, &["stream", "reset", "kept", "--to", "500"], 1, &["500", "short", "0", "2"]);
+    assert_refused(&node, &["stream", "reset", "kept", "--to", "500"], 1, &["500", "short", "0", "2"]);
     node.ok(&["stream", "reset", "kept", "--to", "1"]);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn input_that_was_deleted_before_it_was_read_stops_its_reader_with_that_cause() {
+fn deleted_unread_input_stops_its_reader() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);
@@ -175,11 +175,11 @@ fn input_that_was_deleted_before_it_was_read_stops_its_reader_with_that_cause() 
             "reset to earliest",
         ],
     );
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn the_coordinator_that_another_node_names_answers_the_first_offset_fetch() {
+fn new_coordinator_answers_the_first_offset_fetch() {
     let first = Node::start(&[]);
     let second = Node::start(&[&format!("cluster.join={}", first.cluster)]);
     let (mut home, mut other) = (Connection::open(&first), Connection::open(&second));

@@ -1,12 +1,12 @@
 //! Unknown and invalid settings: of the node from every source, of a topic, a connector and a schema.
 
-use crate::bad_input::harness::{Body, Connection, api, file, post, refused, says};
+use crate::bad_input::harness::{Body, Connection, api, file, post, assert_refused, assert_contains};
 use millstream_e2e::{Bystander, Node, binary};
 use std::process::Command;
 
 /// Runs `millstream serve`, which must fail with this exit code before it listens.
 #[track_caller]
-fn not_served(node: &Node, args: &[&str], variables: &[(&str, &str)], code: i32, words: &[&str]) {
+fn assert_serve_fails(node: &Node, args: &[&str], variables: &[(&str, &str)], code: i32, words: &[&str]) {
     let folder = node.folder().join("other");
     let mut command = Command::new(binary());
     command.arg("serve").arg("--data-dir").arg(&folder).args(args);
@@ -24,15 +24,15 @@ fn not_served(node: &Node, args: &[&str], variables: &[(&str, &str)], code: i32,
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{args:?}: {error}");
     assert!(output.stdout.is_empty(), "it does not say that it listens");
-    says(&error, words);
+    assert_contains(&error, words);
 }
 
 #[test]
-fn an_option_of_the_node_that_is_wrong_is_named_with_its_source() {
+fn invalid_node_option_is_named_with_its_source() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let none: &[(&str, &str)] = &[];
-    let set = |text: &'static str, words: &[&str]| not_served(&node, &["--set", text], none, 2, words);
+    let set = |text: &'static str, words: &[&str]| assert_serve_fails(&node, &["--set", text], none, 2, words);
     set("nope=1", &["--set nope", "unknown option \"nope\"", "`millstream config` lists the options"]);
     set("nope", &["--set nope (expected NAME=VALUE)"]);
     set(
@@ -48,15 +48,15 @@ fn an_option_of_the_node_that_is_wrong_is_named_with_its_source() {
         "listeners=PLAINTEXT://0.0.0.0:0",
         &["0.0.0.0:0", "other machines can reach", "allow.unauthenticated.remote=true"],
     );
-    bystander.goes_on();
-    let serve = |args: &[&str], code: i32, words: &[&str]| not_served(&node, args, none, code, words);
+    bystander.wait_for_progress();
+    let serve = |args: &[&str], code: i32, words: &[&str]| assert_serve_fails(&node, args, none, code, words);
     serve(&["--set", "tier.url=ftp://x"], 1, &["ftp://x", "unknown scheme \"ftp\"", "s3://BUCKET/PREFIX"]);
     serve(&["--kafka", "127.0.0.1:70000"], 2, &["127.0.0.1:70000", "an IP address and a port"]);
     serve(&["--kafka", "127.0.0.1:0", "--set", "listeners=PLAINTEXT://127.0.0.1:0"], 2, &["use one of them"]);
     serve(&["--log", "a=b=c"], 2, &["\"a=b=c\"", "level or target=level"]);
     serve(&["--frobnicate"], 2, &["--frobnicate", "--help"]);
     let variable = [("MILLSTREAM_NUM_PARTITIONS", "0")];
-    not_served(
+    assert_serve_fails(
         &node,
         &[],
         &variable,
@@ -75,15 +75,15 @@ fn an_option_of_the_node_that_is_wrong_is_named_with_its_source() {
         &["wrong.toml", "invalid value \"x\" for configuration node.id", "expected an integer"],
     );
     serve(&["--config", "/nowhere.toml"], 2, &["/nowhere.toml", "No such file"]);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_config_of_a_topic_that_is_wrong_is_refused_by_command_and_by_protocol() {
+fn invalid_topic_config_is_refused() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "there"]);
-    let create = |args: &[&str], words: &[&str]| refused(&node, &[&["topic", "create"], args].concat(), 1, words);
+    let create = |args: &[&str], words: &[&str]| assert_refused(&node, &[&["topic", "create"], args].concat(), 1, words);
     create(&["t", "--config", "retention.ms=soon"], &["\"soon\"", "retention.ms", "expected an integer"]);
     create(&["t", "--config", "retention=1"], &["unknown topic config name: retention"]);
     create(&["t", "--config", "cleanup.policy=burn"], &["\"burn\"", "cleanup.policy", "delete"]);
@@ -93,37 +93,37 @@ fn a_config_of_a_topic_that_is_wrong_is_refused_by_command_and_by_protocol() {
     create(&[".."], &["'..' is not allowed"]);
     create(&[&"x".repeat(250)], &["249"]);
     create(&["there"], &["\"there\" already exists"]);
-    refused(&node, &["topic", "create", "t", "--config", "retention.ms"], 2, &["expected NAME=VALUE", "retention.ms="]);
-    let alter = |args: &[&str], words: &[&str]| refused(&node, &[&["topic", "alter"], args].concat(), 1, words);
+    assert_refused(&node, &["topic", "create", "t", "--config", "retention.ms"], 2, &["expected NAME=VALUE", "retention.ms="]);
+    let alter = |args: &[&str], words: &[&str]| assert_refused(&node, &[&["topic", "alter"], args].concat(), 1, words);
     alter(&["there", "--config", "segment.bytes=tiny"], &["\"tiny\"", "segment.bytes"]);
     alter(&["there", "--partitions", "1"], &["already has 1 partition(s)"]);
     alter(&["absent", "--partitions", "2"], &["\"absent\""]);
-    refused(&node, &["topic", "delete", "absent"], 1, &["\"absent\""]);
+    assert_refused(&node, &["topic", "delete", "absent"], 1, &["\"absent\""]);
     let unknown = [("content-type", "application/json")];
     let (status, answer) = post(&node, "/v1/topics", &unknown, r#"{"name":"t","partitons":3}"#);
     assert_eq!(status, 400);
-    says(&answer, &["unknown field `partitons`", "`partitions`"]);
+    assert_contains(&answer, &["unknown field `partitons`", "`partitions`"]);
     // The same over Kafka's protocol: CreateTopics v4 and IncrementalAlterConfigs v0.
     let topic = Body::default().i32(1).text("t").i32(1).i16(1).i32(0).i32(1).text("retention.ms").text("soon");
     let mut answer = Connection::open(&node).ask(api::CREATE_TOPICS, 4, &topic.i32(10_000).i8(0));
     let _ = (answer.i32(), answer.i32(), answer.text());
     assert_eq!(answer.i16(), 40, "INVALID_CONFIG");
-    says(&answer.text(), &["'soon'", "retention.ms", "expected an integer"]);
+    assert_contains(&answer.text(), &["'soon'", "retention.ms", "expected an integer"]);
     let change = Body::default().i32(1).i8(2).text("there").i32(1).text("retention.ms").i8(0).text("soon").i8(0);
     let mut answer = Connection::open(&node).ask(api::INCREMENTAL_ALTER_CONFIGS, 0, &change);
     let _ = (answer.i32(), answer.i32());
     assert_eq!(answer.i16(), 40, "INVALID_CONFIG");
-    says(&answer.text(), &["'soon'", "retention.ms", "expected an integer"]);
-    bystander.unharmed(&node);
+    assert_contains(&answer.text(), &["'soon'", "retention.ms", "expected an integer"]);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn settings_of_a_connector_that_are_wrong_are_all_named() {
+fn all_invalid_connector_settings_are_named() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     let create = |args: &[&str], words: &[&str]| {
         for verb in ["create", "validate"] {
-            refused(&node, &[&["connector", verb, "c"], args].concat(), 1, words);
+            assert_refused(&node, &[&["connector", verb, "c"], args].concat(), 1, words);
         }
     };
     let of = ["--type", "file", "--topic", "t"];
@@ -154,23 +154,23 @@ fn settings_of_a_connector_that_are_wrong_are_all_named() {
     let path = file(&node, "unknown.json", r#"{"type":"file","topics":["t"],"stetings":{}}"#);
     create(&["--file", &path], &["stetings is {}: expected no such field", "settings"]);
     let usage =
-        |args: &[&str], words: &[&str]| refused(&node, &[&["connector", "create", "c"], args].concat(), 2, words);
+        |args: &[&str], words: &[&str]| assert_refused(&node, &[&["connector", "create", "c"], args].concat(), 2, words);
     usage(&["--type", "file", "--topic", "t", "--set", "path"], &["\"path\" is not a setting", "expected NAME=VALUE"]);
     usage(&["--type", "file", "--topic", "t", "--errors", "later"], &["'later'", "fail, skip, dead-letter"]);
     usage(&["--file", &file(&node, "list.json", "[1]")], &["list.json", "expected one object of settings"]);
     usage(&["--file", &file(&node, "broken.json", "{\"type\":")], &["broken.json", "column 8"]);
     usage(&["--file", &file(&node, "broken.toml", "type = \"file")], &["broken.toml", "line 1"]);
     let bad_name = ["connector", "create", "bad name", "--type", "file", "--topic", "t", "--set", "path=x"];
-    refused(&node, &bad_name, 1, &["\"bad name\"", "1 to 100 letters"]);
+    assert_refused(&node, &bad_name, 1, &["\"bad name\"", "1 to 100 letters"]);
     let json = [("content-type", "application/json")];
     let (status, answer) = post(&node, "/v1/connectors", &json, "{\"name\":");
     assert_eq!(status, 400);
-    says(&answer, &["EOF while parsing a value at line 1 column 8"]);
+    assert_contains(&answer, &["EOF while parsing a value at line 1 column 8"]);
     let (status, answer) = post(&node, "/v1/connectors", &[], "{}");
     assert_eq!(status, 400);
-    says(&answer, &["set content-type: application/json"]);
+    assert_contains(&answer, &["set content-type: application/json"]);
     assert!(node.ok(&["connector", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -179,13 +179,13 @@ fn an_invalid_schema_gets_the_registrys_error() {
     let bystander = Bystander::start(&node);
     let register = |content: &str, words: &[&str]| {
         let path = file(&node, "schema.json", content);
-        refused(&node, &["schema", "register", "t-value", &path], 1, words);
+        assert_refused(&node, &["schema", "register", "t-value", &path], 1, words);
     };
     register("{\"type\":", &["EOF", "line 1"]);
     register(r#"{"type":"objct"}"#, &["objct"]);
     let body = serde_json::json!({"schemaType": "AVRO", "schema": r#"{"type":"record","name":"r"}"#}).to_string();
     let (status, answer) = post(&node, "/subjects/t-value/versions", &[("content-type", "application/json")], body);
     assert_eq!(status, 422, "{answer}");
-    says(&answer, &["42201", "fields"]);
-    bystander.unharmed(&node);
+    assert_contains(&answer, &["42201", "fields"]);
+    bystander.assert_unaffected(&node);
 }

@@ -1,7 +1,7 @@
 //! Generates requests of every API from Kafka's message shapes, with valid headers and extreme values. On demand, one
 //! place is malformed: a length, a count, a null, a tag or the end of the frame.
 
-use crate::bad_input::harness::{Body, Draw};
+use crate::bad_input::harness::{Body, Rng};
 use std::collections::BTreeMap;
 
 const TABLE: &str = include_str!("../../../kafka/protocol/src/shape/kafka.shapes");
@@ -57,7 +57,7 @@ pub struct GeneratedRequest {
     /// Header and body.
     pub frame: Vec<u8>,
     /// Set if the request is well-formed.
-    pub is_whole: bool,
+    pub is_well_formed: bool,
     /// Set for a Produce request with acks=0, which gets no response.
     pub is_silent: bool,
 }
@@ -84,18 +84,18 @@ impl Shapes {
         (api, version): (i16, i16),
         correlation: i32,
         wrong: bool,
-        draw: &mut Draw,
+        rng: &mut Rng,
     ) -> Option<GeneratedRequest> {
         let message = self.0.get(&api)?;
         let is_flexible = message.flexible.has(version);
-        let start = draw.0;
+        let start = rng.0;
         let mut writer =
-            Writer { draw, api, version, is_flexible, out: Vec::new(), places: 0, wrong_at: None, is_silent: false };
+            Writer { rng, api, version, is_flexible, out: Vec::new(), places: 0, wrong_at: None, is_silent: false };
         writer.fields(&message.fields);
         if wrong {
             // The request is generated again from the same random state, with one of its places malformed.
-            let at = writer.draw.next() % u64::from(writer.places.max(1));
-            writer.draw.0 = start;
+            let at = writer.rng.next() % u64::from(writer.places.max(1));
+            writer.rng.0 = start;
             (writer.wrong_at, writer.places, writer.is_silent) = (Some(at as u32), 0, false);
             writer.out.clear();
             writer.fields(&message.fields);
@@ -104,11 +104,11 @@ impl Shapes {
         let head = if is_flexible { head.raw(&[0]) } else { head };
         let is_silent = writer.is_silent;
         let mut frame = head.raw(&writer.out).0;
-        if wrong && draw.next().is_multiple_of(4) {
-            let cut = (draw.next() as usize) % (frame.len() - 10);
+        if wrong && rng.next().is_multiple_of(4) {
+            let cut = (rng.next() as usize) % (frame.len() - 10);
             frame.truncate(10 + cut);
         }
-        Some(GeneratedRequest { frame, is_whole: !wrong, is_silent })
+        Some(GeneratedRequest { frame, is_well_formed: !wrong, is_silent })
     }
 }
 
@@ -145,7 +145,7 @@ fn fields(lines: &[&'static str], at: &mut usize, depth: usize) -> Vec<Field> {
 }
 
 struct Writer<'a> {
-    draw: &'a mut Draw,
+    rng: &'a mut Rng,
     api: i16,
     version: i16,
     is_flexible: bool,
@@ -159,7 +159,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn below(&mut self, bound: u64) -> u64 {
-        self.draw.next() % bound
+        self.rng.next() % bound
     }
 
     fn varint(&mut self, mut number: u32) {
@@ -176,12 +176,12 @@ impl Writer<'_> {
         self.places += 1;
         let lies = [-1, -2, 0, count + 1, count - 1, 1_000_000, i32::MAX, i32::MIN];
         let lie = lies[self.below(8) as usize];
-        let told = if is_wrong { lie } else { count };
+        let announced = if is_wrong { lie } else { count };
         match (self.is_flexible, is_wide) {
             (true, _) if is_wrong && self.below(4) == 0 => self.out.extend([0xff; 6]),
-            (true, _) => self.varint(told.wrapping_add(1) as u32),
-            (false, true) => self.out.extend(told.to_be_bytes()),
-            (false, false) => self.out.extend((told as i16).to_be_bytes()),
+            (true, _) => self.varint(announced.wrapping_add(1) as u32),
+            (false, true) => self.out.extend(announced.to_be_bytes()),
+            (false, false) => self.out.extend((announced as i16).to_be_bytes()),
         }
     }
 
@@ -269,14 +269,14 @@ impl Writer<'_> {
             _ => &NAMES,
         };
         match self.below(20) {
-            0 if pool.len() > 1 => "a".repeat(self.draw.next() as usize % 3_000),
+            0 if pool.len() > 1 => "a".repeat(self.rng.next() as usize % 3_000),
             _ => pool[self.below(pool.len() as u64) as usize].to_owned(),
         }
     }
 
     fn bytes(&mut self, is_batch: bool) -> Vec<u8> {
         let count = self.below(200) as usize;
-        let mut bytes = self.draw.bytes(count);
+        let mut bytes = self.rng.bytes(count);
         if is_batch && bytes.len() > 61 {
             // The batch header has a valid length and format version. Everything else is random.
             bytes[..8].fill(0);

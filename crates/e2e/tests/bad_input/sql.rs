@@ -1,6 +1,6 @@
 //! SQL statements with syntax errors, endless nesting or unknown names, and queries that fail during execution.
 
-use crate::bad_input::harness::{file, post, refused, rows, says};
+use crate::bad_input::harness::{file, post, assert_refused, rows, assert_contains};
 use millstream_e2e::{Bystander, Node};
 
 #[test]
@@ -30,28 +30,28 @@ fn an_invalid_statement_is_refused_with_a_reason() {
     ];
     for (statement, words) in cases {
         fails(&node, statement, words);
-        bystander.goes_on();
+        bystander.wait_for_progress();
     }
     let form = r#"{"query":"SELECT 1","format":"xml"}"#;
     let (status, answer) = post(&node, "/v1/sql", &[("content-type", "application/json")], form);
     assert_eq!(status, 400);
-    says(&answer, &["unknown variant `xml`", "`csv`"]);
-    refused(&node, &["sql", "-f", "/nowhere.sql"], 1, &["can't read /nowhere.sql"]);
+    assert_contains(&answer, &["unknown variant `xml`", "`csv`"]);
+    assert_refused(&node, &["sql", "-f", "/nowhere.sql"], 1, &["can't read /nowhere.sql"]);
     let binary = file(&node, "binary.sql", [0xff, 0xfe, 0]);
-    refused(&node, &["sql", "-f", &binary], 1, &["binary.sql", "UTF-8"]);
+    assert_refused(&node, &["sql", "-f", &binary], 1, &["binary.sql", "UTF-8"]);
     let huge = file(&node, "huge.sql", "x".repeat(9 << 20));
-    refused(&node, &["sql", "-f", &huge], 1, &["8388608 bytes"]);
+    assert_refused(&node, &["sql", "-f", &huge], 1, &["8388608 bytes"]);
     assert_eq!(rows(&node.ok(&["sql", "-o", "json", "-c", "SELECT 1 AS n"]))[0]["n"], 1);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 /// Runs a failing statement on the command line and over HTTP.
 fn fails(node: &Node, statement: &str, words: &[&str]) {
-    refused(node, &["sql", "-c", statement], 1, words);
+    assert_refused(node, &["sql", "-c", statement], 1, words);
     let body = serde_json::json!({"query": statement}).to_string();
     let (status, answer) = post(node, "/v1/sql", &[("content-type", "application/json")], body);
     assert!([400, 404, 503, 504].contains(&status), "{statement}: {status} {answer}");
-    says(&answer, &["\"error\"", "\"kind\"", "\"message\""]);
+    assert_contains(&answer, &["\"error\"", "\"kind\"", "\"message\""]);
 }
 
 #[test]
@@ -60,11 +60,11 @@ fn a_statement_that_runs_for_too_long_is_stopped() {
     let bystander = Bystander::start(&node);
     let statement = "SELECT sum(value % 7) FROM generate_series(1, 100000000000)";
     fails(&node, statement, &["1000 ms", "sql.time.ms"]);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_statement_nested_ten_thousand_deep_is_refused_and_costs_no_stack() {
+fn deeply_nested_statement_is_refused() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "raw"]);
@@ -99,17 +99,17 @@ fn a_statement_nested_ten_thousand_deep_is_refused_and_costs_no_stack() {
         let output = node.run(&["sql", "-f", &path]);
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "statement {place}: {error}");
-        let told = error.contains("simplify it or split it") || error.contains("can't be parsed");
-        assert!(told, "statement {place}: {error}");
-        bystander.goes_on();
+        let is_explained = error.contains("simplify it or split it") || error.contains("can't be parsed");
+        assert!(is_explained, "statement {place}: {error}");
+        bystander.wait_for_progress();
     }
     let stream = format!("CREATE STREAM s AS SELECT {} FROM raw", around("(", "1", ")"));
-    refused(&node, &["stream", "create", &stream], 1, &["nesting depth of 10000", "the limit is 64"]);
-    bystander.unharmed(&node);
+    assert_refused(&node, &["stream", "create", &stream], 1, &["nesting depth of 10000", "the limit is 64"]);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
-fn a_query_that_fails_midway_prints_what_came_and_then_the_cause() {
+fn failing_query_prints_its_rows_and_then_the_error() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     // There are enough rows before the failing one that the response has already started.
@@ -117,12 +117,12 @@ fn a_query_that_fails_midway_prints_what_came_and_then_the_cause() {
     for format in ["table", "json"] {
         let output = node.run(&["sql", "-o", format, "-c", query]);
         assert_eq!(output.status.code(), Some(1));
-        says(&String::from_utf8_lossy(&output.stderr), &["division by zero"]);
+        assert_contains(&String::from_utf8_lossy(&output.stderr), &["division by zero"]);
         assert!(output.stdout.len() > 10_000, "the rows before it are printed");
         assert!(!String::from_utf8_lossy(&output.stdout).contains("division by zero"), "and are rows only");
     }
     // CSV cannot represent an error: the response is truncated, and the log contains the cause.
     assert_eq!(node.run(&["sql", "-o", "csv", "-c", query]).status.code(), Some(1));
-    says(&node.log(), &["a query failed while it returned rows", "division by zero"]);
-    bystander.unharmed(&node);
+    assert_contains(&node.log(), &["a query failed while it returned rows", "division by zero"]);
+    bystander.assert_unaffected(&node);
 }

@@ -1,7 +1,7 @@
 //! An object store that refuses requests: wrong credentials, throttling, or an unreachable server. Producing must still
 //! work, and offloading must resume when the store is available again.
 
-use crate::bad_input::harness::{PATIENCE, deployment, records, refused, rows, says};
+use crate::bad_input::harness::{TIMEOUT, deployment, records, assert_refused, rows, assert_contains};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A store that gives the same response to every request.
-struct Refusing {
+struct RefusingStore {
     endpoint: String,
     ended: Arc<AtomicBool>,
 }
 
-impl Refusing {
+impl RefusingStore {
     fn start(status: &'static str, code: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -33,7 +33,7 @@ impl Refusing {
     }
 }
 
-impl Drop for Refusing {
+impl Drop for RefusingStore {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::SeqCst);
         // A connection wakes up the accepting thread, which then sees the flag.
@@ -72,7 +72,7 @@ fn refuse(mut stream: &TcpStream, status: &str, code: &str) {
 }
 
 /// Checks all operations of a topic whose store at `endpoint` refuses requests with an error that contains `words`.
-fn refuses(endpoint: &str, words: &[&str]) {
+fn assert_refusal_is_harmless(endpoint: &str, words: &[&str]) {
     let endpoint_setting = format!("tier.store.endpoint={endpoint}");
     let settings = ["tier.url=s3://cold/x", &endpoint_setting, "tier.store.allow.http=true", "tier.interval.ms=200"];
     let keys = ["tier.store.access.key.id=me", "tier.store.secret.access.key=not-to-be-logged"];
@@ -89,47 +89,47 @@ fn refuses(endpoint: &str, words: &[&str]) {
     node.ok(&[&["topic", "create", "history"][..], &config].concat());
     Family::FranzGo.produce(&node.kafka, "history", "none", &records(100, "cold"));
     let next = ["s3://cold", "the node retries", "check that the object store is reachable and permits this"];
-    refused(&node, &["tier", "offload", "history", "--drop-local"], 1, &[words, &next].concat());
-    bystander.goes_on();
+    assert_refused(&node, &["tier", "offload", "history", "--drop-local"], 1, &[words, &next].concat());
+    bystander.wait_for_progress();
     let status = rows(&node.ok(&["tier", "status", "history", "-o", "json"]));
-    says(status[0]["error"].as_str().unwrap(), &[words, &next].concat());
+    assert_contains(status[0]["error"].as_str().unwrap(), &[words, &next].concat());
     assert_eq!((&status[0]["segments_cold"], &status[0]["local_start"]), (&json!(0), &json!(0)), "nothing is dropped");
-    refused(&node, &["tier", "recover", "absent"], 1, &[words, &next].concat());
+    assert_refused(&node, &["tier", "recover", "absent"], 1, &[words, &next].concat());
     let at = format!("endpoint={endpoint}");
     let sink =
         ["connector", "create", "snk", "--type", "object-store", "--topic", "history", "--set", "url=s3://lake/p"];
     let secret = ["--set", "access_key_id=me", "--set", "secret_access_key=not-to-be-logged"];
     node.ok(&[&sink[..], &["--set", "format=json-lines", "--set", &at], &secret].concat());
     let row = deployment(&node, "connector", "snk", |row| row["state"] == "retrying" && row["error"].is_string());
-    says(row["error"].as_str().unwrap(), &[words, &["s3://lake", "the connector retries"]].concat());
-    bystander.goes_on();
+    assert_contains(row["error"].as_str().unwrap(), &[words, &["s3://lake", "the connector retries"]].concat());
+    bystander.wait_for_progress();
     // The topic itself still works.
     assert_eq!(Family::Librdkafka.consume(&node.kafka, "history", 100).len(), 100);
     assert!(!node.log().contains("not-to-be-logged"));
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }
 
 #[test]
 fn rejected_store_credentials_are_reported_and_harmless() {
-    let store = Refusing::start("403 Forbidden", "SignatureDoesNotMatch");
-    refuses(&store.endpoint, &["403", "SignatureDoesNotMatch"]);
+    let store = RefusingStore::start("403 Forbidden", "SignatureDoesNotMatch");
+    assert_refusal_is_harmless(&store.endpoint, &["403", "SignatureDoesNotMatch"]);
 }
 
 #[test]
 fn a_throttling_store_is_reported_and_harmless() {
-    let store = Refusing::start("503 Service Unavailable", "SlowDown");
-    refuses(&store.endpoint, &["503", "SlowDown"]);
+    let store = RefusingStore::start("503 Service Unavailable", "SlowDown");
+    assert_refusal_is_harmless(&store.endpoint, &["503", "SlowDown"]);
 }
 
 #[test]
 fn an_unreachable_store_is_reported_and_harmless() {
     // The listener is dropped immediately, so nothing listens on this port.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    refuses(&format!("http://{address}"), &["Connection refused"]);
+    assert_refusal_is_harmless(&format!("http://{address}"), &["Connection refused"]);
 }
 
 #[test]
-fn a_folder_that_can_not_be_written_is_told_and_copying_goes_on_when_it_can() {
+fn offload_resumes_when_the_folder_is_writable() {
     let folder = tempfile::tempdir().unwrap();
     let (store, away) = (folder.path().join("store"), folder.path().join("away"));
     let url = format!("tier.url={}", store.display());
@@ -140,16 +140,16 @@ fn a_folder_that_can_not_be_written_is_told_and_copying_goes_on_when_it_can() {
     // A file replaces the folder of the store.
     let _ = std::fs::rename(&store, &away);
     std::fs::write(&store, "not a folder").unwrap();
-    refused(&node, &["tier", "offload", "history"], 1, &["history", "Not a directory", "the node retries"]);
+    assert_refused(&node, &["tier", "offload", "history"], 1, &["history", "Not a directory", "the node retries"]);
     std::fs::remove_file(&store).unwrap();
     if std::fs::rename(&away, &store).is_err() {
         std::fs::create_dir(&store).unwrap();
     }
     node.ok(&["tier", "offload", "history", "--drop-local"]);
-    eventually("the segment is cold", PATIENCE, || {
+    eventually("the segment is cold", TIMEOUT, || {
         let status = rows(&node.ok(&["tier", "status", "history", "-o", "json"]));
         (status[0]["segments_cold"].as_u64() > Some(0) && status[0]["error"].is_null()).then_some(())
     });
     assert_eq!(Family::Librdkafka.consume(&node.kafka, "history", 100).len(), 100);
-    bystander.unharmed(&node);
+    bystander.assert_unaffected(&node);
 }

@@ -99,7 +99,7 @@ fn start_node(hosts: &Hosts, host: usize, token: &str) -> Node {
     settings.extend(["offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4"]);
     let runner = hosts.command(host, "env");
     let words = std::iter::once(runner.get_program()).chain(runner.get_args());
-    Node::start_through(|_| words.map(|word| word.to_str().unwrap().to_owned()).collect(), &settings)
+    Node::start_with_runner(|_| words.map(|word| word.to_str().unwrap().to_owned()).collect(), &settings)
 }
 
 impl Testbed {

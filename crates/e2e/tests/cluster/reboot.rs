@@ -16,10 +16,10 @@ fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
     cluster.nodes[0].ok(&["topic", "create", "input", "--partitions", &PARTITIONS.to_string()]);
     cluster.until_in_sync(3);
     let mut driver = Driver::start(&cluster.bootstrap(), "input", PARTITIONS);
-    driver.goes_on();
+    driver.wait_for_progress();
     cluster.nodes[0].kill();
     eventually("another node is the home", PATIENCE, || (cluster.home(1) != 0).then_some(()));
-    driver.goes_on();
+    driver.wait_for_progress();
 
     for is_home in [false, true] {
         let home = cluster.home(1);
@@ -27,7 +27,7 @@ fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
         fail_power(&mut cluster.nodes[victim]);
         cluster.nodes[victim].restart();
         until_survivors_are_in_sync(&cluster.nodes[victim]);
-        driver.goes_on();
+        driver.wait_for_progress();
     }
     until_exactly_once(&cluster.bootstrap(), "input", &driver.end(), |_| true);
 }

@@ -169,7 +169,7 @@ fn a_node_beyond_localhost_forms_a_cluster_only_once_and_on_request() {
     let (sender, folders) = std::sync::mpsc::channel();
     let mut node = std::thread::scope(|scope| {
         let announce = move |folder: &Path| sender.send(folder.to_owned()).map(|()| Vec::new()).unwrap();
-        let start = scope.spawn(|| Node::start_through(announce, &["cluster.advertised.listener=first.invalid:9093"]));
+        let start = scope.spawn(|| Node::start_with_runner(announce, &["cluster.advertised.listener=first.invalid:9093"]));
         init_when_asked(&folders.recv().unwrap());
         start.join().unwrap()
     });
@@ -316,7 +316,7 @@ fn a_backup_from_before_the_other_nodes_overwrites_nothing() {
     cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
     let first = &mut cluster.nodes[0];
     until_logged(&log, "is an old copy from before");
-    assert!(!first.ended_well());
+    assert!(!first.wait_for_success());
     let error = start_error(&["--data-dir", first.data().to_str().unwrap()]);
     assert!(error.contains("millstream cluster remove 1"), "{error}");
 

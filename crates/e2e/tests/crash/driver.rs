@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// Timeout for an acknowledgement, including a restart of the node. Generous because the machine is shared.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of acknowledgements after which the load counts as restored.
-const ENOUGH: u64 = 60;
+const PROGRESS_ACKS: u64 = 60;
 
 /// An idempotent librdkafka producer with acks=all that always has records in flight.
 pub struct Driver {
@@ -48,13 +48,13 @@ impl Driver {
     }
 
     /// Waits until the node acknowledges new records again.
-    pub fn goes_on(&mut self) {
+    pub fn wait_for_progress(&mut self) {
         for line in self.lines.try_iter() {
             self.acked = line["acked"].as_u64().unwrap_or(self.acked);
         }
-        let enough = self.acked + ENOUGH;
+        let enough = self.acked + PROGRESS_ACKS;
         while self.acked < enough {
-            let line = self.lines.recv_timeout(PATIENCE).expect("the node acknowledges nothing any more");
+            let line = self.lines.recv_timeout(TIMEOUT).expect("the node acknowledges nothing any more");
             self.acked = line["acked"].as_u64().unwrap_or(self.acked);
         }
     }
@@ -63,7 +63,7 @@ impl Driver {
     pub fn end(mut self) -> Sent {
         self.stdin = None;
         loop {
-            let line = self.lines.recv_timeout(PATIENCE).expect("the driver prints its results");
+            let line = self.lines.recv_timeout(TIMEOUT).expect("the driver prints its results");
             let Some(done) = line["done"].as_array() else { continue };
             assert_eq!(line["errors"], serde_json::json!([]), "no record may fail, because the producer retries");
             let one = |ack: &Value| (ack[0].as_u64().unwrap(), ack[1].as_i64().unwrap(), ack[2].as_i64().unwrap());

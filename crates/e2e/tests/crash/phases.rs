@@ -32,7 +32,7 @@ pub const GROUPED_RECORDS: u64 = 300;
 
 /// Successful operations, whose results must survive all kills.
 #[derive(Default)]
-pub struct Promises {
+pub struct Acknowledged {
     topics: Vec<String>,
     deploys: u64,
     /// Partition and offset of the records that group members have received.
@@ -73,11 +73,11 @@ pub fn begin(phase: Phase, round: u64, node: &Node, kafka: &str) -> InFlight {
     }
 }
 
-impl Promises {
+impl Acknowledged {
     /// Waits for the end of the interrupted operation after the restart, and records its result.
-    pub fn settle(&mut self, phase: Phase, underway: InFlight) {
+    pub fn settle(&mut self, phase: Phase, in_flight: InFlight) {
         *self.kills.entry(phase).or_default() += 1;
-        match underway {
+        match in_flight {
             InFlight::Nothing => {}
             InFlight::Command(phase, name, mut child) => {
                 let done = child.wait().unwrap().success();
@@ -98,7 +98,7 @@ impl Promises {
 
     /// Checks that acknowledged results still exist: created topics exist, function generations have only increased,
     /// and the group has read every record.
-    pub fn check(&mut self, node: &Node, kafka: &str, patience: Duration) {
+    pub fn check(&mut self, node: &Node, kafka: &str, timeout: Duration) {
         let rows = |args: &[&str]| -> Vec<Value> {
             node.ok(args).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
         };
@@ -111,7 +111,7 @@ impl Promises {
         let generation = functions.iter().find(|row| row["name"] == "filtered").unwrap()["generation"].as_u64();
         assert!(generation.unwrap() > self.deploys, "{generation:?} after {} more deploys", self.deploys);
         let last = Family::FranzGo.group(kafka, GROUPED, "members");
-        millstream_e2e::eventually("the group has read everything", patience, || {
+        millstream_e2e::eventually("the group has read everything", timeout, || {
             self.note(&last);
             (self.seen.len() as u64 == GROUPED_RECORDS).then_some(())
         });

@@ -1,7 +1,7 @@
 //! Compaction is compatible with Kafka's: for the same input, both brokers retain the same records in the same batches.
 //! Kafka's dump tool accepts compacted segments of Millstream and decodes its internal topics.
 
-use crate::kafka_format::{complaints, dump, files};
+use crate::kafka_format::{matching_lines, dump, files};
 use millstream_e2e::{Kafka, Node, eventually, kafka_tool};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const TOPIC: &str = "compacted";
 const SEED: &str = "11";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Fills the topic and returns the base offset of its last segment. Everything below it is compacted.
 pub fn write(bootstrap: &str, first_timestamp: &str) -> i64 {
@@ -25,7 +25,7 @@ fn read(bootstrap: &str, isolation: &str) -> Vec<String> {
 pub fn assert_same_records(kafka: &Kafka, node: &Node, end: i64) {
     for data in [kafka.data(), node.data()] {
         let line = format!("{TOPIC} 0 {end}");
-        eventually("the topic is compacted", PATIENCE, || {
+        eventually("the topic is compacted", TIMEOUT, || {
             let checkpoint = std::fs::read_to_string(data.join("cleaner-offset-checkpoint")).unwrap_or_default();
             checkpoint.lines().any(|stored| stored == line).then_some(())
         });
@@ -76,7 +76,7 @@ pub fn assert_files_pass(ours: &Path, theirs: &Path) {
     assert_eq!(batches(&dumped), batches(&wanted));
     assert!(batches(&dumped).iter().any(|batch| batch.contains(" 0 ") && batch.contains("true false")), "empty batch");
     for complaint in ["Mismatches", "isvalid: false", "not monotonically", "timestamp mismatch", "Found"] {
-        assert!(!dumped.contains(complaint), "the dump tool complains:\n{}", complaints(&dumped, complaint));
+        assert!(!dumped.contains(complaint), "the dump tool complains:\n{}", matching_lines(&dumped, complaint));
     }
     let checked = dump(&ours_folder, &["index", "timeindex"], &["--index-sanity-check"]);
     let indexes = files(&ours_folder, "index").len() + files(&ours_folder, "timeindex").len();

@@ -1,6 +1,6 @@
 //! Limits of connections per address on the HTTP and PostgreSQL listeners.
 
-use crate::listeners::PATIENCE;
+use crate::listeners::TIMEOUT;
 use millstream_e2e::{Node, eventually, run_program};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ const READY_FOR_QUERY: &str = "Z\0\0\0\x05I";
 /// Sends a request on a new connection, and reads until the response has `end` or the connection is closed.
 fn ask(address: &str, request: &[u8], end: &str) -> (TcpStream, String) {
     let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     // The node may have closed the connection already.
     let _ = stream.write_all(request);
     let mut buffer = [0; 4096];
@@ -26,7 +26,7 @@ fn ask(address: &str, request: &[u8], end: &str) -> (TcpStream, String) {
 }
 
 fn served(address: &str, request: &[u8], end: &str) -> TcpStream {
-    eventually("a connection is served", PATIENCE, || {
+    eventually("a connection is served", TIMEOUT, || {
         Some(ask(address, request, end)).filter(|(_, response)| response.contains(end)).map(|(stream, _)| stream)
     })
 }

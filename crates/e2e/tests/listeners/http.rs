@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const USERS: &str = "sasl.users=root:root-password";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// curl with a node's URL and fixed options.
 struct Curl(String, Vec<String>);
@@ -117,7 +117,7 @@ fn all_requests(root: &Curl) -> Vec<String> {
 }
 
 #[test]
-fn every_route_needs_a_login_and_a_right() {
+fn every_route_needs_a_login_and_a_permission() {
     let node = Node::start(&[USERS]);
     let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(&node, name));
     populate(&node, &root);
@@ -191,7 +191,7 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
 fn changes_and_refusals_are_audited(root: &Curl) {
     root.expect(200, r#"PATCH /v1/topics/open {"configs": {"retention.ms": "987654321987"}}"#);
     root.expect(204, "DELETE /v1/topics/open");
-    let log = eventually("the deletion is audited", PATIENCE, || {
+    let log = eventually("the deletion is audited", TIMEOUT, || {
         Some(root.send("GET /v1/topics/__millstream_audit/records").1).filter(|log| log.contains("/v1/topics/open"))
     });
     for words in
@@ -277,7 +277,7 @@ fn a_forwarded_request_keeps_its_identity() {
     let forged = format!("millstream-identity: {forged}");
     Curl::new(other, &["-H", &forged]).expect(401, "GET /v1/topics");
     let ann = Curl::new(other, &["-H", &forged, "-u", "ann:ann-password"]);
-    eventually("the other node knows ann", PATIENCE, || (ann.send("GET /v1/topics").0 == 200).then_some(()));
+    eventually("the other node knows ann", TIMEOUT, || (ann.send("GET /v1/topics").0 == 200).then_some(()));
     assert!(ann.expect(403, r#"POST /v1/topics {"name": "t"}"#).contains(r#"user \"ann\""#));
 }
 
@@ -302,7 +302,7 @@ fn client_certificates_log_in_and_probes_need_none() {
     client.expect(200, "GET /metrics");
     client.expect(403, "GET /v1/users");
     assert!(Curl::new(&node, &[]).expect(400, "GET /").contains("https://"));
-    let address = eventually("the probe listener is logged", PATIENCE, || {
+    let address = eventually("the probe listener is logged", TIMEOUT, || {
         Some(node.log().split_once("the probe listener is at ")?.1.lines().next()?.to_owned())
     });
     let probe = Curl(format!("http://{address}"), Vec::new());

@@ -18,7 +18,7 @@ fn kafka_acls(node: &Node, calls: &[&str]) -> String {
 }
 
 #[test]
-fn the_owner_of_a_token_has_the_permissions_that_kafka_acls_gave() {
+fn token_user_gets_permissions_from_kafka_acls() {
     // The provider starts later than the node. Its port is below those that the system assigns meanwhile.
     let is_free = |port: &u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
     let port = (30_000 + std::process::id() % 2_000..32_768).find(is_free).unwrap().to_string();

@@ -1,7 +1,7 @@
 //! `--brokers`: the commands `topic` and `group` against Apache Kafka, and against a node's Kafka listeners.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{PATIENCE, Shell};
+use crate::verbs::shell::{TIMEOUT, Shell};
 use crate::verbs::{produce_consume, records};
 use millstream_e2e::{Family, Kafka, Node, Tap, eventually, run_script};
 use serde_json::Value;
@@ -87,22 +87,22 @@ fn topics_and_groups_of_apache_kafka_are_served() {
     produce_consume::copies_are_exact(&shell);
     records::groups(&shell, &kafka.bootstrap);
     every_codec_is_read(&shell);
-    let old = shell.try_typed(&["topic", "produce", "gzip", "--timestamp", "8d"], "old\n");
+    let old = shell.run_with_input(&["topic", "produce", "gzip", "--timestamp", "8d"], "old\n");
     assert!(String::from_utf8_lossy(&old.stderr).contains("retention can delete them"), "{old:?}");
     shell.ok(&["topic", "create", "txn"]);
     for (verb, value) in [("abort", "after the abort\n"), ("leave", "after the open one\n")] {
         let _ = run_script("transactional.py", &[verb, &kafka.bootstrap, "txn", verb], &[]);
-        shell.typed(&["topic", "produce", "txn"], value);
+        shell.ok_with_input(&["topic", "produce", "txn"], value);
     }
     let read = || Some(shell.ok(&["topic", "consume", "txn"])).filter(|read| !read.is_empty());
-    assert_eq!(eventually("the marker of the abort is written", PATIENCE, read), "after the abort\n");
+    assert_eq!(eventually("the marker of the abort is written", TIMEOUT, read), "after the abort\n");
 }
 
 /// The broker compresses the records with its own libraries.
 fn every_codec_is_read(shell: &Shell<'_>) {
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
         shell.ok(&["topic", "create", codec, "--config", &format!("compression.type={codec}")]);
-        shell.typed(&["topic", "produce", codec], "a\nb\n");
+        shell.ok_with_input(&["topic", "produce", codec], "a\nb\n");
         assert_eq!(shell.ok(&["topic", "consume", codec]), "a\nb\n");
     }
 }
@@ -111,16 +111,16 @@ fn every_codec_is_read(shell: &Shell<'_>) {
 fn both_protocols_print_the_same_and_a_retry_stores_no_duplicate() {
     let (line, folder, tap) = (CommandLine::walk(), tempfile::tempdir().unwrap(), Tap::new());
     let node = Node::start(&[&format!("advertised.listeners=PLAINTEXT://{}", tap.address)]);
-    tap.lead_to(&node.kafka);
+    tap.forward_to(&node.kafka);
     let http = Shell::new(&line, folder.path(), &node.http);
     let kafka = Shell::of_brokers(&line, folder.path(), &node.kafka);
     kafka.ok(&["topic", "create", "t", "-p", "3", "-c", "retention.ms=-1"]);
     tap.lose_next_acknowledgment();
-    kafka.typed(&["topic", "produce", "t", "-K", ":"], "a:1\nb:2\nc:3\nd:4\n");
+    kafka.ok_with_input(&["topic", "produce", "t", "-K", ":"], "a:1\nb:2\nc:3\nd:4\n");
     assert_eq!(tap.unanswered().len(), 1);
     assert_eq!(http.lines_of("t", 4), ["1", "2", "3", "4"]);
     let member = Family::Librdkafka.group_with(&tap.address, "t", "new", "consumer");
-    eventually("the member has read all", PATIENCE, || (member.records().len() >= 4).then_some(()));
+    eventually("the member has read all", TIMEOUT, || (member.records().len() >= 4).then_some(()));
     let describe = |shell: &Shell<'_>| -> Value { shell.rows(&["group", "describe", "new"]).remove(0) };
     assert_eq!(describe(&kafka)["member_details"], describe(&http)["member_details"]);
     member.leave();
@@ -135,8 +135,8 @@ fn both_protocols_print_the_same_and_a_retry_stores_no_duplicate() {
     let follower =
         kafka.start(&["topic", "consume", "t", "--follow", "--from", "earliest", "-n", "5", "-f", "got"], "got");
     kafka.ok(&["topic", "alter", "t", "-p", "4"]);
-    kafka.typed(&["topic", "produce", "t", "-p", "3"], "in the new partition\n");
-    follower.ends();
+    kafka.ok_with_input(&["topic", "produce", "t", "-p", "3"], "in the new partition\n");
+    follower.wait_for_exit();
     // An address on the command line overrides the variable.
     assert!(kafka.fails(&["topic", "list", "--http", "127.0.0.1:1"]).contains("no node answers"));
 }

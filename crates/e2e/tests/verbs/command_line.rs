@@ -11,13 +11,13 @@ use std::sync::Mutex;
 type Verb = Vec<String>;
 
 /// Options that all commands share. They only need to be used with one command.
-const EVERYWHERE: [&str; 2] = ["--http", "--output"];
+const GLOBAL_OPTIONS: [&str; 2] = ["--http", "--output"];
 /// Headings of the options, except [`BROKERS`].
 const HEADINGS: [&str; 3] = ["Options:", "Connection and output:", "Output:"];
 /// Heading of the options that all `topic` and `group` commands share. They too need to be used with only one.
 const BROKERS: &str = "Any Kafka cluster:";
 /// Options that only print text.
-const TELL_ONLY: [&str; 2] = ["--help", "--version"];
+const INFO_OPTIONS: [&str; 2] = ["--help", "--version"];
 
 /// All commands with their options, and those that have run.
 pub struct CommandLine {
@@ -35,7 +35,7 @@ impl CommandLine {
         while let Some(verb) = ahead.pop() {
             let help = help(&verb);
             let below = commands(&help);
-            // `help` accepts the name of any command. `help_is_the_same_by_word_and_by_option` compares its output.
+            // `help` accepts the name of any command. `help_command_matches_help_option` compares its output.
             let below = below.into_iter().map(|word| verb.iter().cloned().chain([word]).collect::<Verb>());
             let (by_word, below): (Vec<Verb>, Vec<Verb>) = below.partition(|verb| verb.ends_with(&["help".to_owned()]));
             verbs.extend(by_word.into_iter().map(|verb| (verb, BTreeMap::new())));
@@ -73,7 +73,7 @@ impl CommandLine {
         output
     }
 
-    /// Starts the binary. [`CommandLine::ended`] counts the run.
+    /// Starts the binary. [`CommandLine::wait_and_record`] counts the run.
     pub fn spawn(&self, args: &[&str], environment: &[(&str, &str)], errors: Stdio) -> Child {
         let mut command = Command::new(binary());
         command.args(args).envs(environment.iter().copied());
@@ -81,7 +81,7 @@ impl CommandLine {
     }
 
     /// Waits for a process that [`CommandLine::spawn`] has started, which must succeed.
-    pub fn ended(&self, args: &[&str], mut process: Child) {
+    pub fn wait_and_record(&self, args: &[&str], mut process: Child) {
         let status = process.wait().unwrap();
         assert!(status.success(), "millstream {} ended with {status}", args.join(" "));
         self.record(args);
@@ -96,7 +96,7 @@ impl CommandLine {
         let verb: Verb = args[..count].iter().map(|word| (*word).to_owned()).collect();
         let known = &self.verbs[&verb];
         let used: BTreeSet<String> = args[count..].iter().filter_map(|word| known.get(*word).cloned()).collect();
-        if used.iter().any(|option| TELL_ONLY.contains(&option.as_str())) {
+        if used.iter().any(|option| INFO_OPTIONS.contains(&option.as_str())) {
             return;
         }
         self.ran.lock().unwrap().entry(verb).or_default().extend(used);
@@ -113,8 +113,8 @@ impl CommandLine {
             };
             let wanted = options.values().filter(|option| {
                 !used.contains(*option)
-                    && !EVERYWHERE.contains(&option.as_str())
-                    && !TELL_ONLY.contains(&option.as_str())
+                    && !GLOBAL_OPTIONS.contains(&option.as_str())
+                    && !INFO_OPTIONS.contains(&option.as_str())
                     && !option.starts_with(BROKERS)
             });
             missing.extend(
@@ -123,7 +123,7 @@ impl CommandLine {
         }
         let anywhere: BTreeSet<&String> = ran.values().flatten().collect();
         missing.extend(
-            EVERYWHERE
+            GLOBAL_OPTIONS
                 .iter()
                 .filter(|option| !anywhere.contains(&(**option).to_owned()))
                 .map(|option| (*option).to_owned()),

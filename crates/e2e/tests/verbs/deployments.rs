@@ -1,6 +1,6 @@
 //! Commands for functions, connectors, streams and rules: create, watch, stop, move, change, roll back, delete.
 
-use crate::verbs::shell::{PATIENCE, Shell};
+use crate::verbs::shell::{TIMEOUT, Shell};
 use millstream_e2e::eventually;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
     assert!(shell.ok(&[kind, "list"]).contains(name));
     assert!(shell.ok(&[kind, "describe", name]).contains("\"generation\": 1"));
     shell.ok(&[kind, "pause", name]);
-    shell.settled(kind, name, "paused");
+    shell.wait_until_caught_up(kind, name, "paused");
     assert!(shell.ok(&[kind, "reset", name, "--to", "earliest"]).contains("reset to earliest"));
     shell.ok(&[kind, "resume", name]);
     shell.ok(&[kind, "restart", name]);
@@ -21,21 +21,21 @@ fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
 }
 
 /// Rolls back to the first generation, which creates a new generation.
-fn taken_back(shell: &Shell<'_>, kind: &str, name: &str, before: &Value) {
+fn roll_back(shell: &Shell<'_>, kind: &str, name: &str, before: &Value) {
     let now = shell.rows(&[kind, "describe", name]).remove(0);
     assert_eq!((&now["generation"], now["spec"] == *before), (&json!(2), false), "{now}");
     assert!(shell.ok(&[kind, "rollback", name, "--generation", "1"]).contains("now generation 3"));
     assert_eq!(shell.rows(&[kind, "describe", name])[0]["spec"], *before);
 }
 
-fn deleted(shell: &Shell<'_>, kind: &str, name: &str) {
+fn assert_deletes(shell: &Shell<'_>, kind: &str, name: &str) {
     assert_eq!(shell.ok(&[kind, "delete", name]), format!("{name}: deleted\n"));
     assert!(shell.rows(&[kind, "list"]).iter().all(|one| one["name"] != name));
     assert!(shell.fails(&[kind, "describe", name]).contains(name));
 }
 
 /// Creates, builds and deploys a function from an empty folder, in both languages.
-fn are_made(shell: &Shell<'_>) {
+fn scaffold_and_build(shell: &Shell<'_>) {
     for (language, folder) in [("rust", "discount"), ("js", "discount-js")] {
         let folder = shell.path(folder);
         shell.ok(&["function", "new", &folder, "--language", language]);
@@ -45,17 +45,17 @@ fn are_made(shell: &Shell<'_>) {
         let outcomes: Vec<Value> = by_file.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let names: Vec<&Value> = outcomes.iter().map(|one| &one["outcome"]).collect();
         assert_eq!(names, ["dropped", "written", "failed"], "{by_file}");
-        assert_eq!(shell.typed(&["function", "test", &component], SAMPLES), by_file);
-        let kept = shell.typed(&["function", "test", &component, "--settings", "{\"min\": 100}"], SAMPLES);
+        assert_eq!(shell.ok_with_input(&["function", "test", &component], SAMPLES), by_file);
+        let kept = shell.ok_with_input(&["function", "test", &component, "--settings", "{\"min\": 100}"], SAMPLES);
         assert!(kept.starts_with("{\"outcome\":\"written\""), "{kept}");
     }
 }
 
 pub fn functions(shell: &Shell<'_>) {
-    are_made(shell);
+    scaffold_and_build(shell);
     let component = shell.path("discount/discount.wasm");
     shell.ok(&["topic", "create", "payments"]);
-    shell.typed(&["topic", "produce", "payments"], SAMPLES);
+    shell.ok_with_input(&["topic", "produce", "payments"], SAMPLES);
     let deploy = [
         "function",
         "deploy",
@@ -75,7 +75,7 @@ pub fn functions(shell: &Shell<'_>) {
         "60",
     ];
     assert_eq!(shell.ok(&deploy), "discount: deployed, generation 1\n");
-    let first = shell.settled("function", "discount", "running")["spec"].clone();
+    let first = shell.wait_until_caught_up("function", "discount", "running")["spec"].clone();
     assert_eq!(shell.lines_of("discounted", 2).len(), 2);
     assert_eq!(shell.lines_of("undone", 1), ["not json"]);
     shared_verbs(shell, "function", "discount");
@@ -95,12 +95,12 @@ pub fn functions(shell: &Shell<'_>) {
         "--no-wait",
     ];
     assert_eq!(shell.ok(&again), "discount: deployed, generation 2\n");
-    taken_back(shell, "function", "discount", &first);
-    deleted(shell, "function", "discount");
-    begins_at_the_end(shell, &component);
+    roll_back(shell, "function", "discount", &first);
+    assert_deletes(shell, "function", "discount");
+    starts_at_latest(shell, &component);
 }
 
-fn begins_at_the_end(shell: &Shell<'_>, component: &str) {
+fn starts_at_latest(shell: &Shell<'_>, component: &str) {
     let late = [
         "function",
         "deploy",
@@ -122,11 +122,11 @@ fn begins_at_the_end(shell: &Shell<'_>, component: &str) {
         "33554432",
     ];
     shell.ok(&late);
-    let limits = shell.settled("function", "late", "running")["spec"]["limits"].clone();
+    let limits = shell.wait_until_caught_up("function", "late", "running")["spec"]["limits"].clone();
     assert_eq!((&limits["cpu_ms"], &limits["memory_bytes"]), (&json!(5000), &json!(33_554_432)));
-    shell.typed(&["topic", "produce", "payments"], "{\"id\":3,\"amount\":1000}\n");
+    shell.ok_with_input(&["topic", "produce", "payments"], "{\"id\":3,\"amount\":1000}\n");
     assert!(shell.lines_of("later", 1)[0].contains("\"id\":3"), "only what came after it");
-    deleted(shell, "function", "late");
+    assert_deletes(shell, "function", "late");
 }
 
 pub fn connectors(shell: &Shell<'_>) {
@@ -157,7 +157,7 @@ pub fn connectors(shell: &Shell<'_>) {
     assert!(shell.ok(&[&["connector", "validate"], &given[..]].concat()).contains("valid"));
     assert!(shell.fails(&["connector", "describe", "people"]).contains("people"), "validating makes nothing");
     assert!(shell.ok(&[&["connector", "create", "--timeout", "60"], &given[..]].concat()).contains("generation 1"));
-    let first = shell.settled("connector", "people", "finished")["spec"].clone();
+    let first = shell.wait_until_caught_up("connector", "people", "finished")["spec"].clone();
     assert_eq!(first["type"], "file", "an option wins over the file");
     assert_eq!(shell.lines_of("people", 2), ["{\"id\":1,\"name\":\"Ada\"}", "{\"id\":2,\"name\":\"Bob\"}"]);
     assert_eq!(shell.lines_of("broken", 1), ["\"3"]);
@@ -165,13 +165,13 @@ pub fn connectors(shell: &Shell<'_>) {
     shared_verbs(shell, "connector", "people");
     assert_eq!(shell.lines_of("people", 4).len(), 4, "it was reset to the start, so it read the file once more");
     let other = ["connector", "create", "people", "--type", "file", "--topic", "people", "--set", &path, "--no-wait"];
-    replaces_only_if_told(shell, &other);
-    taken_back(shell, "connector", "people", &first);
-    deleted(shell, "connector", "people");
+    replaces_only_on_request(shell, &other);
+    roll_back(shell, "connector", "people", &first);
+    assert_deletes(shell, "connector", "people");
 }
 
 /// Runs a `create` whose name exists with other settings.
-fn replaces_only_if_told(shell: &Shell<'_>, create: &[&str]) {
+fn replaces_only_on_request(shell: &Shell<'_>, create: &[&str]) {
     let error = shell.fails(create);
     assert!(error.contains("already exists") && error.contains("--replace"), "{error}");
     shell.ok(&[create, &["--replace"]].concat());
@@ -179,10 +179,10 @@ fn replaces_only_if_told(shell: &Shell<'_>, create: &[&str]) {
 
 pub fn streams(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "numbers"]);
-    shell.typed(&["topic", "produce", "numbers"], "{\"n\":1}\n{\"n\":2}\n");
+    shell.ok_with_input(&["topic", "produce", "numbers"], "{\"n\":1}\n{\"n\":2}\n");
     let statement = |field: &str| format!("CREATE STREAM copied AS SELECT _value->>'n' AS {field} FROM numbers");
     assert_eq!(shell.ok(&["stream", "create", &statement("n"), "--timeout", "60"]), "copied: created, generation 1\n");
-    let first = shell.settled("stream", "copied", "running")["spec"].clone();
+    let first = shell.wait_until_caught_up("stream", "copied", "running")["spec"].clone();
     assert_eq!(shell.lines_of("copied", 2), ["{\"n\":\"1\"}", "{\"n\":\"2\"}"]);
     shell.start(&["sql", "--follow", "-c", "SELECT n FROM copied"], r#"{"op":"insert","row":{"n":"2"}}"#).stop();
     shared_verbs(shell, "stream", "copied");
@@ -191,8 +191,8 @@ pub fn streams(shell: &Shell<'_>) {
     assert!(again.contains("already exists") && again.contains("CREATE OR REPLACE STREAM"), "{again}");
     let replaced = statement("m").replacen("CREATE", "CREATE OR REPLACE", 1);
     assert_eq!(shell.ok(&["stream", "create", &replaced, "--no-wait"]), "copied: created, generation 2\n");
-    taken_back(shell, "stream", "copied", &first);
-    deleted(shell, "stream", "copied");
+    roll_back(shell, "stream", "copied", &first);
+    assert_deletes(shell, "stream", "copied");
 }
 
 /// Tests buses and rules.
@@ -221,9 +221,9 @@ pub fn events(shell: &Shell<'_>) {
     let one = shell.file("event.json", &event("1", 500).to_string());
     assert_eq!(shell.ok(&["bus", "put", "shop", &one]), "shop: 1 accepted, 0 duplicates\n");
     let both = json!([event("1", 500), event("2", 5)]).to_string();
-    assert_eq!(shell.typed(&["bus", "put", "shop"], &both), "shop: 1 accepted, 1 duplicates\n");
+    assert_eq!(shell.ok_with_input(&["bus", "put", "shop"], &both), "shop: 1 accepted, 1 duplicates\n");
     assert_eq!(shell.rows(&["bus", "describe", "shop"])[0]["events"], 2);
-    let first = shell.settled("rule", "large", "running")["spec"].clone();
+    let first = shell.wait_until_caught_up("rule", "large", "running")["spec"].clone();
     assert!(shell.lines_of("large-orders", 1)[0].contains("\"id\":\"1\""));
     let tested = shell.rows(&["rule", "test", &one]);
     assert_eq!((&tested[0]["rule"], &tested[0]["matches"]), (&json!("large"), &json!(true)));
@@ -236,9 +236,9 @@ pub fn events(shell: &Shell<'_>) {
     let whole = shell.file("rule.json", &json!({"pattern": {"n": [1]}}).to_string());
     let posted = format!("http://{}/v1/topics/ones/records", shell.http());
     let other = ["rule", "create", "large", "--topic", "plain", "--file", &whole, "--to-url", &posted, "--no-wait"];
-    replaces_only_if_told(shell, &other);
-    taken_back(shell, "rule", "large", &first);
-    deleted(shell, "rule", "large");
+    replaces_only_on_request(shell, &other);
+    roll_back(shell, "rule", "large", &first);
+    assert_deletes(shell, "rule", "large");
     assert_eq!(shell.ok(&["bus", "delete", "shop"]), "shop: deleted\n");
     assert!(shell.rows(&["bus", "list"]).is_empty());
 }
@@ -246,7 +246,7 @@ pub fn events(shell: &Shell<'_>) {
 /// Lets a deployment of each kind fail, and restarts its failed task. Uses the component that [`functions`] has built.
 pub fn failures(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "words"]);
-    shell.typed(&["topic", "produce", "words"], "x\n");
+    shell.ok_with_input(&["topic", "produce", "words"], "x\n");
     let component = shell.path("discount/discount.wasm");
     shell.ok(&[
         "function",
@@ -296,7 +296,7 @@ pub fn failures(shell: &Shell<'_>) {
     ]);
     assert!(shell.fails(&["rule", "restart", "stuck", "--failed"]).contains("has no failed task"));
     shell.ok(&["topic", "delete", "gone"]);
-    shell.typed(&["bus", "put", "alarms"], r#"{"specversion":"1.0","id":"1","source":"/hall","type":"fire"}"#);
+    shell.ok_with_input(&["bus", "put", "alarms"], r#"{"specversion":"1.0","id":"1","source":"/hall","type":"fire"}"#);
     restart_failed(shell, "rule", || drop(shell.ok(&["topic", "create", "gone"])));
     assert!(shell.lines_of("gone", 1)[0].contains("fire"));
 }
@@ -304,7 +304,7 @@ pub fn failures(shell: &Shell<'_>) {
 /// Waits until the deployment `stuck` has failed, calls `repair`, and restarts the failed task.
 fn restart_failed(shell: &Shell<'_>, kind: &str, repair: impl FnOnce()) {
     let has_failed = || (shell.rows(&[kind, "describe", "stuck"])[0]["state"] == "failed").then_some(());
-    eventually(&format!("the {kind} has failed"), PATIENCE, has_failed);
+    eventually(&format!("the {kind} has failed"), TIMEOUT, has_failed);
     repair();
     assert!(shell.ok(&[kind, "restart", "stuck", "--failed"]).contains("accepted"));
 }

@@ -1,7 +1,7 @@
 //! Commands that need no running node, or that start one: serve, demo, doctor, config, completions, version, help.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{PATIENCE, Running, Shell};
+use crate::verbs::shell::{TIMEOUT, Running, Shell};
 use millstream_e2e::eventually;
 use serde_json::Value;
 use std::fs::File;
@@ -72,12 +72,12 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
     let second = Running::start(line, &args, &[], &folder.join("newcomer.log"), "http");
     assert_eq!(shell.rows(&["cluster", "status", "--wait", "2"]).len(), 2);
     second.stop();
-    eventually("the stopped node can be removed", PATIENCE, || {
-        shell.try_typed(&["cluster", "remove", "2"], "").status.success().then_some(())
+    eventually("the stopped node can be removed", TIMEOUT, || {
+        shell.run_with_input(&["cluster", "remove", "2"], "").status.success().then_some(())
     });
     assert_eq!(shell.rows(&["cluster", "status"]).len(), 1);
     assert_eq!(shell.rows(&["cluster", "accept-loss"]).len(), 0, "every partition has a leader");
-    assert!(!shell.try_typed(&["cluster", "mark-restored", &member], "").status.success(), "its node runs");
+    assert!(!shell.run_with_input(&["cluster", "mark-restored", &member], "").status.success(), "its node runs");
     first.stop();
     assert!(shell.ok(&["cluster", "mark-restored", &newcomer]).contains("marked as a copy"));
     assert!(shell.ok(&["cluster", "accept-copy", &newcomer]).contains("accepted"));
@@ -118,8 +118,8 @@ pub fn serve_takes_its_options(line: &CommandLine, folder: &Path, work: impl FnO
     work(&shell);
     node.stop();
     let log = std::fs::read_to_string(log).unwrap();
-    let said: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(said.iter().any(|line| line.to_string().contains("serving")), "{log}");
+    let startup_output: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert!(startup_output.iter().any(|line| line.to_string().contains("serving")), "{log}");
 }
 
 /// Tests doctor, config, completions and version.
@@ -140,10 +140,10 @@ pub fn checks(line: &CommandLine, folder: &Path) {
         assert!(script.contains(word) && script.contains("rollback"), "{name}: {script:.200}");
     }
     let script = shell.file("completions", &shell.ok(&["completions", "bash"]));
-    let asked = format!(
+    let query = format!(
         "source {script} && COMP_WORDS=(millstream tier off) COMP_CWORD=2 && _millstream millstream off tier && echo ${{COMPREPLY[@]}}"
     );
-    let completed = Command::new("bash").args(["-c", &asked]).output().unwrap();
+    let completed = Command::new("bash").args(["-c", &query]).output().unwrap();
     assert_eq!(
         String::from_utf8_lossy(&completed.stdout).trim(),
         "offload",
@@ -195,15 +195,15 @@ pub fn logs(line: &CommandLine, folder: &Path) {
 }
 
 /// Checks that `help` prints the same text for every command as its `--help` option.
-pub fn help_is_the_same_by_word_and_by_option(line: &CommandLine) {
+pub fn help_command_matches_help_option(line: &CommandLine) {
     for (verb, text) in line.helps() {
-        let said = |args: &[&str]| String::from_utf8(line.run(args, "", &[]).stdout).unwrap();
+        let startup_output = |args: &[&str]| String::from_utf8(line.run(args, "", &[]).stdout).unwrap();
         let words: Vec<&str> = verb.iter().map(String::as_str).collect();
-        assert_eq!(said(&[&["help"], &words[..]].concat()), *text, "help {}", verb.join(" "));
+        assert_eq!(startup_output(&[&["help"], &words[..]].concat()), *text, "help {}", verb.join(" "));
         if let [group, word] = words[..]
             && ["list", "status", "check"].contains(&word)
         {
-            assert_eq!(said(&[group, "help", word]), *text, "{group} help {word}");
+            assert_eq!(startup_output(&[group, "help", word]), *text, "{group} help {word}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `topic produce` and `topic consume`: which records are read, how they are written, and that nothing changes on the way.
 
-use crate::verbs::shell::{PATIENCE, Shell};
+use crate::verbs::shell::{TIMEOUT, Shell};
 use millstream_e2e::binary;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -25,7 +25,7 @@ pub fn reading(shell: &Shell<'_>) {
                 .to_string()
         })
         .collect();
-    shell.typed(&["topic", "produce", "sales", "--json"], &records.join("\n"));
+    shell.ok_with_input(&["topic", "produce", "sales", "--json"], &records.join("\n"));
     for (args, expected) in [
         (&[][..], 0..10),
         (&["-n", "3"], 7..10),
@@ -62,7 +62,7 @@ pub fn reading(shell: &Shell<'_>) {
     let mut first = String::new();
     BufReader::new(follower.stdout.take().unwrap()).read_line(&mut first).unwrap();
     assert_eq!(first, "{\"amount\":70}\n");
-    let ended = millstream_e2e::eventually("the follower ends", PATIENCE, || follower.try_wait().unwrap());
+    let ended = millstream_e2e::eventually("the follower ends", TIMEOUT, || follower.try_wait().unwrap());
     assert!(ended.success(), "{ended}");
 }
 
@@ -94,7 +94,7 @@ pub fn writing(shell: &Shell<'_>) {
 
     shell.ok(&["topic", "create", "keyed", "--config", "cleanup.policy=compact"]);
     let options = ["--header", "a=1", "-H", "b=x=y", "--partition", "0", "--timestamp", "2026-01-31", "--tombstone"];
-    shell.typed(
+    shell.ok_with_input(
         &[&["topic", "produce", "keyed", "-K", "\\t", "--key", "none"], &options[..]].concat(),
         "ada\tone\r\nada\t\nalone\n",
     );
@@ -106,7 +106,7 @@ pub fn writing(shell: &Shell<'_>) {
             "none alone 5 a=1,b=x=y 2026-01-31T00:00:00.000Z",
         ]
     );
-    let output = shell.try_typed(&["topic", "produce", "keyed", "--key-separator", ":"], "a:1\nno key\nb:2\n");
+    let output = shell.run_with_input(&["topic", "produce", "keyed", "--key-separator", ":"], "a:1\nno key\nb:2\n");
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{error}");
     // The second wording is Apache Kafka's.
@@ -127,7 +127,7 @@ pub fn schemas(shell: &Shell<'_>) {
     let schema = r#"{"type":"record","name":"Paid","fields":[{"name":"user","type":"string"},{"name":"amount","type":"double"}]}"#;
     shell.ok(&["schema", "register", "paid-value", &shell.file("paid.avsc", schema), "--type", "avro"]);
     let given = "{\"amount\":120.5,\"user\":\"ada\"}\n{\"amount\":\"much\",\"user\":\"bob\"}\n{\"amount\":9,\"user\":\"eve\"}\n";
-    let output = shell.try_typed(&["topic", "produce", "paid"], given);
+    let output = shell.run_with_input(&["topic", "produce", "paid"], given);
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(error.contains("line 2: ") && error.contains("field \"amount\"") && error.contains("--raw"), "{error}");
     let read = ["{\"user\":\"ada\",\"amount\":120.5}", "{\"user\":\"eve\",\"amount\":9.0}"];
@@ -136,11 +136,11 @@ pub fn schemas(shell: &Shell<'_>) {
     let stored = lines(shell, &["paid", "--raw", "-f", "%v{hex}"]);
     assert!(stored[0].starts_with("00") && stored[0].ends_with("066164610000000000205e40"), "{stored:?}");
     // --raw writes a value that does not match the schema. The value is printed unchanged and matches no condition.
-    shell.typed(&["topic", "produce", "paid", "--raw"], "{\"amount\":0}\n");
+    shell.ok_with_input(&["topic", "produce", "paid", "--raw"], "{\"amount\":0}\n");
     assert_eq!(lines(shell, &["paid", "-n", "1"]), ["{\"amount\":0}"]);
     assert_eq!(lines(shell, &["paid", "--where", "amount < 100"]), read[1..]);
-    let told = shell.try_typed(&["topic", "consume", "paid", "--where", "true"], "").stderr;
-    assert!(String::from_utf8(told).unwrap().contains("1 record does not fit the schema of \"paid\""));
+    let report = shell.run_with_input(&["topic", "consume", "paid", "--where", "true"], "").stderr;
+    assert!(String::from_utf8(report).unwrap().contains("1 record does not fit the schema of \"paid\""));
 }
 
 /// `consume -o json | produce --json` keeps every byte of keys, values and headers, whatever they are.
@@ -178,11 +178,11 @@ pub fn copies_are_exact(shell: &Shell<'_>) {
     for topic in ["dead", "again"] {
         shell.ok(&["topic", "create", topic, "--partitions", "1", "--config", "retention.ms=-1"]);
     }
-    shell.typed(&["topic", "produce", "dead", "--json"], &text(&lines));
+    shell.ok_with_input(&["topic", "produce", "dead", "--json"], &text(&lines));
     let dead = shell.ok(&["topic", "consume", "dead", "-o", "json"]);
     let read = without_place(dead.lines().map(|line| serde_json::from_str(line).unwrap()).collect());
     let changed = lines.iter().zip(&read).find(|(written, read)| written != read);
     assert!(changed.is_none() && read.len() == lines.len(), "{changed:?}");
-    shell.typed(&["topic", "produce", "again", "--json"], &dead);
+    shell.ok_with_input(&["topic", "produce", "again", "--json"], &dead);
     assert_eq!(shell.ok(&["topic", "consume", "again", "-o", "json"]), dead);
 }

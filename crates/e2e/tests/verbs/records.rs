@@ -1,7 +1,7 @@
 //! Commands for topics, groups, schemas, SQL and cold storage.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{PATIENCE, Shell};
+use crate::verbs::shell::{TIMEOUT, Shell};
 use crate::verbs::with_node;
 use millstream_e2e::{Family, binary, clients_folder, eventually};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 pub fn topics(shell: &Shell<'_>) {
     let made = shell.ok(&["topic", "create", "orders", "--partitions", "2", "--config", "retention.ms=100000000000"]);
     assert_eq!(made, "orders: created with 2 partitions\n");
-    shell.typed(&["topic", "produce", "orders", "--key-separator", ":", "--partition", "1"], "a:1\nb:2\nc:3\n");
+    shell.ok_with_input(&["topic", "produce", "orders", "--key-separator", ":", "--partition", "1"], "a:1\nb:2\nc:3\n");
     let consumed = shell.rows(&["topic", "consume", "orders", "--partition", "1", "--from", "1", "--limit", "1"]);
     assert_eq!((&consumed[0]["key"], &consumed[0]["value"]), (&json!("b"), &json!("2")));
     assert!(shell.ok(&["topic", "consume", "orders", "--partition", "0"]).is_empty());
@@ -20,7 +20,7 @@ pub fn topics(shell: &Shell<'_>) {
     std::thread::scope(|scope| {
         let follower =
             scope.spawn(|| shell.ok(&["topic", "consume", "orders", "--partition", "1", "--follow", "-n", "4"]));
-        shell.typed(&["topic", "produce", "orders", "--partition", "1"], "4\n");
+        shell.ok_with_input(&["topic", "produce", "orders", "--partition", "1"], "4\n");
         assert_eq!(follower.join().unwrap(), "1\n2\n3\n4\n");
     });
     let csv = shell.ok(&["topic", "consume", "orders", "-n", "1", "--from", "earliest", "-o", "csv"]);
@@ -61,7 +61,7 @@ pub fn topics(shell: &Shell<'_>) {
 
 pub fn groups(shell: &Shell<'_>, kafka: &str) {
     let member = Family::FranzGo.group(kafka, "orders", "workers");
-    eventually("the member has read four records", PATIENCE, || (member.records().len() >= 4).then_some(()));
+    eventually("the member has read four records", TIMEOUT, || (member.records().len() >= 4).then_some(()));
     let listed = shell.rows(&["group", "list"]);
     assert!(listed.iter().any(|one| one["group"] == "workers" && one["members"] == 1), "{listed:?}");
     let reset = ["group", "reset", "workers", "--topic", "orders", "--to", "earliest"];
@@ -78,7 +78,7 @@ pub fn groups(shell: &Shell<'_>, kafka: &str) {
         assert_eq!(lags, expected, "{group}");
     };
     // The offsets topic exists, because the member has committed an offset.
-    let refused = shell.try_typed(&["topic", "produce", "__consumer_offsets"], "x\n");
+    let refused = shell.run_with_input(&["topic", "produce", "__consumer_offsets"], "x\n");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("only the node can"), "{refused:?}");
     lag(0);
     assert!(shell.ok(&["group", "describe", "workers"]).starts_with("workers  "));
@@ -123,13 +123,13 @@ pub fn schemas(shell: &Shell<'_>) {
 
 pub fn sql(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "people", "--partitions", "1"]);
-    shell.typed(&["topic", "produce", "people"], "{\"name\":\"Ada\"}\n{\"name\":\"Bob\"}\n");
+    shell.ok_with_input(&["topic", "produce", "people"], "{\"name\":\"Ada\"}\n{\"name\":\"Bob\"}\n");
     let query = "SELECT _value->>'name' AS name FROM people ORDER BY _offset";
     let expected = [json!({"name": "Ada"}), json!({"name": "Bob"})];
     assert_eq!(shell.rows(&["sql", "--command", query]), expected);
     let file = shell.file("query.sql", query);
     assert_eq!(shell.rows(&["sql", "--file", &file]), expected);
-    assert_eq!(shell.typed(&["sql", "-o", "csv"], query), "name\nAda\nBob\n");
+    assert_eq!(shell.ok_with_input(&["sql", "-o", "csv"], query), "name\nAda\nBob\n");
     prompt(shell);
 }
 
@@ -164,7 +164,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
     let store = format!("tier.url={}", folder.join("bucket").display());
     with_node(line, folder, &[&store], |shell| {
         shell.ok(&["topic", "create", "kept", "--config", "remote.storage.enable=true"]);
-        shell.typed(&["topic", "produce", "kept"], "one\ntwo\n");
+        shell.ok_with_input(&["topic", "produce", "kept"], "one\ntwo\n");
         assert!(shell.ok(&["tier", "offload", "kept", "--drop-local"]).contains("segments copied"));
         assert!(shell.ok(&["tier", "offload", "kept", "--accept-loss"]).contains("0 offsets given up"));
         let status = shell.rows(&["tier", "status", "kept"]);

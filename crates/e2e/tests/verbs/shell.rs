@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 /// Timeout for any operation. Generous because the machine may be busy.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command that runs until it is stopped.
 pub struct Running<'a> {
@@ -17,7 +17,7 @@ pub struct Running<'a> {
     args: Vec<String>,
     process: Option<Child>,
     /// Output before the command was ready.
-    pub said: Vec<String>,
+    pub startup_output: Vec<String>,
 }
 
 impl<'a> Running<'a> {
@@ -26,38 +26,38 @@ impl<'a> Running<'a> {
         let log = std::fs::File::options().create(true).append(true).open(log).unwrap();
         let mut process = line.spawn(args, environment, Stdio::from(log));
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let mut said = Vec::new();
-        while !said.last().is_some_and(|line: &String| line.starts_with(ready)) {
+        let mut startup_output = Vec::new();
+        while !startup_output.last().is_some_and(|line: &String| line.starts_with(ready)) {
             let next = lines.next().and_then(Result::ok);
-            said.push(
+            startup_output.push(
                 next.unwrap_or_else(|| {
-                    panic!("millstream {} ended before it said {ready:?}: {said:?}", args.join(" "))
+                    panic!("millstream {} ended before it said {ready:?}: {startup_output:?}", args.join(" "))
                 }),
             );
         }
         // The remaining output is discarded. Otherwise a full pipe would block the process.
         std::thread::spawn(move || lines.for_each(drop));
-        Self { line, args: args.iter().map(|word| (*word).to_owned()).collect(), process: Some(process), said }
+        Self { line, args: args.iter().map(|word| (*word).to_owned()).collect(), process: Some(process), startup_output }
     }
 
     /// Returns the text after `name` in the first line that starts with it.
     pub fn after(&self, name: &str) -> String {
-        let found = self.said.iter().find_map(|line| line.trim().strip_prefix(name));
-        found.unwrap_or_else(|| panic!("nothing said {name:?}: {:?}", self.said)).trim().to_owned()
+        let found = self.startup_output.iter().find_map(|line| line.trim().strip_prefix(name));
+        found.unwrap_or_else(|| panic!("nothing said {name:?}: {:?}", self.startup_output)).trim().to_owned()
     }
 
     /// Waits until the command exits by itself, which it must do successfully.
-    pub fn ends(mut self) {
+    pub fn wait_for_exit(mut self) {
         let process = self.process.as_mut().unwrap();
-        assert!(eventually("the command ends", PATIENCE, || process.try_wait().unwrap()).success());
+        assert!(eventually("the command ends", TIMEOUT, || process.try_wait().unwrap()).success());
     }
 
     /// Stops the command, which must exit successfully.
     pub fn stop(mut self) {
         let process = self.process.take().unwrap();
-        let told = Command::new("kill").args(["-TERM", &process.id().to_string()]).status().unwrap();
-        assert!(told.success());
-        self.line.ended(&self.args.iter().map(String::as_str).collect::<Vec<_>>(), process);
+        let status = Command::new("kill").args(["-TERM", &process.id().to_string()]).status().unwrap();
+        assert!(status.success());
+        self.line.wait_and_record(&self.args.iter().map(String::as_str).collect::<Vec<_>>(), process);
     }
 }
 
@@ -111,7 +111,7 @@ impl<'a> Shell<'a> {
     }
 
     /// Runs a command that must succeed, with standard input, and returns its standard output.
-    pub fn typed(&self, args: &[&str], input: &str) -> String {
+    pub fn ok_with_input(&self, args: &[&str], input: &str) -> String {
         let output = self.line.run(args, input, &self.environment());
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "millstream {} failed: {error}", args.join(" "));
@@ -119,13 +119,13 @@ impl<'a> Shell<'a> {
     }
 
     /// Runs a command with standard input and returns its output, whether it succeeds or fails.
-    pub fn try_typed(&self, args: &[&str], input: &str) -> Output {
+    pub fn run_with_input(&self, args: &[&str], input: &str) -> Output {
         self.line.run(args, input, &self.environment())
     }
 
     /// Runs a command that must succeed, without input, and returns its standard output.
     pub fn ok(&self, args: &[&str]) -> String {
-        self.typed(args, "")
+        self.ok_with_input(args, "")
     }
 
     /// Starts a command that runs until it is stopped, and waits for a line that starts with `ready`.
@@ -148,7 +148,7 @@ impl<'a> Shell<'a> {
 
     /// Waits until a topic has `count` records, and returns them sorted.
     pub fn lines_of(&self, topic: &str, count: usize) -> Vec<String> {
-        eventually(&format!("{topic} has {count} records"), PATIENCE, || {
+        eventually(&format!("{topic} has {count} records"), TIMEOUT, || {
             let mut lines: Vec<String> = self.ok(&["topic", "consume", topic]).lines().map(str::to_owned).collect();
             lines.sort();
             (lines.len() == count).then_some(lines)
@@ -156,8 +156,8 @@ impl<'a> Shell<'a> {
     }
 
     /// Waits until a deployment is in `state` and has no unread records, and returns its description.
-    pub fn settled(&self, kind: &str, name: &str, state: &str) -> Value {
-        eventually(&format!("{kind} {name} is {state} and has read all"), PATIENCE, || {
+    pub fn wait_until_caught_up(&self, kind: &str, name: &str, state: &str) -> Value {
+        eventually(&format!("{kind} {name} is {state} and has read all"), TIMEOUT, || {
             let one = self.rows(&[kind, "describe", name]).remove(0);
             (one["state"] == state && one["lag"] == 0).then_some(one)
         })

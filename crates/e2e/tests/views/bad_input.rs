@@ -8,7 +8,7 @@ use std::process::Command;
 const COUNT: &str = "AS SELECT count(*) AS n FROM orders";
 
 #[test]
-fn wrong_statements_name_the_way_out() {
+fn invalid_statements_suggest_a_fix() {
     let node = Node::start(&[]);
     let shop = Shop::create(&node);
     node.ok(&["topic", "create", "v"]);

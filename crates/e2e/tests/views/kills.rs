@@ -1,6 +1,6 @@
 //! Views equal their queries after `kill -9` under load. `MILLSTREAM_VIEW_KILLS` sets the number of kills.
 
-use crate::views::shop::{PATIENCE, REVENUE, Shop, customer, order, produce};
+use crate::views::shop::{TIMEOUT, REVENUE, Shop, customer, order, produce};
 use millstream_e2e::{Cluster, Node, eventually};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
@@ -40,7 +40,7 @@ fn under_load(http: &str, work: impl FnOnce()) {
 
 /// Waits until the count is above `seen`.
 fn progress(node: &Node, seen: u64) -> u64 {
-    eventually("the view counts more orders", PATIENCE, || {
+    eventually("the view counts more orders", TIMEOUT, || {
         let rows = node.run_if_alive(&["sql", "-o", "csv", "-c", "SELECT n FROM counted"])?;
         let count: u64 = rows.lines().nth(1)?.parse().unwrap();
         (count > seen).then_some(count)

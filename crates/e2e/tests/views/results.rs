@@ -1,6 +1,6 @@
 //! The results of views: as tables, as topics, and as a stream of changes.
 
-use crate::views::shop::{PATIENCE, REVENUE, Shop, customer, order};
+use crate::views::shop::{TIMEOUT, REVENUE, Shop, customer, order};
 use millstream_e2e::{Node, binary, clients_folder};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -94,7 +94,7 @@ fn a_follower_gets_the_rows_and_then_their_changes() {
     let mut follower = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (output, (sender, lines)) = (BufReader::new(follower.stdout.take().unwrap()), std::sync::mpsc::channel());
     std::thread::spawn(move || output.lines().try_for_each(|line| sender.send(line.unwrap())));
-    let next = || serde_json::from_str::<Value>(&lines.recv_timeout(PATIENCE).unwrap()).unwrap();
+    let next = || serde_json::from_str::<Value>(&lines.recv_timeout(TIMEOUT).unwrap()).unwrap();
     for n in [1, 2] {
         assert_eq!(next(), json!({"op": "upsert", "key": {"id": 1}, "row": {"n": n}}));
         shop.produce("orders", &order(1, 0, 1.0));

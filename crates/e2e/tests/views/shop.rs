@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const REVENUE: &str = "SELECT c.country, date_bin(INTERVAL '1 minute', o.created_at) AS minute, count(*) AS orders, sum(o.amount) AS amount
   FROM orders o JOIN latest(customers) c ON c._key = o.customer_id::text
   GROUP BY c.country, minute";
@@ -70,7 +70,7 @@ impl<'a> Shop<'a> {
     pub fn expect(&self, sql: &str, expected: &[impl AsRef<str>]) {
         let expected: Vec<&str> = expected.iter().map(AsRef::as_ref).collect();
         let mut last = Vec::new();
-        eventually(&format!("{sql} returns {expected:?}"), PATIENCE, || {
+        eventually(&format!("{sql} returns {expected:?}"), TIMEOUT, || {
             let rows = self.rows(sql);
             if rows != expected && rows != last {
                 println!("{sql} returns {rows:?}\n{}", self.0.ok(&["stream", "list"]));

@@ -5,7 +5,7 @@ use millstream_e2e::Node;
 use serde_json::json;
 
 #[test]
-fn a_stream_joins_a_table_as_it_is_at_the_time_of_each_record() {
+fn stream_joins_the_table_state_at_each_record() {
     let mut node = Node::start(&[]);
     let shop = Shop::create(&node);
     shop.produce("orders", &order(1, 0, 1.0));

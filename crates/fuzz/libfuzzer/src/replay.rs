@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::{fs, slice};
 
 static COUNTERS: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
-static PLACES: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
+static ADDRESSES: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
 
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_8bit_counters_init(begin: usize, end: usize) {
@@ -31,8 +31,8 @@ extern "C" fn __sanitizer_cov_8bit_counters_init(begin: usize, end: usize) {
 
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_pcs_init(begin: usize, end: usize) {
-    PLACES[0].store(begin, Relaxed);
-    PLACES[1].store(end, Relaxed);
+    ADDRESSES[0].store(begin, Relaxed);
+    ADDRESSES[1].store(end, Relaxed);
 }
 
 /// Callbacks of the instrumentation that this program does not need.
@@ -68,12 +68,12 @@ fn counters() -> &'static mut [u8] {
 }
 
 /// Returns the code address of each edge as an offset in the program file, or `None` for code that the linker removed.
-fn places() -> Vec<Option<u64>> {
-    let [begin, end] = [0, 1].map(|at| PLACES[at].load(Relaxed));
+fn edge_addresses() -> Vec<Option<u64>> {
+    let [begin, end] = [0, 1].map(|at| ADDRESSES[at].load(Relaxed));
     // SAFETY: the compiler passed the start and end of its own table, whose entries are pairs of an address and a flag.
     let pairs = unsafe { slice::from_raw_parts(begin as *const [usize; 2], (end - begin) / size_of::<[usize; 2]>()) };
     let start = &raw const __executable_start as usize;
-    pairs.iter().map(|[place, _]| place.checked_sub(start).map(|place| place as u64)).collect()
+    pairs.iter().map(|[address, _]| address.checked_sub(start).map(|address| address as u64)).collect()
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -106,9 +106,9 @@ fn coverage(target: &Target, folder: &Path) -> Result<(), Box<dyn Error>> {
     let context = context(&program)?;
     let (mut edges, mut covered) = (0_u64, 0_u64);
     let mut functions: BTreeMap<String, bool> = BTreeMap::new();
-    for (place, is_reached) in places().into_iter().zip(reached) {
-        let Some((file, function)) = place.and_then(|place| found(&context, place)) else { continue };
-        if !target.covers.iter().any(|part| file.contains(part)) || file.contains("/tests/") || writes(&function) {
+    for (address, is_reached) in edge_addresses().into_iter().zip(reached) {
+        let Some((file, function)) = address.and_then(|address| locate(&context, address)) else { continue };
+        if !target.covers.iter().any(|part| file.contains(part)) || file.contains("/tests/") || is_encoder(&function) {
             continue;
         }
         edges += 1;
@@ -125,9 +125,9 @@ fn coverage(target: &Target, folder: &Path) -> Result<(), Box<dyn Error>> {
 
 /// Returns whether a function encodes or formats a value. Fuzz targets call such functions only to check what was
 /// decoded, so they do not count towards coverage.
-fn writes(function: &str) -> bool {
-    const BEGIN: [&str; 7] = ["encode", "compute_size", "write_", "put_", "fmt", "print", "drop_"];
-    BEGIN.iter().any(|begin| function.starts_with(begin))
+fn is_encoder(function: &str) -> bool {
+    const PREFIXES: [&str; 7] = ["encode", "compute_size", "write_", "put_", "fmt", "print", "drop_"];
+    PREFIXES.iter().any(|begin| function.starts_with(begin))
 }
 
 type Reader<'a> = EndianSlice<'a, RunTimeEndian>;
@@ -142,8 +142,8 @@ fn context(program: &[u8]) -> Result<Context<Reader<'_>>, Box<dyn Error>> {
 }
 
 /// Returns the file and function of a code address. For inlined code, this is the innermost function.
-fn found(context: &Context<Reader<'_>>, place: u64) -> Option<(String, String)> {
-    let mut frames = context.find_frames(place).skip_all_loads().ok()?;
+fn locate(context: &Context<Reader<'_>>, address: u64) -> Option<(String, String)> {
+    let mut frames = context.find_frames(address).skip_all_loads().ok()?;
     let frame = frames.next().ok()??;
     let function = frame.function?.demangle().ok()?.into_owned();
     let file = frame.location?.file?.to_owned();

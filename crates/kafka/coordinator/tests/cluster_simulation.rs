@@ -54,7 +54,7 @@ async fn run(seed: u64) -> Vec<(&'static str, usize)> {
     let mut counts = history.counts();
     counts.push(("leader epochs", usize::try_from(cluster.state(cluster::DATA[0]).leader_epoch.0).unwrap()));
     counts.extend(cluster.faults.lock().iter().map(|(_, kind, _)| (*kind, 1)));
-    (0..cluster::BROKERS).for_each(|place| cluster.kill(place));
+    (0..cluster::BROKERS).for_each(|host_index| cluster.kill(host_index));
     counts
 }
 

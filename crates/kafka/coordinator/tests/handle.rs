@@ -190,7 +190,7 @@ async fn members_join_sync_and_leave() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_member_is_removed_by_the_clock_alone() {
+async fn silent_member_expires() {
     let node = Node::new().await;
     let joined = node.stable().await;
     tokio::time::sleep(Duration::from_millis(9_999)).await;
@@ -217,7 +217,7 @@ async fn acknowledged_commits_and_members_survive_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commits_that_come_during_a_write_are_written_together() {
+async fn commits_during_a_write_are_batched() {
     let node = Node::new().await;
     let log = node.log().await.clone();
     log.fault(Fault::Delay(Duration::from_millis(100)));
@@ -264,7 +264,7 @@ async fn a_refused_write_fails_its_commits_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_too_large_does_not_take_others_with_it() {
+async fn oversized_write_fails_alone() {
     let node = Node::new().await;
     let log = node.log().await;
     // The three writes share an append, which is rejected. Then each is appended separately, and the second is rejected
@@ -326,7 +326,7 @@ async fn waiters_fail_when_leadership_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_join_whose_client_went_away_holds_nobody_up() {
+async fn cancelled_join_does_not_block_others() {
     let node = Node::new().await;
     let gone = tokio::time::timeout(Duration::from_millis(10), node.handle.join(join(""))).await;
     assert!(gone.is_err());
@@ -344,7 +344,7 @@ async fn a_join_whose_client_went_away_holds_nobody_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_log_is_said_and_not_served() {
+async fn damaged_log_is_reported_and_not_served() {
     let node = Node::new().await;
     let mut builder = millstream_record::BatchBuilder::new(millstream_record::Codec::None);
     builder.push(millstream_types::TimestampMs(0), Some(&[0, 1, 0]), Some(b"x"), []);
@@ -381,7 +381,7 @@ async fn metrics_count_groups_rebalances_and_commits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn groups_offsets_and_topics_are_deleted_for_good() {
+async fn deletions_survive_a_crash() {
     let node = Node::new().await;
     for topic in ["t", "u", "v"] {
         node.handle.commit_as_admin(GROUP, one_offset(topic, 1)).await.unwrap();
@@ -406,7 +406,7 @@ async fn groups_offsets_and_topics_are_deleted_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_offsets_topic_is_made_when_its_coordinator_is_looked_for() {
+async fn find_coordinator_creates_the_offsets_topic() {
     let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
     let controller = MemoryController::new(PARTITIONS, 10);
     let handle = Service::start(runtime, Config::default(), ports(&controller), &Metrics::new());
@@ -419,10 +419,10 @@ async fn the_offsets_topic_is_made_when_its_coordinator_is_looked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_ids_are_given_once_from_as_few_blocks_as_needed() {
+async fn producer_ids_are_unique_and_use_few_blocks() {
     let node = Node::new().await;
-    let asked = (0..35).map(|_| node.handle.init_producer_id());
-    let mut ids: Vec<i64> = futures::future::join_all(asked)
+    let request = (0..35).map(|_| node.handle.init_producer_id());
+    let mut ids: Vec<i64> = futures::future::join_all(request)
         .await
         .into_iter()
         .map(|given| {
@@ -437,7 +437,7 @@ async fn producer_ids_are_given_once_from_as_few_blocks_as_needed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_by_pattern_has_its_partitions_once_the_pattern_is_matched_and_keeps_them_over_a_crash() {
+async fn pattern_assignment_survives_a_crash() {
     let node = Node::new().await;
     let beat = |epoch: i32| ConsumerHeartbeatRequest {
         group: GROUP.into(),
@@ -451,49 +451,49 @@ async fn a_member_by_pattern_has_its_partitions_once_the_pattern_is_matched_and_
         client_generates_id: true,
         ..ConsumerHeartbeatRequest::default()
     };
-    let mut told = node.handle.consumer_heartbeat(beat(0)).await.unwrap();
-    assert_eq!(told.assignment.clone().unwrap().len(), 0, "it is not matched before the answer");
+    let mut response = node.handle.consumer_heartbeat(beat(0)).await.unwrap();
+    assert_eq!(response.assignment.clone().unwrap().len(), 0, "it is not matched before the answer");
     for _ in 0..10 {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        told = node.handle.consumer_heartbeat(beat(told.epoch)).await.unwrap();
+        response = node.handle.consumer_heartbeat(beat(response.epoch)).await.unwrap();
     }
     let partitions = [(TopicId::ZERO, [0, 1].into())].into();
-    assert_eq!(told.assignment, Some(partitions));
+    assert_eq!(response.assignment, Some(partitions));
 
     let before = node.handle.describe_consumer(GROUP).unwrap();
     let node = node.crash().await;
     assert_eq!(node.handle.describe_consumer(GROUP).unwrap(), before);
-    assert_eq!(node.handle.consumer_heartbeat(beat(told.epoch)).await.unwrap().assignment, told.assignment);
+    assert_eq!(node.handle.consumer_heartbeat(beat(response.epoch)).await.unwrap().assignment, response.assignment);
 }
 
-const OF_FUNCTION: &str = "millstream-function-f";
+const FUNCTION_GROUP: &str = "millstream-function-f";
 
 #[tokio::test(start_paused = true)]
 async fn the_offsets_of_a_deployment_never_expire() {
     let node = Node::new().await;
     node.commit(7).await.unwrap();
-    node.handle.commit_as_admin(OF_FUNCTION, one_offset("t", 7)).await.unwrap();
+    node.handle.commit_as_admin(FUNCTION_GROUP, one_offset("t", 7)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(8 * 86_400)).await;
     assert_eq!(node.fetched("t"), -1);
-    assert_eq!(node.handle.fetch_as_admin(OF_FUNCTION, None).await.unwrap()[0].partitions[0].offset, Offset(7));
+    assert_eq!(node.handle.fetch_as_admin(FUNCTION_GROUP, None).await.unwrap()[0].partitions[0].offset, Offset(7));
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_the_node_changes_the_group_of_a_deployment() {
     let node = Node::new().await;
-    let (handle, group) = (&node.handle, || OF_FUNCTION.to_owned());
-    handle.commit_as_admin(OF_FUNCTION, one_offset("t", 7)).await.unwrap();
+    let (handle, group) = (&node.handle, || FUNCTION_GROUP.to_owned());
+    handle.commit_as_admin(FUNCTION_GROUP, one_offset("t", 7)).await.unwrap();
     let topics = vec![ByTopic { topic: "t".into(), partitions: vec![0] }];
     for error in [
-        handle.commit(CommitRequest::without_member(OF_FUNCTION, one_offset("t", 9))).await.unwrap_err(),
+        handle.commit(CommitRequest::without_member(FUNCTION_GROUP, one_offset("t", 9))).await.unwrap_err(),
         handle.join(JoinRequest { group: group(), ..join("") }).await.unwrap_err().error,
         handle.delete_offsets(OffsetDeleteRequest { group: group(), topics }).await.unwrap_err(),
         handle.delete(&[group()]).await.remove(0).1.unwrap_err(),
-        handle.init_transactional(OF_FUNCTION, 1_000, None).await.unwrap_err(),
+        handle.init_transactional(FUNCTION_GROUP, 1_000, None).await.unwrap_err(),
     ] {
         assert!(error.to_string().contains("is reserved for"), "{error}");
     }
-    assert_eq!(handle.fetch_as_admin(OF_FUNCTION, None).await.unwrap()[0].partitions[0].offset, Offset(7));
-    handle.delete_as_admin(OF_FUNCTION).await.unwrap();
-    assert!(handle.fetch_as_admin(OF_FUNCTION, None).await.unwrap().is_empty());
+    assert_eq!(handle.fetch_as_admin(FUNCTION_GROUP, None).await.unwrap()[0].partitions[0].offset, Offset(7));
+    handle.delete_as_admin(FUNCTION_GROUP).await.unwrap();
+    assert!(handle.fetch_as_admin(FUNCTION_GROUP, None).await.unwrap().is_empty());
 }

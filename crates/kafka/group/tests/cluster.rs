@@ -20,7 +20,7 @@ pub struct TestCluster(Arc<Mutex<ClusterState>>);
 
 impl TestCluster {
     /// Creates or replaces a topic.
-    pub fn make(&self, name: &str, partitions: i32) -> TopicId {
+    pub fn create_topic(&self, name: &str, partitions: i32) -> TopicId {
         let mut known = self.0.lock().unwrap();
         known.version += 1;
         known.made += 1;
@@ -41,7 +41,7 @@ impl TestCluster {
         known.topics.remove(name);
     }
 
-    pub fn set_times(&self, group: &str, times: GroupOverrides) {
+    pub fn set_overrides(&self, group: &str, times: GroupOverrides) {
         self.0.lock().unwrap().times.insert(group.to_owned(), times);
     }
 }

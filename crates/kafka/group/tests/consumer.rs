@@ -13,7 +13,7 @@ fn harness() -> Harness {
 }
 
 /// First heartbeat of a member.
-fn joins(member: &str, topics: &[&str]) -> ConsumerHeartbeatRequest {
+fn join_heartbeat(member: &str, topics: &[&str]) -> ConsumerHeartbeatRequest {
     ConsumerHeartbeatRequest {
         group: GROUP.into(),
         member: member.into(),
@@ -28,16 +28,16 @@ fn joins(member: &str, topics: &[&str]) -> ConsumerHeartbeatRequest {
 }
 
 /// Heartbeat without changes.
-fn still(member: &str, epoch: i32) -> ConsumerHeartbeatRequest {
-    let silent = ConsumerHeartbeatRequest { epoch, ..joins(member, &[]) };
+fn unchanged(member: &str, epoch: i32) -> ConsumerHeartbeatRequest {
+    let silent = ConsumerHeartbeatRequest { epoch, ..join_heartbeat(member, &[]) };
     ConsumerHeartbeatRequest { rebalance_timeout_ms: None, topics: None, owned: None, ..silent }
 }
 
 fn owns(member: &str, epoch: i32, owned: &Partitions) -> ConsumerHeartbeatRequest {
-    ConsumerHeartbeatRequest { owned: Some(owned.clone()), ..still(member, epoch) }
+    ConsumerHeartbeatRequest { owned: Some(owned.clone()), ..unchanged(member, epoch) }
 }
 
-fn of(topic: TopicId, partitions: &[i32]) -> Partitions {
+fn partitions_of(topic: TopicId, partitions: &[i32]) -> Partitions {
     if partitions.is_empty() {
         Partitions::new()
     } else {
@@ -45,8 +45,8 @@ fn of(topic: TopicId, partitions: &[i32]) -> Partitions {
     }
 }
 
-fn has(beaten: &HeartbeatResponse) -> &Partitions {
-    beaten.assignment.as_ref().expect("the member is told what it has")
+fn assignment_of(response: &HeartbeatResponse) -> &Partitions {
+    response.assignment.as_ref().expect("the member is told what it has")
 }
 
 fn state(harness: &Harness) -> GroupState {
@@ -55,89 +55,89 @@ fn state(harness: &Harness) -> GroupState {
 
 /// Creates a group in epoch 3 whose members `a` and `b` have two of the four partitions each.
 fn pair(harness: &mut Harness) -> TopicId {
-    let topic = harness.test_cluster.make("t", 4);
-    harness.beat(joins("a", &["t"])).unwrap();
-    harness.beat(joins("b", &["t"])).unwrap();
-    let told = harness.beat(still("a", 2)).unwrap();
-    harness.beat(owns("a", 2, has(&told))).unwrap();
-    harness.beat(still("b", 3)).unwrap();
+    let topic = harness.test_cluster.create_topic("t", 4);
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
+    harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
+    let response = harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
+    harness.consumer_heartbeat(owns("a", 2, assignment_of(&response))).unwrap();
+    harness.consumer_heartbeat(unchanged("b", 3)).unwrap();
     assert_eq!(state(harness), GroupState::Stable);
     topic
 }
 
 #[test]
-fn the_first_member_has_everything_at_once() {
+fn first_member_gets_all_partitions() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 3);
-    let beaten = harness.beat(joins("a", &["t"])).unwrap();
+    let topic = harness.test_cluster.create_topic("t", 3);
+    let response = harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
     let expected =
-        HeartbeatResponse { member: "a".into(), epoch: 2, interval_ms: 5_000, assignment: Some(of(topic, &[0, 1, 2])) };
-    assert_eq!(beaten, expected);
+        HeartbeatResponse { member: "a".into(), epoch: 2, interval_ms: 5_000, assignment: Some(partitions_of(topic, &[0, 1, 2])) };
+    assert_eq!(response, expected);
     // An unchanged assignment is not sent again.
-    assert_eq!(harness.beat(still("a", 2)).unwrap().assignment, None);
+    assert_eq!(harness.consumer_heartbeat(unchanged("a", 2)).unwrap().assignment, None);
     assert_eq!(state(&harness), GroupState::Stable);
 }
 
 #[test]
 fn a_partition_is_reassigned_only_after_revocation() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 4);
-    harness.beat(joins("a", &["t"])).unwrap();
-    let second = harness.beat(joins("b", &["t"])).unwrap();
-    assert_eq!((second.epoch, has(&second)), (3, &Partitions::new()));
+    let topic = harness.test_cluster.create_topic("t", 4);
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
+    let second = harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
+    assert_eq!((second.epoch, assignment_of(&second)), (3, &Partitions::new()));
     assert_eq!(state(&harness), GroupState::Reconciling);
 
     // `a` learns its new assignment in its old epoch. It keeps the other partitions until it reports that it has
     // revoked them.
-    let told = harness.beat(still("a", 2)).unwrap();
-    assert_eq!((told.epoch, has(&told)), (2, &of(topic, &[0, 1])));
-    assert_eq!(harness.beat(owns("a", 2, &of(topic, &[0, 1, 2]))).unwrap().epoch, 2);
+    let response = harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
+    assert_eq!((response.epoch, assignment_of(&response)), (2, &partitions_of(topic, &[0, 1])));
+    assert_eq!(harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0, 1, 2]))).unwrap().epoch, 2);
     let shown = harness.shard.describe_consumer(GROUP).unwrap();
-    assert_eq!(shown.members[0].assignment, of(topic, &[0, 1, 2, 3]), "what it has not given back is shown as its own");
-    assert_eq!(harness.beat(still("b", 3)).unwrap().assignment, None);
+    assert_eq!(shown.members[0].assignment, partitions_of(topic, &[0, 1, 2, 3]), "what it has not given back is shown as its own");
+    assert_eq!(harness.consumer_heartbeat(unchanged("b", 3)).unwrap().assignment, None);
 
-    let done = harness.beat(owns("a", 2, &of(topic, &[0, 1]))).unwrap();
+    let done = harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0, 1]))).unwrap();
     assert_eq!((done.epoch, done.assignment), (3, None));
-    assert_eq!(has(&harness.beat(still("b", 3)).unwrap()), &of(topic, &[2, 3]));
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("b", 3)).unwrap()), &partitions_of(topic, &[2, 3]));
     assert_eq!(state(&harness), GroupState::Stable);
 }
 
 #[test]
 fn a_member_that_revokes_too_late_is_removed() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 2);
-    harness.beat(joins("a", &["t"])).unwrap();
-    harness.beat(joins("b", &["t"])).unwrap();
-    harness.beat(still("a", 2)).unwrap();
+    let topic = harness.test_cluster.create_topic("t", 2);
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
+    harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
+    harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
     for _ in 0..7 {
         harness.advance(10_000);
-        let _ = harness.beat(still("a", 2));
-        harness.beat(still("b", 3)).or_else(|_| harness.beat(still("b", 4))).unwrap();
+        let _ = harness.consumer_heartbeat(unchanged("a", 2));
+        harness.consumer_heartbeat(unchanged("b", 3)).or_else(|_| harness.consumer_heartbeat(unchanged("b", 4))).unwrap();
     }
     assert_eq!(
-        harness.beat(still("a", 2)).unwrap_err(),
+        harness.consumer_heartbeat(unchanged("a", 2)).unwrap_err(),
         Error::UnknownMemberId { group: GROUP.into(), member: "a".into() }
     );
     let description = harness.shard.describe_consumer(GROUP).unwrap();
     assert_eq!(description.members.len(), 1);
-    assert_eq!(description.members[0].assignment, of(topic, &[0, 1]));
+    assert_eq!(description.members[0].assignment, partitions_of(topic, &[0, 1]));
 }
 
 #[test]
-fn a_silent_member_loses_what_it_had_to_the_others() {
+fn partitions_of_a_silent_member_are_reassigned() {
     let mut harness = harness();
     let topic = pair(&mut harness);
     harness.advance(40_000);
-    harness.beat(still("a", 3)).unwrap();
+    harness.consumer_heartbeat(unchanged("a", 3)).unwrap();
     harness.advance(6_000);
-    let beaten = harness.beat(still("a", 3)).unwrap();
-    assert_eq!((beaten.epoch, has(&beaten)), (4, &of(topic, &[0, 1, 2, 3])));
+    let response = harness.consumer_heartbeat(unchanged("a", 3)).unwrap();
+    assert_eq!((response.epoch, assignment_of(&response)), (4, &partitions_of(topic, &[0, 1, 2, 3])));
 }
 
 #[test]
-fn a_group_may_have_times_of_its_own_within_the_brokers() {
+fn group_timeouts_are_clamped_to_broker_limits() {
     let mut harness = harness();
-    harness.test_cluster.set_times(
+    harness.test_cluster.set_overrides(
         GROUP,
         GroupOverrides {
             session_timeout_ms: Some(50_000),
@@ -145,7 +145,7 @@ fn a_group_may_have_times_of_its_own_within_the_brokers() {
             ..GroupOverrides::default()
         },
     );
-    assert_eq!(harness.beat(joins("a", &["t"])).unwrap().interval_ms, 5_000);
+    assert_eq!(harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap().interval_ms, 5_000);
     harness.advance(46_000);
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().members.len(), 1);
     harness.advance(5_000);
@@ -153,74 +153,74 @@ fn a_group_may_have_times_of_its_own_within_the_brokers() {
 }
 
 #[test]
-fn who_comes_soon_after_an_assignment_waits_for_the_next_one() {
+fn new_member_waits_for_the_assignment_interval() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 2);
+    let topic = harness.test_cluster.create_topic("t", 2);
     harness
         .test_cluster
-        .set_times(GROUP, GroupOverrides { assignment_interval_ms: Some(1_000), ..GroupOverrides::default() });
+        .set_overrides(GROUP, GroupOverrides { assignment_interval_ms: Some(1_000), ..GroupOverrides::default() });
     assert_eq!(
-        has(&harness.beat(joins("a", &["t"])).unwrap()),
-        &of(topic, &[0, 1]),
+        assignment_of(&harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap()),
+        &partitions_of(topic, &[0, 1]),
         "the first assignment waits for nothing"
     );
     harness.advance(999);
-    let early = harness.beat(joins("b", &["t"])).unwrap();
-    assert_eq!((early.epoch, has(&early), state(&harness)), (2, &Partitions::new(), GroupState::Assigning));
-    assert_eq!(harness.beat(joins("c", &["t"])).unwrap().epoch, 2);
+    let early = harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
+    assert_eq!((early.epoch, assignment_of(&early), state(&harness)), (2, &Partitions::new(), GroupState::Assigning));
+    assert_eq!(harness.consumer_heartbeat(join_heartbeat("c", &["t"])).unwrap().epoch, 2);
     harness.advance(1);
-    let told = harness.beat(still("a", 2)).unwrap();
-    assert_eq!((told.epoch, has(&told)), (2, &of(topic, &[0])));
+    let response = harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
+    assert_eq!((response.epoch, assignment_of(&response)), (2, &partitions_of(topic, &[0])));
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().target_epoch, 4, "one assignment for both");
 }
 
 #[test]
-fn an_epoch_that_is_not_the_members_is_fenced() {
+fn wrong_member_epoch_is_fenced() {
     let mut harness = harness();
     let topic = pair(&mut harness);
     let fenced = |sent| Error::FencedMemberEpoch { sent, current: 3 };
-    assert_eq!(harness.beat(still("a", 4)).unwrap_err(), fenced(4));
+    assert_eq!(harness.consumer_heartbeat(unchanged("a", 4)).unwrap_err(), fenced(4));
     // The previous epoch is accepted from a member that owns only assigned partitions, because the last response may
     // have been lost.
-    assert_eq!(harness.beat(still("a", 2)).unwrap_err(), fenced(2));
-    assert_eq!(harness.beat(owns("a", 2, &of(topic, &[3]))).unwrap_err(), fenced(2));
-    assert_eq!(harness.beat(owns("a", 2, &of(topic, &[0]))).unwrap().epoch, 3);
+    assert_eq!(harness.consumer_heartbeat(unchanged("a", 2)).unwrap_err(), fenced(2));
+    assert_eq!(harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[3]))).unwrap_err(), fenced(2));
+    assert_eq!(harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0]))).unwrap().epoch, 3);
     // Epoch 0 is a new join, so the response has the full assignment.
-    assert_eq!(has(&harness.beat(joins("a", &["t"])).unwrap()), &of(topic, &[0, 1]));
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap()), &partitions_of(topic, &[0, 1]));
 }
 
 #[test]
-fn unknown_members_and_groups_are_told_so() {
+fn unknown_members_and_groups_are_refused() {
     let mut harness = harness();
-    assert_eq!(harness.beat(still("a", 4)).unwrap_err(), Error::GroupIdNotFound { group: GROUP.into() });
+    assert_eq!(harness.consumer_heartbeat(unchanged("a", 4)).unwrap_err(), Error::GroupIdNotFound { group: GROUP.into() });
     pair(&mut harness);
     let unknown = Error::UnknownMemberId { group: GROUP.into(), member: "c".into() };
-    assert_eq!(harness.beat(still("c", 4)).unwrap_err(), unknown);
-    assert_eq!(harness.beat(still("c", -1)).unwrap_err(), unknown);
+    assert_eq!(harness.consumer_heartbeat(unchanged("c", 4)).unwrap_err(), unknown);
+    assert_eq!(harness.consumer_heartbeat(unchanged("c", -1)).unwrap_err(), unknown);
     assert!(matches!(harness.shard.describe(GROUP), Err(Error::OtherProtocol { .. })));
 }
 
 #[test]
-fn a_heartbeat_that_contradicts_itself_is_refused() {
+fn inconsistent_heartbeat_is_refused() {
     let mut harness = harness();
     let table = [
-        ConsumerHeartbeatRequest { group: String::new(), ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { member: String::new(), ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { instance: Some(String::new()), ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { rack: Some(String::new()), ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { rebalance_timeout_ms: None, ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { owned: None, ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { owned: Some(of(TopicId::ZERO, &[1])), ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { topics: None, ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { client_generates_id: false, topics: None, ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { epoch: -2, ..joins("a", &["t"]) },
-        ConsumerHeartbeatRequest { epoch: -3, ..joins("a", &["t"]) },
+        ConsumerHeartbeatRequest { group: String::new(), ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { member: String::new(), ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { instance: Some(String::new()), ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { rack: Some(String::new()), ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { rebalance_timeout_ms: None, ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { owned: None, ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { owned: Some(partitions_of(TopicId::ZERO, &[1])), ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { topics: None, ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { client_generates_id: false, topics: None, ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { epoch: -2, ..join_heartbeat("a", &["t"]) },
+        ConsumerHeartbeatRequest { epoch: -3, ..join_heartbeat("a", &["t"]) },
     ];
     for request in table {
-        assert!(matches!(harness.beat(request.clone()), Err(Error::InvalidRequest { .. })), "{request:?}");
+        assert!(matches!(harness.consumer_heartbeat(request.clone()), Err(Error::InvalidRequest { .. })), "{request:?}");
     }
-    let request = ConsumerHeartbeatRequest { assignor: Some("sticky".into()), ..joins("a", &["t"]) };
-    assert!(matches!(harness.beat(request), Err(Error::UnsupportedAssignor { .. })));
+    let request = ConsumerHeartbeatRequest { assignor: Some("sticky".into()), ..join_heartbeat("a", &["t"]) };
+    assert!(matches!(harness.consumer_heartbeat(request), Err(Error::UnsupportedAssignor { .. })));
     assert_eq!(harness.shard.group_count(), 0);
     assert!(harness.log.is_empty());
 }
@@ -229,75 +229,75 @@ fn a_heartbeat_that_contradicts_itself_is_refused() {
 fn a_member_may_have_an_empty_subscription() {
     let mut harness = harness();
     for (member, client_generates_id) in [("a", true), ("b", false)] {
-        let beaten = harness.beat(ConsumerHeartbeatRequest { client_generates_id, ..joins(member, &[]) }).unwrap();
-        assert_eq!(beaten.assignment, Some(Partitions::new()));
+        let response = harness.consumer_heartbeat(ConsumerHeartbeatRequest { client_generates_id, ..join_heartbeat(member, &[]) }).unwrap();
+        assert_eq!(response.assignment, Some(Partitions::new()));
     }
 }
 
 #[test]
 fn a_member_of_version_0_is_given_an_id() {
     let mut harness = harness();
-    harness.test_cluster.make("t", 1);
-    let beaten = harness.beat(ConsumerHeartbeatRequest { client_generates_id: false, ..joins("", &["t"]) }).unwrap();
-    assert_eq!(beaten.member.len(), 36);
-    assert_eq!(harness.beat(still(&beaten.member, 2)).unwrap().epoch, 2);
+    harness.test_cluster.create_topic("t", 1);
+    let response = harness.consumer_heartbeat(ConsumerHeartbeatRequest { client_generates_id: false, ..join_heartbeat("", &["t"]) }).unwrap();
+    assert_eq!(response.member.len(), 36);
+    assert_eq!(harness.consumer_heartbeat(unchanged(&response.member, 2)).unwrap().epoch, 2);
 }
 
 #[test]
 fn partitions_of_a_leaving_member_are_reassigned() {
     let mut harness = harness();
     let topic = pair(&mut harness);
-    assert_eq!(harness.beat(still("b", -1)).unwrap().epoch, -1);
-    assert_eq!(has(&harness.beat(still("a", 3)).unwrap()), &of(topic, &[0, 1, 2, 3]));
-    harness.beat(still("a", -1)).unwrap();
+    assert_eq!(harness.consumer_heartbeat(unchanged("b", -1)).unwrap().epoch, -1);
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", 3)).unwrap()), &partitions_of(topic, &[0, 1, 2, 3]));
+    harness.consumer_heartbeat(unchanged("a", -1)).unwrap();
     assert_eq!(state(&harness), GroupState::Empty);
 }
 
 #[test]
 fn new_partitions_and_topics_are_seen_by_the_next_heartbeat() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 1);
-    harness.beat(joins("a", &["t", "u"])).unwrap();
+    let topic = harness.test_cluster.create_topic("t", 1);
+    harness.consumer_heartbeat(join_heartbeat("a", &["t", "u"])).unwrap();
     harness.test_cluster.grow("t", 2);
-    let beaten = harness.beat(still("a", 2)).unwrap();
-    assert_eq!((beaten.epoch, has(&beaten)), (3, &of(topic, &[0, 1])));
-    let other = harness.test_cluster.make("u", 1);
-    let beaten = harness.beat(still("a", 3)).unwrap();
-    assert_eq!(has(&beaten).get(&other), Some(&[0].into()));
-    harness.test_cluster.make("v", 1);
-    assert_eq!(harness.beat(still("a", 4)).unwrap().epoch, 4, "a topic that nobody reads changes nothing");
+    let response = harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
+    assert_eq!((response.epoch, assignment_of(&response)), (3, &partitions_of(topic, &[0, 1])));
+    let other = harness.test_cluster.create_topic("u", 1);
+    let response = harness.consumer_heartbeat(unchanged("a", 3)).unwrap();
+    assert_eq!(assignment_of(&response).get(&other), Some(&[0].into()));
+    harness.test_cluster.create_topic("v", 1);
+    assert_eq!(harness.consumer_heartbeat(unchanged("a", 4)).unwrap().epoch, 4, "a topic that nobody reads changes nothing");
     harness.test_cluster.delete("u");
-    let told = harness.beat(still("a", 4)).unwrap();
-    assert_eq!(has(&told), &of(topic, &[0, 1]));
+    let reply = harness.consumer_heartbeat(unchanged("a", 4)).unwrap();
+    assert_eq!(assignment_of(&reply), &partitions_of(topic, &[0, 1]));
 }
 
 #[test]
-fn a_static_member_that_will_be_back_keeps_what_it_has() {
+fn static_member_keeps_its_partitions_while_away() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 2);
+    let topic = harness.test_cluster.create_topic("t", 2);
     let named = |request: ConsumerHeartbeatRequest| ConsumerHeartbeatRequest { instance: Some("i".into()), ..request };
-    harness.beat(named(joins("a", &["t"]))).unwrap();
+    harness.consumer_heartbeat(named(join_heartbeat("a", &["t"]))).unwrap();
     // The instance id is in use, so another process cannot have it.
     let held = Error::UnreleasedInstanceId { group: GROUP.into(), instance: "i".into() };
-    assert_eq!(harness.beat(named(joins("b", &["t"]))).unwrap_err(), held);
-    assert_eq!(harness.beat(named(still("a", -2))).unwrap().epoch, -2);
+    assert_eq!(harness.consumer_heartbeat(named(join_heartbeat("b", &["t"]))).unwrap_err(), held);
+    assert_eq!(harness.consumer_heartbeat(named(unchanged("a", -2))).unwrap().epoch, -2);
     let before = harness.shard.describe_consumer(GROUP).unwrap().epoch;
-    let back = harness.beat(named(joins("b", &["t"]))).unwrap();
-    assert_eq!((back.epoch, has(&back)), (2, &of(topic, &[0, 1])));
+    let back = harness.consumer_heartbeat(named(join_heartbeat("b", &["t"]))).unwrap();
+    assert_eq!((back.epoch, assignment_of(&back)), (2, &partitions_of(topic, &[0, 1])));
     let description = harness.shard.describe_consumer(GROUP).unwrap();
     assert_eq!((description.epoch, description.members.len()), (before, 1), "nobody else notices");
     let fenced =
         Error::FencedInstanceId { group: GROUP.into(), instance: "i".into(), sent: "a".into(), current: "b".into() };
-    assert_eq!(harness.beat(named(still("a", 2))).unwrap_err(), fenced);
+    assert_eq!(harness.consumer_heartbeat(named(unchanged("a", 2))).unwrap_err(), fenced);
 }
 
 #[test]
-fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
+fn absent_static_member_expires() {
     let mut harness = harness();
-    harness.test_cluster.make("t", 2);
+    harness.test_cluster.create_topic("t", 2);
     let named = |request: ConsumerHeartbeatRequest| ConsumerHeartbeatRequest { instance: Some("i".into()), ..request };
-    harness.beat(named(joins("a", &["t"]))).unwrap();
-    harness.beat(named(still("a", -2))).unwrap();
+    harness.consumer_heartbeat(named(join_heartbeat("a", &["t"]))).unwrap();
+    harness.consumer_heartbeat(named(unchanged("a", -2))).unwrap();
     harness.advance(46_000);
     assert_eq!(state(&harness), GroupState::Empty);
 }
@@ -305,111 +305,111 @@ fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
 #[test]
 fn a_pattern_is_matched_by_the_server() {
     let mut harness = harness();
-    let (first, _) = (harness.test_cluster.make("orders-1", 1), harness.test_cluster.make("other", 1));
+    let (first, _) = (harness.test_cluster.create_topic("orders-1", 1), harness.test_cluster.create_topic("other", 1));
     let pattern = |request| ConsumerHeartbeatRequest { regex: Some("orders-.*".into()), topics: None, ..request };
-    let joined = harness.beat(pattern(joins("a", &[]))).unwrap();
-    assert_eq!((joined.epoch, has(&joined)), (1, &Partitions::new()), "not matched yet");
+    let joined = harness.consumer_heartbeat(pattern(join_heartbeat("a", &[]))).unwrap();
+    assert_eq!((joined.epoch, assignment_of(&joined)), (1, &Partitions::new()), "not matched yet");
     harness.match_patterns();
-    let told = harness.beat(still("a", joined.epoch)).unwrap();
-    assert_eq!(has(&told), &of(first, &[0]));
+    let response = harness.consumer_heartbeat(unchanged("a", joined.epoch)).unwrap();
+    assert_eq!(assignment_of(&response), &partitions_of(first, &[0]));
     // The next periodic match of the patterns finds a new topic.
-    let second = harness.test_cluster.make("orders-2", 1);
+    let second = harness.test_cluster.create_topic("orders-2", 1);
     harness.advance(11_000);
-    harness.beat(still("a", told.epoch)).unwrap();
+    harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap();
     harness.match_patterns();
-    assert_eq!(has(&harness.beat(still("a", told.epoch)).unwrap()).get(&second), Some(&[0].into()));
-    let bad = ConsumerHeartbeatRequest { regex: Some("(".into()), topics: None, ..joins("b", &[]) };
-    assert!(matches!(harness.beat(bad), Err(Error::InvalidRegularExpression { .. })));
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap()).get(&second), Some(&[0].into()));
+    let bad = ConsumerHeartbeatRequest { regex: Some("(".into()), topics: None, ..join_heartbeat("b", &[]) };
+    assert!(matches!(harness.consumer_heartbeat(bad), Err(Error::InvalidRegularExpression { .. })));
 }
 
 #[test]
-fn a_pattern_that_nobody_has_any_more_is_forgotten() {
+fn unused_pattern_is_removed() {
     let mut harness = harness();
-    harness.test_cluster.make("orders-1", 1);
+    harness.test_cluster.create_topic("orders-1", 1);
     let joined =
-        harness.beat(ConsumerHeartbeatRequest { regex: Some("o.*".into()), topics: None, ..joins("a", &[]) }).unwrap();
+        harness.consumer_heartbeat(ConsumerHeartbeatRequest { regex: Some("o.*".into()), topics: None, ..join_heartbeat("a", &[]) }).unwrap();
     harness.match_patterns();
-    let told = harness.beat(still("a", joined.epoch)).unwrap();
-    let none = ConsumerHeartbeatRequest { regex: Some(String::new()), ..still("a", told.epoch) };
-    let after = harness.beat(none).unwrap();
-    assert_eq!(has(&after), &Partitions::new());
+    let response = harness.consumer_heartbeat(unchanged("a", joined.epoch)).unwrap();
+    let none = ConsumerHeartbeatRequest { regex: Some(String::new()), ..unchanged("a", response.epoch) };
+    let after = harness.consumer_heartbeat(none).unwrap();
+    assert_eq!(assignment_of(&after), &Partitions::new());
     let last = harness.log.iter().rev().find(|record| record.key.starts_with(&[0, 16])).unwrap();
     assert_eq!(last.value, None);
     // A new pattern is matched immediately, without waiting for the next periodic match.
-    let gave_back = harness.beat(owns("a", after.epoch, &Partitions::new())).unwrap();
-    let next = ConsumerHeartbeatRequest { regex: Some("orders.*".into()), ..still("a", gave_back.epoch) };
-    let next = harness.beat(next).unwrap();
+    let gave_back = harness.consumer_heartbeat(owns("a", after.epoch, &Partitions::new())).unwrap();
+    let next = ConsumerHeartbeatRequest { regex: Some("orders.*".into()), ..unchanged("a", gave_back.epoch) };
+    let next = harness.consumer_heartbeat(next).unwrap();
     harness.match_patterns();
-    assert_eq!(has(&harness.beat(still("a", next.epoch)).unwrap()).len(), 1);
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", next.epoch)).unwrap()).len(), 1);
 }
 
 #[test]
-fn the_assignor_that_most_ask_for_is_used() {
+fn most_requested_assignor_is_used() {
     let mut harness = harness();
-    harness.test_cluster.make("t", 1);
+    harness.test_cluster.create_topic("t", 1);
     let asks =
-        |member, assignor: &str| ConsumerHeartbeatRequest { assignor: Some(assignor.into()), ..joins(member, &["t"]) };
-    harness.beat(joins("a", &["t"])).unwrap();
+        |member, assignor: &str| ConsumerHeartbeatRequest { assignor: Some(assignor.into()), ..join_heartbeat(member, &["t"]) };
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "uniform");
-    harness.beat(asks("b", "range")).unwrap();
+    harness.consumer_heartbeat(asks("b", "range")).unwrap();
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "range");
 }
 
 #[test]
-fn a_full_group_takes_nobody_else() {
+fn full_group_refuses_new_members() {
     let consumer = ConsumerConfig { members_max: 1, ..ConsumerConfig::default() };
     let mut harness = Harness::new(Config { consumer, ..Config::default() });
-    harness.beat(joins("a", &["t"])).unwrap();
-    assert!(matches!(harness.beat(joins("b", &["t"])), Err(Error::GroupMaxSizeReached { max: 1, .. })));
-    assert!(harness.beat(joins("a", &["t"])).is_ok());
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
+    assert!(matches!(harness.consumer_heartbeat(join_heartbeat("b", &["t"])), Err(Error::GroupMaxSizeReached { max: 1, .. })));
+    assert!(harness.consumer_heartbeat(join_heartbeat("a", &["t"])).is_ok());
 }
 
 #[test]
-fn nothing_is_answered_before_it_is_written_and_what_waits_is_written_together() {
+fn responses_wait_for_batched_writes() {
     let mut harness = harness();
-    harness.test_cluster.make("t", 3);
+    harness.test_cluster.create_topic("t", 3);
     harness.writes_at_once = false;
-    let first = harness.beat_later(joins("a", &["t"]));
-    let others = [harness.beat_later(joins("b", &["t"])), harness.beat_later(joins("c", &["t"]))];
+    let first = harness.begin_heartbeat(join_heartbeat("a", &["t"]));
+    let others = [harness.begin_heartbeat(join_heartbeat("b", &["t"])), harness.begin_heartbeat(join_heartbeat("c", &["t"]))];
     assert!(harness.is_waiting(first));
     harness.settle(Ok(()));
-    assert_eq!(harness.beaten(first).unwrap().epoch, 2);
+    assert_eq!(harness.heartbeat_response(first).unwrap().epoch, 2);
     assert!(others.iter().all(|waiter| harness.is_waiting(*waiter)));
     assert_eq!(harness.held.len(), 1, "one write for both");
     harness.settle(Ok(()));
-    assert_eq!(others.map(|waiter| harness.beaten(waiter).unwrap().epoch), [3, 4]);
+    assert_eq!(others.map(|waiter| harness.heartbeat_response(waiter).unwrap().epoch), [3, 4]);
 }
 
 #[test]
-fn what_could_not_be_written_has_not_happened() {
+fn failed_write_is_undone() {
     let mut harness = harness();
     let topic = pair(&mut harness);
     let before = harness.shard.describe_consumer(GROUP).unwrap();
     harness.writes_at_once = false;
-    let leave = harness.beat_later(still("b", -1));
-    let join = harness.beat_later(joins("c", &["t"]));
+    let leave = harness.begin_heartbeat(unchanged("b", -1));
+    let join = harness.begin_heartbeat(join_heartbeat("c", &["t"]));
     harness.settle(Err(WriteError::NotAvailable));
-    assert_eq!(harness.beaten(leave).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
+    assert_eq!(harness.heartbeat_response(leave).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
     harness.settle(Err(WriteError::NotAvailable));
-    assert!(harness.beaten(join).is_err());
+    assert!(harness.heartbeat_response(join).is_err());
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
     harness.writes_at_once = true;
-    assert_eq!(has(&harness.beat(joins("b", &["t"])).unwrap()), &of(topic, &[2, 3]));
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap()), &partitions_of(topic, &[2, 3]));
 }
 
 #[test]
-fn a_restart_finds_everything_as_it_was() {
+fn state_survives_a_restart() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 4);
-    harness.beat(joins("a", &["t"])).unwrap();
-    harness.beat(joins("b", &["t"])).unwrap();
-    harness.beat(still("a", 2)).unwrap();
+    let topic = harness.test_cluster.create_topic("t", 4);
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
+    harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
+    harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
     let before = harness.shard.describe_consumer(GROUP).unwrap();
     harness.reload();
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
-    let done = harness.beat(owns("a", 2, &of(topic, &[0, 1]))).unwrap();
+    let done = harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0, 1]))).unwrap();
     assert_eq!(done.epoch, 3);
-    assert_eq!(has(&harness.beat(still("b", 3)).unwrap()), &of(topic, &[2, 3]));
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("b", 3)).unwrap()), &partitions_of(topic, &[2, 3]));
 }
 
 fn commits(member: &str, epoch: i32, partition: i32) -> CommitRequest {
@@ -437,7 +437,7 @@ fn committed(harness: &mut Harness, request: CommitRequest) -> Result<(), Error>
 }
 
 #[test]
-fn only_members_commit_and_only_in_an_epoch_since_which_they_have_the_partition() {
+fn commit_needs_an_epoch_that_owns_the_partition() {
     let mut harness = harness();
     pair(&mut harness);
     let stale = |sent| Error::StaleMemberEpoch { group: GROUP.into(), sent, current: 3 };
@@ -464,7 +464,7 @@ fn only_members_commit_and_only_in_an_epoch_since_which_they_have_the_partition(
 }
 
 #[test]
-fn one_partition_that_a_member_may_not_commit_refuses_all() {
+fn one_unowned_partition_fails_the_commit() {
     let mut harness = harness();
     pair(&mut harness);
     let mut both = commits("a", 2, 0);
@@ -480,17 +480,17 @@ fn one_partition_that_a_member_may_not_commit_refuses_all() {
 }
 
 #[test]
-fn a_member_that_is_behind_still_commits_what_it_is_to_give_back() {
+fn stale_member_commits_partitions_it_is_revoking() {
     let mut harness = harness();
-    let topic = harness.test_cluster.make("t", 4);
-    harness.beat(joins("a", &["t"])).unwrap();
+    let topic = harness.test_cluster.create_topic("t", 4);
+    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
     // Another subscribed topic starts a new epoch with the same partitions.
-    let more = ConsumerHeartbeatRequest { epoch: 2, ..joins("a", &["t", "later"]) };
-    assert_eq!(harness.beat(more).unwrap().epoch, 3);
-    harness.beat(joins("b", &["t"])).unwrap();
-    assert_eq!(has(&harness.beat(still("a", 3)).unwrap()), &of(topic, &[0, 1]));
+    let more = ConsumerHeartbeatRequest { epoch: 2, ..join_heartbeat("a", &["t", "later"]) };
+    assert_eq!(harness.consumer_heartbeat(more).unwrap().epoch, 3);
+    harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
+    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", 3)).unwrap()), &partitions_of(topic, &[0, 1]));
     assert_eq!(committed(&mut harness, commits("a", 2, 3)), Ok(()));
-    harness.beat(owns("a", 3, &of(topic, &[0, 1]))).unwrap();
+    harness.consumer_heartbeat(owns("a", 3, &partitions_of(topic, &[0, 1]))).unwrap();
     assert!(matches!(committed(&mut harness, commits("a", 2, 3)), Err(Error::StaleMemberEpoch { .. })));
 }
 
@@ -505,7 +505,7 @@ fn an_empty_group_is_listed_deleted_and_its_offsets_may_be_set() {
     assert_eq!(listed(&harness, "Consumer")[0].group_type, GroupType::Consumer);
     assert!(listed(&harness, "classic").is_empty());
     for member in ["a", "b"] {
-        harness.beat(still(member, -1)).unwrap();
+        harness.consumer_heartbeat(unchanged(member, -1)).unwrap();
     }
     assert_eq!(committed(&mut harness, commits("", -1, 0)), Ok(()));
     assert_eq!(harness.delete_one(), Ok(()));

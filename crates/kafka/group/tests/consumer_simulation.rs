@@ -24,8 +24,8 @@ struct Client {
     assigned: Partitions,
     /// Set if the client joins or if the response to its last heartbeat was lost. The next heartbeat then contains all
     /// fields.
-    says_all: bool,
-    asked: Option<Waiter>,
+    sends_full_heartbeat: bool,
+    pending_heartbeat: Option<Waiter>,
     /// The response will be lost.
     loses_answer: bool,
     committing: Option<(Waiter, TopicId, i32, i64)>,
@@ -53,7 +53,7 @@ struct Simulation {
     /// Last committed offset of each partition.
     committed: BTreeMap<(TopicId, i32), i64>,
     /// Commits with an unknown outcome.
-    unsure: BTreeMap<Waiter, ((TopicId, i32), i64)>,
+    unconfirmed: BTreeMap<Waiter, ((TopicId, i32), i64)>,
     seen: Coverage,
 }
 
@@ -65,22 +65,22 @@ impl Simulation {
         let mut harness = Harness::new(Config { consumer, ..Config::default() });
         harness.writes_at_once = false;
         for name in TOPICS {
-            harness.test_cluster.make(name, i32::try_from(1 + rng.below(6)).unwrap());
+            harness.test_cluster.create_topic(name, i32::try_from(1 + rng.below(6)).unwrap());
         }
         let count = 2 + rng.below(4);
-        let (committed, unsure) = (BTreeMap::new(), BTreeMap::new());
-        let mut world =
-            Self { harness, rng, clients: Vec::new(), names: 0, committed, unsure, seen: Coverage::default() };
+        let (committed, unconfirmed) = (BTreeMap::new(), BTreeMap::new());
+        let mut simulation =
+            Self { harness, rng, clients: Vec::new(), names: 0, committed, unconfirmed, seen: Coverage::default() };
         for index in 0..count {
-            let instance = (world.rng.below(3) == 0).then(|| format!("i{index}"));
-            let client = world.born(instance);
-            world.clients.push(client);
+            let instance = (simulation.rng.below(3) == 0).then(|| format!("i{index}"));
+            let client = simulation.new_client(instance);
+            simulation.clients.push(client);
         }
-        world
+        simulation
     }
 
     /// Starts a new process.
-    fn born(&mut self, instance: Option<String>) -> Client {
+    fn new_client(&mut self, instance: Option<String>) -> Client {
         self.names += 1;
         Client {
             member: format!("m{}", self.names),
@@ -89,8 +89,8 @@ impl Simulation {
             epoch: 0,
             owned: Partitions::new(),
             assigned: Partitions::new(),
-            says_all: true,
-            asked: None,
+            sends_full_heartbeat: true,
+            pending_heartbeat: None,
             loses_answer: false,
             committing: None,
             is_alive: true,
@@ -133,7 +133,7 @@ impl Simulation {
         if !self.clients[index].is_alive {
             if self.rng.below(20) == 0 {
                 let instance = self.clients[index].instance.clone();
-                self.clients[index] = self.born(instance);
+                self.clients[index] = self.new_client(instance);
             }
             return;
         }
@@ -142,12 +142,12 @@ impl Simulation {
             1 => self.die(index, -1),
             2 if self.clients[index].instance.is_some() => self.die(index, -2),
             3..=12 => self.commit(index),
-            13..=22 => self.give_back(index),
-            _ if self.clients[index].asked.is_none() => self.beat(index),
+            13..=22 => self.revoke(index),
+            _ if self.clients[index].pending_heartbeat.is_none() => self.consumer_heartbeat(index),
             // The client's request times out, and the client opens a new connection.
             23 => {
-                self.clients[index].asked = None;
-                self.clients[index].says_all = true;
+                self.clients[index].pending_heartbeat = None;
+                self.clients[index].sends_full_heartbeat = true;
             }
             _ => {}
         }
@@ -158,7 +158,7 @@ impl Simulation {
         self.seen.died += 1;
         if epoch < 0 && self.clients[index].epoch > 0 {
             let request = ConsumerHeartbeatRequest { epoch, ..self.request(index) };
-            self.harness.beat_later(request);
+            self.harness.begin_heartbeat(request);
         }
         self.clients[index].is_alive = false;
     }
@@ -176,7 +176,7 @@ impl Simulation {
             owned: Some(client.owned.clone()),
             ..ConsumerHeartbeatRequest::default()
         };
-        if client.says_all {
+        if client.sends_full_heartbeat {
             request.rebalance_timeout_ms = Some(30_000);
             let names = if client.by_pattern { &TOPICS[..1] } else { &TOPICS[..] };
             request.topics = Some(names.iter().map(|name| (*name).to_owned()).collect());
@@ -185,44 +185,44 @@ impl Simulation {
         request
     }
 
-    fn beat(&mut self, index: usize) {
+    fn consumer_heartbeat(&mut self, index: usize) {
         self.seen.heartbeats += 1;
         let request = self.request(index);
         let fate = self.rng.below(20);
         if fate == 0 {
             // The request is lost.
             self.seen.lost += 1;
-            self.clients[index].says_all = true;
+            self.clients[index].sends_full_heartbeat = true;
             return;
         }
         // A full heartbeat is repeated on a new connection, and both arrive. Other heartbeats are never repeated
         // unchanged.
-        if fate <= 3 && self.clients[index].says_all {
-            self.harness.beat_later(request.clone());
+        if fate <= 3 && self.clients[index].sends_full_heartbeat {
+            self.harness.begin_heartbeat(request.clone());
         }
-        let waiter = self.harness.beat_later(request);
-        self.clients[index].asked = Some(waiter);
+        let waiter = self.harness.begin_heartbeat(request);
+        self.clients[index].pending_heartbeat = Some(waiter);
         self.clients[index].loses_answer = self.rng.below(12) == 0;
     }
 
     fn collect(&mut self) {
         for index in 0..self.clients.len() {
-            let answered = self.clients[index].asked.filter(|waiter| !self.harness.is_waiting(*waiter));
+            let answered = self.clients[index].pending_heartbeat.filter(|waiter| !self.harness.is_waiting(*waiter));
             if let Some(waiter) = answered {
-                let answer = self.harness.beaten(waiter);
-                self.clients[index].asked = None;
+                let answer = self.harness.heartbeat_response(waiter);
+                self.clients[index].pending_heartbeat = None;
                 if self.clients[index].loses_answer {
                     self.seen.lost += 1;
-                    self.clients[index].says_all = true;
+                    self.clients[index].sends_full_heartbeat = true;
                 } else {
-                    self.learn(index, answer);
+                    self.on_response(index, answer);
                 }
             }
         }
         let settled: Vec<Waiter> =
-            self.unsure.keys().copied().filter(|waiter| !self.harness.is_waiting(*waiter)).collect();
+            self.unconfirmed.keys().copied().filter(|waiter| !self.harness.is_waiting(*waiter)).collect();
         for waiter in settled {
-            let (partition, offset) = self.unsure.remove(&waiter).unwrap();
+            let (partition, offset) = self.unconfirmed.remove(&waiter).unwrap();
             let is_committed = self.harness.offsets(waiter).is_ok_and(|topics| topics[0].partitions[0].result.is_ok());
             if is_committed {
                 self.seen.commits += 1;
@@ -235,13 +235,13 @@ impl Simulation {
         }
     }
 
-    fn learn(&mut self, index: usize, answer: Result<HeartbeatResponse, Error>) {
+    fn on_response(&mut self, index: usize, answer: Result<HeartbeatResponse, Error>) {
         let client = &mut self.clients[index];
         match answer {
-            Ok(beaten) => {
-                client.epoch = beaten.epoch;
-                client.says_all = false;
-                if let Some(assigned) = beaten.assignment {
+            Ok(response) => {
+                client.epoch = response.epoch;
+                client.sends_full_heartbeat = false;
+                if let Some(assigned) = response.assignment {
                     // The client owns new partitions immediately, and revokes others when it processes the assignment.
                     for (topic, partitions) in &assigned {
                         client.owned.entry(*topic).or_default().extend(partitions);
@@ -254,15 +254,15 @@ impl Simulation {
                 client.epoch = 0;
                 client.owned.clear();
                 client.assigned.clear();
-                client.says_all = true;
+                client.sends_full_heartbeat = true;
                 client.committing = None;
             }
             Err(Error::FencedInstanceId { .. }) => client.is_alive = false,
-            Err(_) => client.says_all = true,
+            Err(_) => client.sends_full_heartbeat = true,
         }
     }
 
-    fn give_back(&mut self, index: usize) {
+    fn revoke(&mut self, index: usize) {
         let client = &mut self.clients[index];
         let kept = within(&client.owned, &client.assigned);
         // The client revokes partitions only without a pending commit, which could still change its position.
@@ -314,7 +314,7 @@ impl Simulation {
             topics: vec![ByTopic { topic: name, partitions: vec![commit] }],
         };
         let waiter = self.harness.commit(request);
-        self.unsure.insert(waiter, ((topic, partition), offset));
+        self.unconfirmed.insert(waiter, ((topic, partition), offset));
         self.clients[index].committing = Some((waiter, topic, partition, offset));
     }
 
@@ -328,12 +328,12 @@ impl Simulation {
         }
         // All connections of the node are closed.
         for client in &mut self.clients {
-            if client.asked.take().is_some() {
-                client.says_all = true;
+            if client.pending_heartbeat.take().is_some() {
+                client.sends_full_heartbeat = true;
             }
             client.committing = None;
         }
-        self.unsure.clear();
+        self.unconfirmed.clear();
     }
 
     /// Checks that no two members own the same partition, and that the coordinator knows the owner.
@@ -359,7 +359,7 @@ impl Simulation {
     }
 
     /// Stops all faults. All live members must get their partitions, and all records must be read.
-    fn calm_down(&mut self) {
+    fn stop_faults(&mut self) {
         for index in 0..self.clients.len() {
             if !self.clients[index].is_alive {
                 self.clients[index].instance = None;
@@ -376,11 +376,11 @@ impl Simulation {
                     continue;
                 }
                 self.clients[index].committing = None;
-                self.give_back(index);
-                self.clients[index].asked = None;
+                self.revoke(index);
+                self.clients[index].pending_heartbeat = None;
                 let request = self.request(index);
-                let waiter = self.harness.beat_later(request);
-                self.clients[index].asked = Some(waiter);
+                let waiter = self.harness.begin_heartbeat(request);
+                self.clients[index].pending_heartbeat = Some(waiter);
                 self.clients[index].loses_answer = false;
                 while !self.harness.held.is_empty() {
                     self.harness.settle(Ok(()));
@@ -424,18 +424,18 @@ fn within(owned: &Partitions, assigned: &Partitions) -> Partitions {
 }
 
 fn run(seed: u64) -> (Coverage, usize) {
-    let mut world = Simulation::new(seed);
+    let mut simulation = Simulation::new(seed);
     for _ in 0..500 {
-        world.step();
+        simulation.step();
     }
-    world.calm_down();
-    world.check_converged();
-    (world.seen, world.harness.log.len())
+    simulation.stop_faults();
+    simulation.check_converged();
+    (simulation.seen, simulation.harness.log.len())
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
-fn promises_hold_for_many_seeds() {
+fn invariants_hold_for_many_seeds() {
     let seeds = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150);
     let mut total = Coverage::default();
     for seed in 0..seeds {
@@ -458,6 +458,6 @@ fn promises_hold_for_many_seeds() {
 }
 
 #[test]
-fn a_seed_gives_the_same_run_again() {
+fn simulation_is_deterministic() {
     assert_eq!(run(7).1, run(7).1);
 }

@@ -39,7 +39,7 @@ pub struct Harness {
 }
 
 /// Join request of member `id` with the usual settings.
-pub fn join_of(id: &str) -> JoinRequest {
+pub fn join_request(id: &str) -> JoinRequest {
     JoinRequest {
         group: GROUP.into(),
         member: id.into(),
@@ -69,7 +69,7 @@ pub fn subscription(topics: &[&str]) -> Bytes {
 }
 
 /// Commit of `offset` for partition 0 of `topic`, without group membership.
-pub fn commit_of(topic: &str, offset: i64) -> CommitRequest {
+pub fn commit_request(topic: &str, offset: i64) -> CommitRequest {
     let commit = OffsetCommit {
         partition: 0,
         offset: Offset(offset),
@@ -206,7 +206,7 @@ impl Harness {
         self.shard.heartbeat(&request, self.now())
     }
 
-    pub fn beat_later(&mut self, mut request: ConsumerHeartbeatRequest) -> Waiter {
+    pub fn begin_heartbeat(&mut self, mut request: ConsumerHeartbeatRequest) -> Waiter {
         let waiter = self.waiter();
         self.randoms += 1;
         request.random = self.randoms;
@@ -215,16 +215,16 @@ impl Harness {
         waiter
     }
 
-    pub fn beaten(&self, waiter: Waiter) -> Result<HeartbeatResponse, Error> {
+    pub fn heartbeat_response(&self, waiter: Waiter) -> Result<HeartbeatResponse, Error> {
         match self.replies.get(&waiter) {
             Some(Reply::Heartbeat(answer)) => answer.clone(),
             other => panic!("no answer to a heartbeat: {other:?}"),
         }
     }
 
-    pub fn beat(&mut self, request: ConsumerHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
-        let waiter = self.beat_later(request);
-        self.beaten(waiter)
+    pub fn consumer_heartbeat(&mut self, request: ConsumerHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
+        let waiter = self.begin_heartbeat(request);
+        self.heartbeat_response(waiter)
     }
 
     /// Waiter for a request that the test builds itself.
@@ -232,7 +232,7 @@ impl Harness {
         self.waiter()
     }
 
-    pub fn share_beat_later(&mut self, request: ShareHeartbeatRequest) -> Waiter {
+    pub fn begin_share_heartbeat(&mut self, request: ShareHeartbeatRequest) -> Waiter {
         let waiter = self.waiter();
         let effects = self.shard.share_heartbeat(request, waiter, self.now());
         self.absorb(effects);
@@ -240,12 +240,12 @@ impl Harness {
     }
 
     /// Completes the last requested change of share partition state, with an error if `fails`.
-    pub fn share_work(&mut self, fails: bool) -> PersisterRequest {
-        self.share_work_refused(fails.then(|| Error::CoordinatorNotAvailable { group: GROUP.into() }))
+    pub fn complete_persister_request(&mut self, fails: bool) -> PersisterRequest {
+        self.complete_persister_request_with(fails.then(|| Error::CoordinatorNotAvailable { group: GROUP.into() }))
     }
 
     /// Completes the last requested change of share partition state, or rejects it with this error.
-    pub fn share_work_refused(&mut self, refused: Option<Error>) -> PersisterRequest {
+    pub fn complete_persister_request_with(&mut self, refused: Option<Error>) -> PersisterRequest {
         let work = self.shares.pop().expect("the share coordinator is asked something");
         let mut partitions = Partitions::new();
         let group = match &work {
@@ -261,7 +261,7 @@ impl Harness {
                 group.clone()
             }
         };
-        let worked = match refused {
+        let response = match refused {
             None => PersisterResponse { done: partitions, ..PersisterResponse::default() },
             Some(error) => {
                 let each = |of: BTreeSet<i32>| of.into_iter().map(|partition| (partition, error.clone())).collect();
@@ -269,7 +269,7 @@ impl Harness {
                 PersisterResponse { failed, ..PersisterResponse::default() }
             }
         };
-        let effects = self.shard.persister_completed(&group, worked, self.now());
+        let effects = self.shard.persister_completed(&group, response, self.now());
         self.absorb(effects);
         work
     }
@@ -293,7 +293,7 @@ impl Harness {
         }
     }
 
-    pub fn leave_later(&mut self, members: &[(&str, Option<&str>)]) -> Waiter {
+    pub fn begin_leave(&mut self, members: &[(&str, Option<&str>)]) -> Waiter {
         let members = members
             .iter()
             .map(|(member, instance)| LeavingMember { member: (*member).into(), instance: instance.map(str::to_owned) })
@@ -305,7 +305,7 @@ impl Harness {
     }
 
     pub fn leave(&mut self, members: &[(&str, Option<&str>)]) -> Result<Vec<LeaveResult>, Error> {
-        let waiter = self.leave_later(members);
+        let waiter = self.begin_leave(members);
         match self.replies.get(&waiter) {
             Some(Reply::Leave(answer)) => answer.clone(),
             other => panic!("no answer to a leave: {other:?}"),
@@ -390,7 +390,7 @@ impl Harness {
 
     /// Creates a stable group with `count` members. Returns their ids, the leader's first, and the generation.
     pub fn stable(&mut self, count: usize) -> (Vec<String>, i32) {
-        let joins: Vec<Waiter> = (0..count).map(|_| self.join(join_of(""))).collect();
+        let joins: Vec<Waiter> = (0..count).map(|_| self.join(join_request(""))).collect();
         self.advance(self.config.initial_rebalance_delay_ms * if count > 1 { 2 } else { 1 });
         let joined: Vec<JoinResponse> = joins.into_iter().map(|join| self.joined(join)).collect();
         let leader = joined[0].leader.clone();

@@ -98,8 +98,8 @@ fn expected() -> Vec<Change> {
     expected.push(Change::Group { group: "grüppe".into(), stored: Some(empty) });
     expected.push(Change::Group { group: "grüppe".into(), stored: None });
     expected.push(consumer("x", ConsumerChange::Group(Some(GroupEpoch { epoch: 1, metadata_hash: 0 }))));
-    expected.extend(of_the_new_protocol());
-    expected.extend(of_a_share_group());
+    expected.extend(consumer_group_changes());
+    expected.extend(share_group_changes());
     expected.push(Change::Other(17));
     expected
 }
@@ -146,7 +146,7 @@ fn two_members() -> (MemberMetadata, MemberMetadata) {
     (new, classic)
 }
 
-fn of_the_new_protocol() -> Vec<Change> {
+fn consumer_group_changes() -> Vec<Change> {
     let (first, second) = (topic(0x1122_3344_5566_7788), topic(0x1122_3344_5566_7789));
     let (one, two): (Arc<str>, Arc<str>) = ("m-1".into(), "m-2".into());
     let (new, classic) = two_members();
@@ -192,7 +192,7 @@ fn of_the_new_protocol() -> Vec<Change> {
     changes
 }
 
-fn of_a_share_group() -> Vec<Change> {
+fn share_group_changes() -> Vec<Change> {
     let (first, second) = (topic(0x1122_3344_5566_7788), topic(0x1122_3344_5566_7789));
     let one: Arc<str> = "m-1".into();
     let member = MemberMetadata {
@@ -248,7 +248,7 @@ fn every_version_kafka_wrote_is_read() {
 }
 
 #[test]
-fn what_is_written_is_what_kafka_writes() {
+fn encoding_matches_kafkas() {
     // Records that Kafka 4.3 would write: an offset with an expiration time (1), without one (4), with a topic id (5),
     // its tombstone (6), a generation (11), an empty group (13) and its tombstone (14).
     let (golden, changes) = (golden(), expected());
@@ -354,7 +354,7 @@ fn any_change() -> impl Strategy<Value = Change> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back(change in any_change()) {
+    fn records_round_trip(change in any_change()) {
         let written = change.encode().unwrap();
         prop_assert_eq!(Change::decode(&written.key, written.value.as_deref(), TimestampMs(0)), Ok(change));
     }

@@ -1,7 +1,7 @@
 //! Online migration between the protocols (KIP-848) in both directions, as sequences of requests and responses.
 
 use crate::harness;
-use crate::harness::{GROUP, Harness, join_of, subscription};
+use crate::harness::{GROUP, Harness, join_request, subscription};
 use bytes::Bytes;
 use millstream_group::{
     Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, GroupState, GroupType, JoinRequest, ListFilter, Migration,
@@ -9,7 +9,7 @@ use millstream_group::{
 };
 use std::collections::BTreeSet;
 
-fn joins(member: &str) -> ConsumerHeartbeatRequest {
+fn join_heartbeat(member: &str) -> ConsumerHeartbeatRequest {
     ConsumerHeartbeatRequest {
         group: GROUP.into(),
         member: member.into(),
@@ -23,8 +23,8 @@ fn joins(member: &str) -> ConsumerHeartbeatRequest {
     }
 }
 
-fn still(member: &str, epoch: i32) -> ConsumerHeartbeatRequest {
-    ConsumerHeartbeatRequest { epoch, rebalance_timeout_ms: None, topics: None, owned: None, ..joins(member) }
+fn unchanged(member: &str, epoch: i32) -> ConsumerHeartbeatRequest {
+    ConsumerHeartbeatRequest { epoch, rebalance_timeout_ms: None, topics: None, owned: None, ..join_heartbeat(member) }
 }
 
 /// Assignment of partitions of "t", encoded like a consumer does.
@@ -59,7 +59,7 @@ fn owning(partitions: &[i32]) -> Vec<Protocol> {
 
 /// Join request of the classic protocol. It contains the owned partitions.
 fn classic(member: &str, owned: &[i32]) -> JoinRequest {
-    JoinRequest { protocols: owning(owned), ..join_of(member) }
+    JoinRequest { protocols: owning(owned), ..join_request(member) }
 }
 
 fn sync(harness: &mut Harness, member: &str, generation: i32) -> Result<BTreeSet<i32>, Error> {
@@ -77,7 +77,7 @@ fn sync(harness: &mut Harness, member: &str, generation: i32) -> Result<BTreeSet
 
 /// Creates a classic group with one member that has four partitions. Returns the member id and the generation.
 fn one_classic(harness: &mut Harness) -> (String, i32) {
-    harness.test_cluster.make("t", 4);
+    harness.test_cluster.create_topic("t", 4);
     let join = harness.join(classic("", &[]));
     harness.advance(harness.config.initial_rebalance_delay_ms);
     let joined = harness.joined(join);
@@ -98,7 +98,7 @@ fn rebalancing<T: std::fmt::Debug>(answer: Result<T, Error>) {
     assert_eq!(answer.unwrap_err(), Error::RebalanceInProgress { group: GROUP.into() });
 }
 
-fn desk_with(migration: Migration) -> Harness {
+fn harness_with(migration: Migration) -> Harness {
     let consumer = ConsumerConfig { migration, ..ConsumerConfig::default() };
     Harness::new(Config { consumer, ..Config::default() })
 }
@@ -107,7 +107,7 @@ fn desk_with(migration: Migration) -> Harness {
 /// Each has two partitions. Returns the classic member's id and generation.
 fn mixed(harness: &mut Harness) -> (String, i32) {
     let (old, generation) = one_classic(harness);
-    assert_eq!(harness.beat(joins("new")).unwrap().epoch, generation + 1);
+    assert_eq!(harness.consumer_heartbeat(join_heartbeat("new")).unwrap().epoch, generation + 1);
     // The classic member has to join twice: first with all of its partitions, then without the revoked ones.
     rebalancing(harness.heartbeat(&old, generation));
     let join = harness.join(classic(&old, &[0, 1, 2, 3]));
@@ -120,8 +120,8 @@ fn mixed(harness: &mut Harness) -> (String, i32) {
     let generation = harness.joined(join).generation;
     assert_eq!(sync(harness, &old, generation).unwrap().len(), 2);
     assert_eq!(harness.heartbeat(&old, generation), Ok(()));
-    let told = harness.beat(still("new", generation)).unwrap();
-    assert_eq!(told.assignment.unwrap().values().map(BTreeSet::len).sum::<usize>(), 2);
+    let response = harness.consumer_heartbeat(unchanged("new", generation)).unwrap();
+    assert_eq!(response.assignment.unwrap().values().map(BTreeSet::len).sum::<usize>(), 2);
     (old, generation)
 }
 
@@ -131,7 +131,7 @@ fn group_type(harness: &Harness) -> GroupType {
 
 #[test]
 fn a_live_classic_group_upgrades_member_by_member() {
-    let mut harness = desk_with(Migration::Bidirectional);
+    let mut harness = harness_with(Migration::Bidirectional);
     let (old, _) = mixed(&mut harness);
     assert_eq!(group_type(&harness), GroupType::Consumer);
     let description = harness.shard.describe_consumer(GROUP).unwrap();
@@ -140,22 +140,22 @@ fn a_live_classic_group_upgrades_member_by_member() {
     assert!(of(&old).classic.is_some() && of("new").classic.is_none());
     // The last classic member restarts with the consumer protocol.
     harness.leave(&[(&old, None)]).unwrap();
-    let epoch = harness.beat(joins("newer")).unwrap().epoch;
-    assert_eq!(harness.beat(still("new", desk_epoch(&harness, "new"))).unwrap().epoch, epoch);
+    let epoch = harness.consumer_heartbeat(join_heartbeat("newer")).unwrap().epoch;
+    assert_eq!(harness.consumer_heartbeat(unchanged("new", member_epoch(&harness, "new"))).unwrap().epoch, epoch);
     harness.reload();
     assert_eq!(group_type(&harness), GroupType::Consumer);
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().members.len(), 2);
 }
 
-fn desk_epoch(harness: &Harness, member: &str) -> i32 {
+fn member_epoch(harness: &Harness, member: &str) -> i32 {
     let description = harness.shard.describe_consumer(GROUP).unwrap();
     description.members.iter().find(|one| one.member == member).unwrap().epoch
 }
 
 #[test]
 fn offsets_stay_with_the_group() {
-    let mut harness = desk_with(Migration::Bidirectional);
-    harness.commit(harness::commit_of("t", 7));
+    let mut harness = harness_with(Migration::Bidirectional);
+    harness.commit(harness::commit_request("t", 7));
     mixed(&mut harness);
     assert_eq!(harness.fetched("t"), 7);
     harness.reload();
@@ -163,9 +163,9 @@ fn offsets_stay_with_the_group() {
 }
 
 #[test]
-fn the_group_is_a_classic_one_again_when_the_last_new_member_has_gone() {
+fn group_downgrades_when_the_last_consumer_member_leaves() {
     for silent in [false, true] {
-        let mut harness = desk_with(Migration::Bidirectional);
+        let mut harness = harness_with(Migration::Bidirectional);
         let (old, generation) = mixed(&mut harness);
         if silent {
             for _ in 0..10 {
@@ -173,7 +173,7 @@ fn the_group_is_a_classic_one_again_when_the_last_new_member_has_gone() {
                 let _ = harness.heartbeat(&old, generation);
             }
         } else {
-            harness.beat(still("new", -1)).unwrap();
+            harness.consumer_heartbeat(unchanged("new", -1)).unwrap();
         }
         assert_eq!(group_type(&harness), GroupType::Classic);
         harness.reload();
@@ -188,26 +188,26 @@ fn the_group_is_a_classic_one_again_when_the_last_new_member_has_gone() {
 }
 
 #[test]
-fn a_policy_forbids_either_way() {
-    let mut harness = desk_with(Migration::Downgrade);
+fn policy_can_forbid_upgrade_and_downgrade() {
+    let mut harness = harness_with(Migration::Downgrade);
     let (old, generation) = one_classic(&mut harness);
-    assert!(matches!(harness.beat(joins("new")), Err(Error::NotMigratable { .. })));
+    assert!(matches!(harness.consumer_heartbeat(join_heartbeat("new")), Err(Error::NotMigratable { .. })));
     assert_eq!(harness.heartbeat(&old, generation), Ok(()), "nothing happened to the classic group");
 
-    let mut harness = desk_with(Migration::Upgrade);
+    let mut harness = harness_with(Migration::Upgrade);
     mixed(&mut harness);
-    harness.beat(still("new", -1)).unwrap();
+    harness.consumer_heartbeat(unchanged("new", -1)).unwrap();
     assert_eq!(group_type(&harness), GroupType::Consumer);
 }
 
 #[test]
-fn an_empty_group_takes_whatever_protocol_comes() {
-    let mut harness = desk_with(Migration::Disabled);
+fn empty_group_accepts_either_protocol() {
+    let mut harness = harness_with(Migration::Disabled);
     let (old, _) = one_classic(&mut harness);
     harness.leave(&[(&old, None)]).unwrap();
     harness.advance(60_000);
-    assert_eq!(harness.beat(joins("new")).unwrap().epoch, 2);
-    harness.beat(still("new", -1)).unwrap();
+    assert_eq!(harness.consumer_heartbeat(join_heartbeat("new")).unwrap().epoch, 2);
+    harness.consumer_heartbeat(unchanged("new", -1)).unwrap();
     let join = harness.join(classic("", &[]));
     harness.advance(harness.config.initial_rebalance_delay_ms);
     assert_eq!(harness.joined(join).generation, 1);
@@ -215,8 +215,8 @@ fn an_empty_group_takes_whatever_protocol_comes() {
 }
 
 #[test]
-fn a_rebalance_that_all_members_left_goes_on_with_its_generation() {
-    let mut harness = desk_with(Migration::Bidirectional);
+fn abandoned_rebalance_keeps_its_generation() {
+    let mut harness = harness_with(Migration::Bidirectional);
     let (old, _) = one_classic(&mut harness);
     let again = harness.join(classic(&old, &[]));
     let generation = harness.joined(again).generation;
@@ -224,17 +224,17 @@ fn a_rebalance_that_all_members_left_goes_on_with_its_generation() {
     harness.join(JoinRequest { requires_known_member: true, ..classic("", &[]) });
     harness.join(classic(&old, &[]));
     harness.leave(&[(&old, None)]).unwrap();
-    assert_eq!((generation, harness.beat(joins("new")).unwrap().epoch), (2, 3));
+    assert_eq!((generation, harness.consumer_heartbeat(join_heartbeat("new")).unwrap().epoch), (2, 3));
 }
 
 #[test]
 fn an_upgrade_that_could_not_be_written_leaves_the_classic_group() {
-    let mut harness = desk_with(Migration::Bidirectional);
+    let mut harness = harness_with(Migration::Bidirectional);
     let (old, generation) = one_classic(&mut harness);
     harness.writes_at_once = false;
-    let beat = harness.beat_later(joins("new"));
+    let beat = harness.begin_heartbeat(join_heartbeat("new"));
     harness.settle(Err(WriteError::NotAvailable));
-    assert_eq!(harness.beaten(beat).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
+    assert_eq!(harness.heartbeat_response(beat).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
     assert_eq!(group_type(&harness), GroupType::Classic);
     rebalancing(harness.heartbeat(&old, generation));
     harness.writes_at_once = true;
@@ -243,17 +243,17 @@ fn an_upgrade_that_could_not_be_written_leaves_the_classic_group() {
 }
 
 #[test]
-fn groups_that_are_no_consumers_or_have_an_assignor_of_their_own_stay_classic() {
-    let mut harness = desk_with(Migration::Bidirectional);
-    let connect = JoinRequest { protocol_type: "connect".into(), ..join_of("") };
+fn non_consumer_and_custom_assignor_groups_stay_classic() {
+    let mut harness = harness_with(Migration::Bidirectional);
+    let connect = JoinRequest { protocol_type: "connect".into(), ..join_request("") };
     harness.join(connect);
     harness.advance(harness.config.initial_rebalance_delay_ms);
-    assert!(matches!(harness.beat(joins("new")), Err(Error::NotMigratable { .. })));
+    assert!(matches!(harness.consumer_heartbeat(join_heartbeat("new")), Err(Error::NotMigratable { .. })));
 }
 
 #[test]
-fn only_who_is_to_come_back_with_a_member_id_is_told_one() {
-    let mut harness = desk_with(Migration::Bidirectional);
+fn member_id_is_returned_only_if_required() {
+    let mut harness = harness_with(Migration::Bidirectional);
     mixed(&mut harness);
     let other_type = harness.join(JoinRequest { protocol_type: "connect".into(), ..classic("", &[]) });
     let refused = harness.join_error(other_type);
@@ -265,14 +265,14 @@ fn only_who_is_to_come_back_with_a_member_id_is_told_one() {
 }
 
 #[test]
-fn a_classic_member_that_does_not_come_again_in_time_is_out() {
-    let mut harness = desk_with(Migration::Upgrade);
+fn classic_member_that_rejoins_too_late_is_removed() {
+    let mut harness = harness_with(Migration::Upgrade);
     let (old, generation) = one_classic(&mut harness);
-    harness.beat(joins("new")).unwrap();
+    harness.consumer_heartbeat(join_heartbeat("new")).unwrap();
     for _ in 0..8 {
         let _ = harness.heartbeat(&old, generation);
         harness.advance(8_000);
-        let _ = harness.beat(still("new", desk_epoch(&harness, "new")));
+        let _ = harness.consumer_heartbeat(unchanged("new", member_epoch(&harness, "new")));
     }
     let unknown = Error::UnknownMemberId { group: GROUP.into(), member: old.clone() };
     assert_eq!(harness.heartbeat(&old, generation).unwrap_err(), unknown);
@@ -280,19 +280,19 @@ fn a_classic_member_that_does_not_come_again_in_time_is_out() {
 
 #[test]
 fn a_static_member_upgrades_by_restarting() {
-    let mut harness = desk_with(Migration::Bidirectional);
-    harness.test_cluster.make("t", 2);
+    let mut harness = harness_with(Migration::Bidirectional);
+    harness.test_cluster.create_topic("t", 2);
     let named = JoinRequest { instance: Some("i".into()), ..classic("", &[]) };
     let join = harness.join(named.clone());
     harness.advance(harness.config.initial_rebalance_delay_ms);
     let joined = harness.joined(join);
-    let new = ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") };
-    let beaten = harness.beat(new).unwrap();
-    assert_eq!(beaten.assignment.unwrap().values().map(BTreeSet::len).sum::<usize>(), 2);
+    let new = ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") };
+    let response = harness.consumer_heartbeat(new).unwrap();
+    assert_eq!(response.assignment.unwrap().values().map(BTreeSet::len).sum::<usize>(), 2);
     assert!(harness.heartbeat(&joined.member, joined.generation).is_err());
     // The way back: a classic member replaces the last member of the consumer protocol.
-    let leaving = ConsumerHeartbeatRequest { instance: Some("i".into()), ..still("new", -2) };
-    harness.beat(leaving).unwrap();
+    let leaving = ConsumerHeartbeatRequest { instance: Some("i".into()), ..unchanged("new", -2) };
+    harness.consumer_heartbeat(leaving).unwrap();
     let back = harness.join(named);
     assert_eq!(harness.joined(back).protocol.as_deref(), Some("range"), "at once");
     assert_eq!(group_type(&harness), GroupType::Classic);
@@ -302,7 +302,7 @@ fn a_static_member_upgrades_by_restarting() {
 /// the classic member's id and generation.
 fn mixed_with_static(harness: &mut Harness) -> (String, i32) {
     let (old, generation) = one_classic(harness);
-    harness.beat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") }).unwrap();
+    harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") }).unwrap();
     rebalancing(harness.heartbeat(&old, generation));
     let join = harness.join(classic(&old, &[]));
     let generation = harness.joined(join).generation;
@@ -318,14 +318,14 @@ fn static_join(topics: &[&str]) -> JoinRequest {
 }
 
 #[test]
-fn the_last_new_member_goes_back_and_nobody_has_to_join_again() {
+fn static_downgrade_needs_no_rebalance() {
     for leaves in [false, true] {
-        let mut harness = desk_with(Migration::Bidirectional);
+        let mut harness = harness_with(Migration::Bidirectional);
         let (old, generation) = mixed_with_static(&mut harness);
         let instance = Some("i".to_owned());
-        harness.beat(ConsumerHeartbeatRequest { instance: instance.clone(), ..still("new", generation) }).unwrap();
+        harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: instance.clone(), ..unchanged("new", generation) }).unwrap();
         if leaves {
-            harness.beat(ConsumerHeartbeatRequest { instance: instance.clone(), ..still("new", -2) }).unwrap();
+            harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: instance.clone(), ..unchanged("new", -2) }).unwrap();
         }
         let join = harness.join(static_join(&["t"]));
         let joined = harness.joined(join);
@@ -360,27 +360,27 @@ fn a_rejected_join_does_not_downgrade_a_full_group() {
 }
 
 #[test]
-fn who_goes_back_with_other_topics_or_before_all_have_theirs_has_the_group_rebalance() {
+fn downgrade_rebalances_if_changed_or_unreconciled() {
     for has_other_topics in [false, true] {
-        let mut harness = desk_with(Migration::Bidirectional);
-        harness.test_cluster.make("other", 1);
+        let mut harness = harness_with(Migration::Bidirectional);
+        harness.test_cluster.create_topic("other", 1);
         let (old, generation) = if has_other_topics {
             mixed_with_static(&mut harness)
         } else {
             let (old, generation) = one_classic(&mut harness);
-            harness.beat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..joins("new") }).unwrap();
+            harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") }).unwrap();
             (old, generation)
         };
         let join = harness.join(static_join(if has_other_topics { &["other"] } else { &["t"] }));
         assert_eq!(group_type(&harness), GroupType::Classic);
         assert!(harness.heartbeat(&old, generation).is_err(), "it is to join again");
-        let told = harness.joined(join);
-        assert_eq!((told.generation, told.leader.as_str()), (0, ""));
+        let response = harness.joined(join);
+        assert_eq!((response.generation, response.leader.as_str()), (0, ""));
         assert!(
-            matches!(harness.heartbeat(&told.member, 0), Err(Error::IllegalGeneration { .. })),
+            matches!(harness.heartbeat(&response.member, 0), Err(Error::IllegalGeneration { .. })),
             "and so is this one"
         );
-        let back = harness.join(JoinRequest { member: told.member, ..static_join(&["t"]) });
+        let back = harness.join(JoinRequest { member: response.member, ..static_join(&["t"]) });
         let other = harness.join(classic(&old, &[]));
         assert_eq!(harness.joined(back).generation, harness.joined(other).generation);
     }

@@ -1,6 +1,6 @@
 //! Committed offsets: permissions, visibility, expiration and deletion.
 
-use crate::harness::{GROUP, Harness, commit_of, join_of};
+use crate::harness::{GROUP, Harness, commit_request, join_request};
 use millstream_group::{
     ByTopic, CommitRequest, Config, Error, FetchRequest, GroupState, JoinRequest, ListFilter, OffsetDeleteRequest,
     Reply, Waiter, WriteError,
@@ -14,8 +14,8 @@ fn harness() -> Harness {
     Harness::new(Config { offsets_retention_ms: 60 * MINUTE as i64, ..Config::default() })
 }
 
-fn by(member: &str, generation: i32, offset: i64) -> CommitRequest {
-    CommitRequest { member: member.into(), generation, ..commit_of("t", offset) }
+fn member_commit(member: &str, generation: i32, offset: i64) -> CommitRequest {
+    CommitRequest { member: member.into(), generation, ..commit_request("t", offset) }
 }
 
 fn is_done(harness: &Harness, waiter: Waiter) -> bool {
@@ -32,8 +32,8 @@ fn delete_offsets(harness: &mut Harness, topic: &str, partition: i32) -> Result<
         assert!(harness.writes_at_once && effects.writes.len() == 1);
         let write = effects.writes.remove(0);
         harness.log.extend(write.records);
-        let told = harness.shard.written(write.ticket, Ok(()), harness.now());
-        return result_of(&told.replies[0].1);
+        let response = harness.shard.written(write.ticket, Ok(()), harness.now());
+        return result_of(&response.replies[0].1);
     };
     result_of(&effects.replies[index].1)
 }
@@ -50,7 +50,7 @@ fn result_of(reply: &Reply) -> Result<(), Error> {
 fn an_offset_is_seen_once_it_is_stored() {
     let mut harness = harness();
     harness.writes_at_once = false;
-    let commit = harness.commit(commit_of("t", 5));
+    let commit = harness.commit(commit_request("t", 5));
     assert!(harness.is_waiting(commit));
     assert_eq!(harness.fetched("t"), -1);
     harness.settle(Ok(()));
@@ -64,32 +64,32 @@ fn an_offset_is_seen_once_it_is_stored() {
 fn an_offset_that_could_not_be_stored_is_never_seen() {
     let mut harness = harness();
     harness.writes_at_once = false;
-    let commit = harness.commit(commit_of("t", 5));
+    let commit = harness.commit(commit_request("t", 5));
     harness.settle(Err(WriteError::NotAvailable));
     assert_eq!(harness.offsets(commit), Err(Error::CoordinatorNotAvailable { group: GROUP.into() }));
     assert_eq!((harness.fetched("t"), harness.shard.group_count()), (-1, 0));
 }
 
 #[test]
-fn commits_are_judged_by_member_generation_and_state() {
+fn commits_are_checked_against_member_generation_and_state() {
     let mut harness = harness();
-    let none = harness.commit(by("m", 1, 5));
+    let none = harness.commit(member_commit("m", 1, 5));
     assert_eq!(harness.offsets(none), Err(Error::GroupIdNotFound { group: GROUP.into() }), "no such group");
     let (ids, generation) = harness.stable(1);
-    let good = harness.commit(by(&ids[0], generation, 5));
+    let good = harness.commit(member_commit(&ids[0], generation, 5));
     assert!(is_done(&harness, good));
     let unknown = |member: &str| Error::UnknownMemberId { group: GROUP.into(), member: member.into() };
     let table = [
-        ("unknown member", by("m", generation, 6), unknown("m")),
-        ("without membership", commit_of("t", 6), unknown("")),
+        ("unknown member", member_commit("m", generation, 6), unknown("m")),
+        ("without membership", commit_request("t", 6), unknown("")),
         (
             "another generation",
-            by(&ids[0], 0, 6),
+            member_commit(&ids[0], 0, 6),
             Error::IllegalGeneration { group: GROUP.into(), sent: 0, current: 1 },
         ),
         (
             "a member without a generation",
-            by(&ids[0], -1, 6),
+            member_commit(&ids[0], -1, 6),
             Error::IllegalGeneration { group: GROUP.into(), sent: -1, current: 1 },
         ),
     ];
@@ -97,11 +97,11 @@ fn commits_are_judged_by_member_generation_and_state() {
         let commit = harness.commit(request);
         assert_eq!(harness.offsets(commit), Err(expected), "{name}");
     }
-    harness.join(join_of(""));
-    let preparing = harness.commit(by(&ids[0], generation, 7));
+    harness.join(join_request(""));
+    let preparing = harness.commit(member_commit(&ids[0], generation, 7));
     assert!(is_done(&harness, preparing), "members commit before they join again");
-    harness.join(join_of(&ids[0]));
-    let completing = harness.commit(by(&ids[0], 2, 8));
+    harness.join(join_request(&ids[0]));
+    let completing = harness.commit(member_commit(&ids[0], 2, 8));
     assert_eq!(harness.offsets(completing), Err(Error::RebalanceInProgress { group: GROUP.into() }));
     assert_eq!(harness.fetched("t"), 7);
 }
@@ -112,24 +112,24 @@ fn a_commit_keeps_a_session_alive() {
     let (ids, generation) = harness.stable(1);
     for offset in 0..5 {
         harness.advance(9_000);
-        let commit = harness.commit(by(&ids[0], generation, offset));
+        let commit = harness.commit(member_commit(&ids[0], generation, offset));
         assert!(is_done(&harness, commit));
     }
 }
 
 #[test]
-fn an_empty_group_with_members_before_takes_commits_without_membership() {
+fn emptied_group_accepts_standalone_commits() {
     let mut harness = harness();
     let (ids, _) = harness.stable(1);
     harness.leave(&[(&ids[0], None)]).unwrap();
-    let commit = harness.commit(commit_of("t", 3));
+    let commit = harness.commit(commit_request("t", 3));
     assert!(is_done(&harness, commit));
 }
 
 #[test]
 fn metadata_over_the_limit_is_refused_for_its_partition_only() {
     let mut harness = harness();
-    let mut request = commit_of("t", 5);
+    let mut request = commit_request("t", 5);
     let mut long = request.topics[0].partitions[0].clone();
     (long.partition, long.metadata) = (1, "x".repeat(4_097));
     request.topics[0].partitions.push(long);
@@ -142,8 +142,8 @@ fn metadata_over_the_limit_is_refused_for_its_partition_only() {
 #[test]
 fn all_offsets_are_fetched_when_no_topic_is_named() {
     let mut harness = harness();
-    harness.commit(commit_of("b", 2));
-    harness.commit(commit_of("a", 1));
+    harness.commit(commit_request("b", 2));
+    harness.commit(commit_request("a", 1));
     let all = harness
         .shard
         .fetch(&FetchRequest { group: GROUP.into(), topics: None, member: None, require_stable: true })
@@ -158,11 +158,11 @@ fn all_offsets_are_fetched_when_no_topic_is_named() {
 }
 
 #[test]
-fn offsets_without_membership_expire_after_the_last_commit_and_their_group_with_them() {
+fn standalone_offsets_and_their_group_expire() {
     let mut harness = harness();
-    harness.commit(commit_of("t", 1));
+    harness.commit(commit_request("t", 1));
     harness.advance(30 * MINUTE);
-    harness.commit(commit_of("u", 1));
+    harness.commit(commit_request("u", 1));
     harness.advance(30 * MINUTE + CHECK);
     assert_eq!((harness.fetched("t"), harness.fetched("u")), (-1, 1));
     harness.advance(30 * MINUTE);
@@ -172,10 +172,10 @@ fn offsets_without_membership_expire_after_the_last_commit_and_their_group_with_
 }
 
 #[test]
-fn offsets_of_a_group_with_members_stay_until_it_was_empty_for_the_retention() {
+fn retention_starts_when_the_group_becomes_empty() {
     let mut harness = harness();
     let (ids, generation) = harness.stable(1);
-    harness.commit(by(&ids[0], generation, 1));
+    harness.commit(member_commit(&ids[0], generation, 1));
     for _ in 0..40 {
         harness.advance(9_000);
         harness.heartbeat(&ids[0], generation).unwrap();
@@ -198,9 +198,9 @@ fn offsets_of_a_group_with_members_stay_until_it_was_empty_for_the_retention() {
 #[test]
 fn a_topic_that_a_group_no_longer_reads_expires() {
     let mut harness = harness();
-    harness.commit(commit_of("old", 1));
+    harness.commit(commit_request("old", 1));
     let (ids, generation) = harness.stable(1);
-    harness.commit(by(&ids[0], generation, 1));
+    harness.commit(member_commit(&ids[0], generation, 1));
     for _ in 0..(80 * 10) {
         harness.advance(6_000);
         harness.heartbeat(&ids[0], generation).unwrap();
@@ -217,10 +217,10 @@ fn offsets_of_a_group_without_a_name_are_not_deleted() {
 }
 
 #[test]
-fn a_retention_in_the_request_holds_for_its_offsets() {
+fn request_retention_overrides_the_default() {
     let mut harness = harness();
-    harness.commit(CommitRequest { retention_ms: Some(5 * MINUTE as i64), ..commit_of("short", 1) });
-    harness.commit(CommitRequest { retention_ms: Some(500 * MINUTE as i64), ..commit_of("long", 1) });
+    harness.commit(CommitRequest { retention_ms: Some(5 * MINUTE as i64), ..commit_request("short", 1) });
+    harness.commit(CommitRequest { retention_ms: Some(500 * MINUTE as i64), ..commit_request("long", 1) });
     harness.reload();
     harness.advance(60 * MINUTE + CHECK);
     assert_eq!((harness.fetched("short"), harness.fetched("long")), (-1, 1));
@@ -230,7 +230,7 @@ fn a_retention_in_the_request_holds_for_its_offsets() {
 fn a_group_is_deleted_with_its_offsets() {
     let mut harness = harness();
     let (ids, generation) = harness.stable(1);
-    harness.commit(by(&ids[0], generation, 1));
+    harness.commit(member_commit(&ids[0], generation, 1));
     let refused = harness.delete(&[GROUP, "h"]);
     assert_eq!(
         harness.deleted(refused),
@@ -248,14 +248,14 @@ fn a_group_is_deleted_with_its_offsets() {
 }
 
 #[test]
-fn a_group_being_deleted_takes_nothing_and_comes_back_if_that_fails() {
+fn deletion_blocks_requests_and_is_undone_on_failure() {
     let mut harness = harness();
-    harness.commit(commit_of("t", 1));
+    harness.commit(commit_request("t", 1));
     harness.writes_at_once = false;
     let deleting = harness.delete(&[GROUP]);
-    let commit = harness.commit(commit_of("t", 2));
+    let commit = harness.commit(commit_request("t", 2));
     assert_eq!(harness.offsets(commit), Err(Error::CoordinatorNotAvailable { group: GROUP.into() }));
-    let join = harness.join(join_of(""));
+    let join = harness.join(join_request(""));
     assert_eq!(harness.join_error(join).error, Error::CoordinatorNotAvailable { group: GROUP.into() });
     harness.settle(Err(WriteError::NotAvailable));
     let error = Error::CoordinatorNotAvailable { group: GROUP.into() };
@@ -267,11 +267,11 @@ fn a_group_being_deleted_takes_nothing_and_comes_back_if_that_fails() {
 }
 
 #[test]
-fn a_commit_under_way_does_not_outlive_its_group() {
+fn pending_commit_is_deleted_with_its_group() {
     let mut harness = harness();
-    harness.commit(commit_of("t", 1));
+    harness.commit(commit_request("t", 1));
     harness.writes_at_once = false;
-    harness.commit(commit_of("u", 2));
+    harness.commit(commit_request("u", 2));
     harness.delete(&[GROUP]);
     harness.settle(Ok(()));
     harness.settle(Ok(()));
@@ -284,9 +284,9 @@ fn a_commit_under_way_does_not_outlive_its_group() {
 fn offsets_are_deleted_unless_their_topic_is_read() {
     let mut harness = harness();
     assert_eq!(delete_offsets(&mut harness, "t", 0), Err(Error::GroupIdNotFound { group: GROUP.into() }));
-    harness.commit(commit_of("old", 1));
+    harness.commit(commit_request("old", 1));
     let (ids, generation) = harness.stable(1);
-    harness.commit(by(&ids[0], generation, 1));
+    harness.commit(member_commit(&ids[0], generation, 1));
     let subscribed = Error::GroupSubscribedToTopic { group: GROUP.into(), topic: "t".into() };
     assert_eq!(delete_offsets(&mut harness, "t", 0), Err(subscribed));
     assert_eq!(delete_offsets(&mut harness, "old", 0), Ok(()));
@@ -297,7 +297,7 @@ fn offsets_are_deleted_unless_their_topic_is_read() {
 #[test]
 fn offsets_of_an_active_group_of_another_type_are_not_deleted() {
     let mut harness = harness();
-    harness.join(JoinRequest { protocol_type: "connect".into(), ..join_of("") });
+    harness.join(JoinRequest { protocol_type: "connect".into(), ..join_request("") });
     let state = GroupState::PreparingRebalance;
     assert_eq!(delete_offsets(&mut harness, "t", 0), Err(Error::NonEmptyGroup { group: GROUP.into(), state }));
 }
@@ -305,10 +305,10 @@ fn offsets_of_an_active_group_of_another_type_are_not_deleted() {
 #[test]
 fn deleted_topics_are_forgotten_by_every_group() {
     let mut harness = harness();
-    harness.commit(commit_of("t", 1));
-    harness.commit(CommitRequest { group: "h".into(), ..commit_of("t", 2) });
-    harness.commit(commit_of("u", 3));
-    harness.commit(commit_of("v", 4));
+    harness.commit(commit_request("t", 1));
+    harness.commit(CommitRequest { group: "h".into(), ..commit_request("t", 2) });
+    harness.commit(commit_request("u", 3));
+    harness.commit(commit_request("v", 4));
     let deleted = harness.topics_deleted(&["t", "v", "w"]);
     assert_eq!(harness.deleted(deleted).len(), 3);
     assert_eq!((harness.fetched("t"), harness.fetched("u"), harness.fetched("v")), (-1, 3, -1));
@@ -323,11 +323,11 @@ fn deleted_topics_are_forgotten_by_every_group() {
 #[test]
 fn a_topic_does_not_inherit_offsets_whose_tombstones_were_never_written() {
     let mut harness = harness();
-    let mut commit = commit_of("t", 5);
-    commit.topics[0].partitions[0].topic_id = harness.test_cluster.make("t", 1);
+    let mut commit = commit_request("t", 5);
+    commit.topics[0].partitions[0].topic_id = harness.test_cluster.create_topic("t", 1);
     harness.commit(commit.clone());
     assert_eq!(harness.fetched("t"), 5);
-    commit.topics[0].partitions[0].topic_id = harness.test_cluster.make("t", 1);
+    commit.topics[0].partitions[0].topic_id = harness.test_cluster.create_topic("t", 1);
     harness.reload();
     assert_eq!(harness.fetched("t"), -1);
     let all = FetchRequest { group: GROUP.into(), member: None, topics: None, require_stable: false };
@@ -340,7 +340,7 @@ fn a_topic_does_not_inherit_offsets_whose_tombstones_were_never_written() {
 fn groups_are_listed_by_state_and_type() {
     let mut harness = harness();
     harness.stable(1);
-    harness.commit(CommitRequest { group: "h".into(), ..commit_of("t", 2) });
+    harness.commit(CommitRequest { group: "h".into(), ..commit_request("t", 2) });
     let names = |states: &[&str], types: &[&str]| -> Vec<String> {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let filter = ListFilter { states: own(states), types: own(types) };
@@ -362,7 +362,7 @@ fn a_description_shows_subscriptions_of_a_stable_group_only() {
     assert!(
         described.members.iter().all(|member| member.assignment.as_ref() == b"part" && !member.metadata.is_empty())
     );
-    harness.join(join_of(&ids[0]));
+    harness.join(join_request(&ids[0]));
     let described = harness.shard.describe(GROUP).unwrap();
     assert_eq!((described.state, described.protocol.as_str()), (GroupState::PreparingRebalance, ""));
     assert!(

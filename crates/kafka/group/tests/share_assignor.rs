@@ -25,7 +25,7 @@ fn members(count: usize, of: &[usize]) -> Members {
     (0..count).map(|index| (Arc::from(format!("m{index:02}")), of.iter().map(|one| topic(*one)).collect())).collect()
 }
 
-fn dealt(members: &Members, counts: &[i32], before: &Assigned) -> Assigned {
+fn assignment(members: &Members, counts: &[i32], before: &Assigned) -> Assigned {
     let before = before.iter().map(|(member, had)| (member.clone(), Arc::new(had.clone()))).collect();
     assign(&ShareGroupSpec { members, topics: &topics(counts), before: &before })
 }
@@ -45,49 +45,49 @@ fn readers(assigned: &Assigned) -> BTreeMap<(TopicId, i32), usize> {
 
 #[test]
 fn few_members_divide_the_partitions() {
-    let assigned = dealt(&members(2, &[0]), &[5], &Assigned::new());
+    let assigned = assignment(&members(2, &[0]), &[5], &Assigned::new());
     assert_eq!(sizes(&assigned), [3, 2]);
     assert!(readers(&assigned).values().all(|count| *count == 1));
 }
 
 #[test]
 fn many_members_share_partitions() {
-    let assigned = dealt(&members(5, &[0]), &[2], &Assigned::new());
+    let assigned = assignment(&members(5, &[0]), &[2], &Assigned::new());
     assert!(sizes(&assigned).iter().all(|size| *size >= 1));
     assert!(readers(&assigned).values().all(|count| (2..=3).contains(count)), "{assigned:?}");
 }
 
 #[test]
-fn members_that_want_different_topics_share_each_by_itself() {
+fn heterogeneous_subscriptions_are_assigned_per_topic() {
     let mut members = members(2, &[0, 1]);
-    assert_eq!(sizes(&dealt(&members, &[1, 1, 1], &Assigned::new())), [1, 1]);
+    assert_eq!(sizes(&assignment(&members, &[1, 1, 1], &Assigned::new())), [1, 1]);
     members.insert(Arc::from("m02"), BTreeSet::from([topic(2)]));
-    assert_eq!(sizes(&dealt(&members, &[1, 1, 1], &Assigned::new())), [2, 2, 1], "everybody has all it wants");
-    assert_eq!(sizes(&dealt(&members, &[3, 3, 1], &Assigned::new())), [3, 3, 1], "the odd one goes to who has less");
+    assert_eq!(sizes(&assignment(&members, &[1, 1, 1], &Assigned::new())), [2, 2, 1], "everybody has all it wants");
+    assert_eq!(sizes(&assignment(&members, &[3, 3, 1], &Assigned::new())), [3, 3, 1], "the odd one goes to who has less");
 }
 
 #[test]
-fn who_subscribes_to_nothing_that_is_there_has_nothing() {
-    let assigned = dealt(&members(2, &[3]), &[4], &Assigned::new());
+fn subscriber_of_unknown_topics_gets_no_partitions() {
+    let assigned = assignment(&members(2, &[3]), &[4], &Assigned::new());
     assert_eq!(sizes(&assigned), [0, 0]);
-    assert_eq!(dealt(&Members::new(), &[4], &Assigned::new()), Assigned::new());
+    assert_eq!(assignment(&Members::new(), &[4], &Assigned::new()), Assigned::new());
 }
 
 proptest! {
     #[test]
-    fn everybody_reads_every_partition_is_read_and_what_one_had_stays(
+    fn assignment_is_complete_and_sticky(
         count in 1_usize..12, partitions in 1_i32..12, leaves in 0_usize..12, grows in 0_i32..4,
     ) {
         let all = members(count, &[0, 1]);
-        let first = dealt(&all, &[partitions, 1], &Assigned::new());
+        let first = assignment(&all, &[partitions, 1], &Assigned::new());
         check(&first, partitions + 1)?;
-        prop_assert_eq!(&dealt(&all, &[partitions, 1], &first), &first, "the same question has the same answer");
+        prop_assert_eq!(&assignment(&all, &[partitions, 1], &first), &first, "the same question has the same answer");
         let mut fewer = all;
         if fewer.len() > 1 && leaves < fewer.len() {
             let gone = fewer.keys().nth(leaves).cloned().unwrap_or_else(|| Arc::from(""));
             fewer.remove(&gone);
         }
-        check(&dealt(&fewer, &[partitions + grows, 1], &first), partitions + grows + 1)?;
+        check(&assignment(&fewer, &[partitions + grows, 1], &first), partitions + grows + 1)?;
     }
 }
 

@@ -11,19 +11,19 @@ mod state;
 use simulation::{Coverage, Simulation};
 
 fn run(seed: u64) -> (Coverage, String) {
-    let mut world = Simulation::new(seed);
+    let mut simulation = Simulation::new(seed);
     for _ in 0..500 {
-        world.step();
+        simulation.step();
     }
-    world.calm_down();
-    world.check_converged();
-    let stored = format!("{:?} {:?}", world.harness.log, world.keeper.log);
-    (world.seen, stored)
+    simulation.stop_faults();
+    simulation.check_converged();
+    let stored = format!("{:?} {:?}", simulation.harness.log, simulation.coordinator.log);
+    (simulation.seen, stored)
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
-fn promises_hold_for_many_seeds() {
+fn invariants_hold_for_many_seeds() {
     let seeds: u64 = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(100);
     let mut total = Coverage::default();
     for seed in 0..seeds {
@@ -36,12 +36,12 @@ fn promises_hold_for_many_seeds() {
 }
 
 #[test]
-fn a_member_speaks_of_records_that_were_compacted_away_since_another_leader_gave_them_out() {
+fn compacted_records_are_acknowledged_after_a_leader_change() {
     run(7168);
 }
 
 #[test]
-fn a_seed_gives_the_same_run_again() {
+fn simulation_is_deterministic() {
     let (seen, stored) = run(7);
     let (again, stored_again) = run(7);
     assert_eq!((format!("{seen:?}"), stored), (format!("{again:?}"), stored_again));

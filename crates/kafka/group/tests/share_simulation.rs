@@ -121,7 +121,7 @@ impl Simulation {
     fn acquire(&mut self, member: &'static str) {
         let from = self.partition.next_fetch_offset();
         let batches: Vec<Range<i64>> = self.batches.iter().filter(|batch| batch.end > from).take(4).cloned().collect();
-        let wish = AcquireRequest {
+        let request = AcquireRequest {
             member: Arc::from(member),
             records_max: 1 + i64::try_from(self.rng.below(20)).unwrap(),
             is_limit_strict: self.rng.below(2) == 0,
@@ -129,10 +129,10 @@ impl Simulation {
         };
         let read = Read { from, batches: &batches, aborted: &self.aborted };
         let end_before = self.partition.end();
-        let given = self.partition.acquire(&wish, &read, self.now_ms);
+        let given = self.partition.acquire(&request, &read, self.now_ms);
         if let Some(first) = batches.first() {
             // Offsets that are no longer in the log are finished.
-            self.over(from..first.start);
+            self.archive(from..first.start);
         }
         let until = self.now_ms + LOCK_MS;
         let mut count = 0;
@@ -153,19 +153,19 @@ impl Simulation {
                 assert!(!self.aborted.iter().any(|range| range.contains(&offset)), "{offset} was aborted");
             }
         }
-        assert!(!wish.is_limit_strict || count <= wish.records_max, "{count} records for {wish:?}");
+        assert!(!request.is_limit_strict || count <= request.records_max, "{count} records for {request:?}");
         self.seen.acquired += given.len();
         // New records that were read but not delivered are beyond a limit that the partition enforces.
         for offset in end_before.max(self.partition.start())..self.partition.end() {
             self.model.entry(offset).or_insert_with(ModelState::fresh);
         }
         for range in self.aborted.clone() {
-            self.over_where_reached(&range);
+            self.archive_reached(&range);
         }
     }
 
     /// Finishes the offsets in `range` that are known or in flight and not acquired by a member.
-    fn over(&mut self, range: Range<i64>) {
+    fn archive(&mut self, range: Range<i64>) {
         let in_flight = self.partition.start()..self.partition.end();
         for offset in range {
             if in_flight.contains(&offset) {
@@ -180,8 +180,8 @@ impl Simulation {
     }
 
     /// Aborted records are finished when the delivery reaches them.
-    fn over_where_reached(&mut self, range: &Range<i64>) {
-        self.over(range.start..range.end.min(self.partition.start()));
+    fn archive_reached(&mut self, range: &Range<i64>) {
+        self.archive(range.start..range.end.min(self.partition.start()));
         for batch in self.partition.in_flight().iter().filter(|batch| batch.delivery == Delivery::Archived) {
             for offset in batch.first.max(range.start)..(batch.last + 1).min(range.end) {
                 let known = self.model.entry(offset).or_insert_with(ModelState::fresh);
@@ -215,8 +215,8 @@ impl Simulation {
         } else {
             vec![[1, 1, 1, 2, 3, 4][usize::try_from(self.rng.below(6)).unwrap()]]
         };
-        let said = Acknowledgement::parse(&[(first, last, kinds.clone())], true).unwrap();
-        let write = self.partition.acknowledge(member, &said, self.now_ms).unwrap();
+        let acks = Acknowledgement::parse(&[(first, last, kinds.clone())], true).unwrap();
+        let write = self.partition.acknowledge(member, &acks, self.now_ms).unwrap();
         let ticket = write.as_ref().map_or(0, |write| write.ticket.0);
         for (index, offset) in (first..=last).enumerate() {
             let known = self.model.get_mut(&offset).unwrap();
@@ -227,7 +227,7 @@ impl Simulation {
                     known.holder = Some((member, self.now_ms + LOCK_MS));
                     continue;
                 }
-                _ => again_or_not(known.count),
+                _ => state_after_release(known.count),
             };
             self.seen.released += usize::from(to == Delivery::Available);
             known.pending = Some((ticket, to, known.count));
@@ -242,9 +242,9 @@ impl Simulation {
         if self.held_by(member).contains(&offset) {
             return;
         }
-        let said = Acknowledgement::parse(&[(offset, offset, vec![1])], true).unwrap();
+        let acks = Acknowledgement::parse(&[(offset, offset, vec![1])], true).unwrap();
         assert!(
-            self.partition.acknowledge(member, &said, self.now_ms).is_err(),
+            self.partition.acknowledge(member, &acks, self.now_ms).is_err(),
             "{offset} of {start}..{end} for {member}"
         );
         self.seen.refused += 1;
@@ -257,7 +257,7 @@ impl Simulation {
         for known in self.model.values_mut().filter(|known| known.pending.is_none()) {
             if known.holder.is_some_and(|(_, until)| until <= now) {
                 self.seen.expired += 1;
-                known.pending = Some((ticket, again_or_not(known.count), known.count));
+                known.pending = Some((ticket, state_after_release(known.count), known.count));
             }
         }
         self.writes.extend(write);
@@ -270,7 +270,7 @@ impl Simulation {
         let ticket = write.as_ref().map_or(0, |write| write.ticket.0);
         for offset in held {
             let known = self.model.get_mut(&offset).unwrap();
-            known.pending = Some((ticket, again_or_not(known.count), known.count));
+            known.pending = Some((ticket, state_after_release(known.count), known.count));
         }
         self.writes.extend(write);
     }
@@ -308,8 +308,8 @@ impl Simulation {
         }
         let complete = i32::try_from(write.complete).unwrap();
         let batches = write.batches.clone();
-        let asked = WriteState { state_epoch: 0, leader_epoch: 0, start: write.start, complete, batches };
-        let change = self.states.write(&key(), &asked, TimestampMs(0)).unwrap();
+        let request = WriteState { state_epoch: 0, leader_epoch: 0, start: write.start, complete, batches };
+        let change = self.states.write(&key(), &request, TimestampMs(0)).unwrap();
         let record = change.encode().unwrap();
         let read = millstream_group::share::StateChange::decode(&record.key, record.value.as_deref(), TimestampMs(0));
         self.states.replay(read.unwrap());
@@ -383,8 +383,8 @@ impl Simulation {
             self.acquire("a");
             let held = self.held_by("a");
             for offset in &held {
-                let said = Acknowledgement::parse(&[(*offset, *offset, vec![1])], true).unwrap();
-                let write = self.partition.acknowledge("a", &said, self.now_ms).unwrap().unwrap();
+                let acks = Acknowledgement::parse(&[(*offset, *offset, vec![1])], true).unwrap();
+                let write = self.partition.acknowledge("a", &acks, self.now_ms).unwrap().unwrap();
                 let known = self.model.get_mut(offset).unwrap();
                 known.pending = Some((write.ticket.0, Delivery::Acknowledged, known.count));
                 self.writes.push_back(write);
@@ -421,22 +421,22 @@ impl ModelState {
     }
 }
 
-const fn again_or_not(count: i16) -> Delivery {
+const fn state_after_release(count: i16) -> Delivery {
     if count >= DELIVERIES_MAX { Delivery::Archived } else { Delivery::Available }
 }
 
 fn run(seed: u64) -> Coverage {
-    let mut world = Simulation::new(seed);
+    let mut simulation = Simulation::new(seed);
     for _ in 0..600 {
-        world.step();
+        simulation.step();
     }
-    world.drain();
-    world.seen
+    simulation.drain();
+    simulation.seen
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
-fn promises_hold_for_many_seeds() {
+fn invariants_hold_for_many_seeds() {
     let seeds: u64 = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150);
     let mut total = Coverage::default();
     for seed in 0..seeds {

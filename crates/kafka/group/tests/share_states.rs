@@ -66,7 +66,7 @@ fn decode((key, value): &Stored) -> Result<StateChange, Error> {
 }
 
 #[test]
-fn what_kafka_wrote_is_read_and_written_the_same() {
+fn kafkas_records_round_trip() {
     let (golden, expected) = (golden(), expected());
     let read: Vec<StateChange> = golden.iter().map(|record| decode(record).unwrap()).collect();
     assert_eq!(read, expected);
@@ -91,7 +91,7 @@ fn a_record_cut_anywhere_is_refused() {
 }
 
 #[test]
-fn a_key_of_another_kind_is_left_alone() {
+fn unknown_key_type_is_ignored() {
     assert_eq!(StateChange::decode(&[0, 9], Some(&[1]), NOW).unwrap(), StateChange::Other(9));
 }
 
@@ -108,7 +108,7 @@ fn states() -> ShareStates {
 }
 
 #[test]
-fn what_was_not_initialized_is_told_so_and_has_no_start() {
+fn uninitialized_state_is_an_error_and_has_no_start() {
     let states = ShareStates::new(UPDATES_PER_SNAPSHOT);
     assert!(matches!(states.read(&key(), 1), Err(Error::NoShareState { partition: 7, .. })));
     assert!(matches!(states.write(&key(), &write_of(1, 0, Vec::new()), NOW), Err(Error::NoShareState { .. })));
@@ -132,7 +132,7 @@ fn a_newer_leader_that_reads_fences_the_one_before() {
 }
 
 #[test]
-fn an_older_leader_stays_fenced_from_a_state_that_is_begun_anew() {
+fn old_leader_stays_fenced_after_reinitialization() {
     let mut states = states();
     let read = states.read(&key(), 5).unwrap().unwrap();
     states.replay(read);
@@ -144,7 +144,7 @@ fn an_older_leader_stays_fenced_from_a_state_that_is_begun_anew() {
 }
 
 #[test]
-fn an_older_state_epoch_is_fenced_and_a_newer_one_begins_anew() {
+fn older_state_epoch_is_fenced_and_newer_one_resets() {
     let mut states = states();
     let old = WriteState { state_epoch: 1, ..write_of(1, 10, Vec::new()) };
     assert_eq!(states.write(&key(), &old, NOW), Err(Error::FencedStateEpoch { sent: 1, current: 2 }));
@@ -158,7 +158,7 @@ fn an_older_state_epoch_is_fenced_and_a_newer_one_begins_anew() {
 }
 
 #[test]
-fn a_state_that_is_begun_without_an_epoch_still_fences_older_ones() {
+fn initialization_without_an_epoch_keeps_the_fence() {
     let mut states = states();
     let anew = states.initialize(&key(), -1, 0, NOW).unwrap();
     states.replay(anew);
@@ -171,7 +171,7 @@ fn a_state_that_is_begun_without_an_epoch_still_fences_older_ones() {
 }
 
 #[test]
-fn updates_are_laid_over_what_was_known() {
+fn updates_overlay_the_snapshot() {
     let mut states = states();
     let writes = [
         write_of(1, 10, vec![batch(10, 19, Delivery::Available, 1)]),
@@ -197,7 +197,7 @@ fn updates_are_laid_over_what_was_known() {
 }
 
 #[test]
-fn many_updates_become_a_snapshot_that_says_all() {
+fn many_updates_cause_a_full_snapshot() {
     let mut states = states();
     for offset in 10..10 + i64::from(UPDATES_PER_SNAPSHOT) {
         let one = write_of(1, UNKNOWN, vec![batch(offset, offset, Delivery::Acknowledged, 1)]);
@@ -216,7 +216,7 @@ fn many_updates_become_a_snapshot_that_says_all() {
 }
 
 #[test]
-fn what_is_deleted_is_gone() {
+fn deleted_state_is_gone() {
     let mut states = states();
     let change = states.delete(&key()).unwrap();
     states.replay(change);
@@ -242,7 +242,7 @@ fn read_state(effects: &StateEffects, waiter: u64) -> ShareState {
 }
 
 #[test]
-fn a_leader_that_reads_is_told_what_is_stored_and_not_what_is_being_written() {
+fn read_returns_only_stored_state() {
     let mut shard = shard();
     let done = write_of(1, 13, vec![batch(10, 12, Delivery::Acknowledged, 1)]);
     let write = shard.write(&key(), done, Waiter(2), AT);
@@ -255,8 +255,8 @@ fn a_leader_that_reads_is_told_what_is_stored_and_not_what_is_being_written() {
         failed.replies[..],
         [(Waiter(2), StateReply::Stored(Err(Error::CoordinatorNotAvailable { .. })))]
     ));
-    let told = shard.written(failed.writes[0].ticket, Ok(()));
-    let state = read_state(&told, 3);
+    let response = shard.written(failed.writes[0].ticket, Ok(()));
+    let state = read_state(&response, 3);
     assert_eq!((state.start, state.leader_epoch, state.batches), (10, 5, Vec::new()));
     let late = shard.write(&key(), write_of(1, 13, Vec::new()), Waiter(4), AT);
     let fenced = StateReply::Stored(Err(Error::FencedShareLeader { sent: 1, current: 5 }));
@@ -264,7 +264,7 @@ fn a_leader_that_reads_is_told_what_is_stored_and_not_what_is_being_written() {
 }
 
 #[test]
-fn a_snapshot_tells_nothing_that_is_not_stored() {
+fn snapshot_contains_only_stored_state() {
     let mut shard = shard();
     let one = |offset| write_of(1, UNKNOWN, vec![batch(offset, offset, Delivery::Acknowledged, 1)]);
     let first = shard.write(&key(), one(20), Waiter(2), AT);

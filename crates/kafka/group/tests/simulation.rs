@@ -2,7 +2,7 @@
 //! writes are slow or fail; and the coordinator crashes. After every step Kafka's guarantees are checked.
 
 use crate::harness;
-use crate::harness::{GROUP, Harness, commit_of, join_of};
+use crate::harness::{GROUP, Harness, commit_request, join_request};
 use crate::rng::Rng;
 use millstream_group::{
     CommitRequest, Config, Error, JoinRequest, JoinResponse, Protocol, Reply, SyncRequest, SyncResponse, Waiter,
@@ -22,7 +22,7 @@ enum ClientStep {
 struct Client {
     member: String,
     instance: Option<String>,
-    doing: ClientStep,
+    step: ClientStep,
     committing: Option<(Waiter, i64)>,
 }
 
@@ -65,7 +65,7 @@ struct Simulation {
     next_offset: i64,
     acknowledged: i64,
     /// Offsets whose commit has no response yet or failed.
-    unsure: BTreeSet<i64>,
+    unconfirmed: BTreeSet<i64>,
     abandoned: BTreeSet<Waiter>,
 }
 
@@ -83,12 +83,12 @@ impl Simulation {
             .map(|index| Client {
                 member: String::new(),
                 instance: (rng.below(3) == 0).then(|| format!("i{}", index % 4)),
-                doing: ClientStep::Nothing,
+                step: ClientStep::Nothing,
                 committing: None,
             })
             .collect();
-        let (seen, unsure, abandoned) = (Coverage::default(), BTreeSet::new(), BTreeSet::new());
-        Self { harness, rng, clients, seen, next_offset: 0, acknowledged: -1, unsure, abandoned }
+        let (seen, unconfirmed, abandoned) = (Coverage::default(), BTreeSet::new(), BTreeSet::new());
+        Self { harness, rng, clients, seen, next_offset: 0, acknowledged: -1, unconfirmed, abandoned }
     }
 
     fn step(&mut self) {
@@ -129,8 +129,8 @@ impl Simulation {
     }
 
     fn act(&mut self, index: usize) {
-        let doing = self.clients[index].doing.clone();
-        match doing {
+        let step = self.clients[index].step.clone();
+        match step {
             ClientStep::Nothing => self.join(index),
             ClientStep::Joining(_) | ClientStep::Syncing(..) if self.rng.below(30) == 0 => self.crash(index),
             ClientStep::Joining(_) | ClientStep::Syncing(..) => {}
@@ -143,14 +143,14 @@ impl Simulation {
     fn crash(&mut self, index: usize) {
         self.seen.crashes += 1;
         let client = &mut self.clients[index];
-        if let ClientStep::Joining(waiter) | ClientStep::Syncing(_, waiter) = client.doing {
+        if let ClientStep::Joining(waiter) | ClientStep::Syncing(_, waiter) = client.step {
             self.abandoned.insert(waiter);
         }
         if let Some((waiter, _)) = client.committing.take() {
             self.abandoned.insert(waiter);
         }
         client.member = String::new();
-        client.doing = ClientStep::Nothing;
+        client.step = ClientStep::Nothing;
     }
 
     fn join(&mut self, index: usize) {
@@ -162,10 +162,10 @@ impl Simulation {
             supports_skipping_assignment: self.rng.below(2) == 0,
             rebalance_timeout_ms: 20_000,
             protocols,
-            ..join_of(&client.member)
+            ..join_request(&client.member)
         };
         let waiter = self.harness.join(request);
-        self.clients[index].doing = ClientStep::Joining(waiter);
+        self.clients[index].step = ClientStep::Joining(waiter);
     }
 
     /// The same two protocols in a random order of preference.
@@ -193,7 +193,7 @@ impl Simulation {
             assignments,
         };
         let waiter = self.harness.sync_with(request);
-        self.clients[index].doing = ClientStep::Syncing(joined, waiter);
+        self.clients[index].step = ClientStep::Syncing(joined, waiter);
     }
 
     fn work(&mut self, index: usize, joined: &JoinResponse) {
@@ -201,20 +201,20 @@ impl Simulation {
             0 => self.crash(index),
             1 => {
                 let member = joined.member.clone();
-                let leaving = self.harness.leave_later(&[(&member, self.clients[index].instance.clone().as_deref())]);
+                let leaving = self.harness.begin_leave(&[(&member, self.clients[index].instance.clone().as_deref())]);
                 self.abandoned.insert(leaving);
                 self.crash(index);
             }
-            2 => self.clients[index].doing = ClientStep::Nothing,
+            2 => self.clients[index].step = ClientStep::Nothing,
             3..=9 if self.clients[index].committing.is_none() => {
                 let offset = self.next_offset;
                 self.next_offset += 1;
-                self.unsure.insert(offset);
+                self.unconfirmed.insert(offset);
                 let waiter = self.harness.commit(CommitRequest {
                     member: joined.member.clone(),
                     instance: self.clients[index].instance.clone(),
                     generation: joined.generation,
-                    ..commit_of("t", offset)
+                    ..commit_request("t", offset)
                 });
                 self.clients[index].committing = Some((waiter, offset));
             }
@@ -228,7 +228,7 @@ impl Simulation {
     /// Reaction of a client to an error: it joins again with its member id, or without one if it has lost it.
     fn lost(&mut self, index: usize, error: &Error) {
         let client = &mut self.clients[index];
-        client.doing = ClientStep::Nothing;
+        client.step = ClientStep::Nothing;
         match error {
             Error::MemberIdRequired { member, .. } => client.member.clone_from(member),
             Error::RebalanceInProgress { .. } => {}
@@ -242,8 +242,8 @@ impl Simulation {
 
     fn collect(&mut self) {
         for index in 0..self.clients.len() {
-            let doing = self.clients[index].doing.clone();
-            match doing {
+            let step = self.clients[index].step.clone();
+            match step {
                 ClientStep::Joining(waiter) if !self.harness.is_waiting(waiter) => {
                     match self.harness.join_answer(waiter) {
                         Ok(joined) => self.saw_join(index, joined),
@@ -263,7 +263,7 @@ impl Simulation {
                 self.clients[index].committing = None;
                 if self.harness.offsets(waiter).is_ok() {
                     self.seen.commits += 1;
-                    self.unsure.remove(&offset);
+                    self.unconfirmed.remove(&offset);
                     self.acknowledged = self.acknowledged.max(offset);
                 }
             }
@@ -278,7 +278,7 @@ impl Simulation {
         let first = self.seen.generations.entry(joined.generation).or_insert((protocol.clone(), joined.leader.clone()));
         assert_eq!(first.0, protocol, "one generation has one protocol");
         self.clients[index].member.clone_from(&joined.member);
-        self.clients[index].doing = ClientStep::Joined(joined);
+        self.clients[index].step = ClientStep::Joined(joined);
     }
 
     fn saw_sync(&mut self, index: usize, joined: JoinResponse, synced: &SyncResponse) {
@@ -294,7 +294,7 @@ impl Simulation {
         let known =
             self.seen.assigned.entry((joined.generation, joined.member.clone())).or_insert_with(|| plan.clone());
         assert_eq!(*known, plan, "a member has one assignment in a generation");
-        self.clients[index].doing = ClientStep::Working(joined);
+        self.clients[index].step = ClientStep::Working(joined);
     }
 
     fn reload(&mut self) {
@@ -303,8 +303,8 @@ impl Simulation {
         self.forget_generations();
         // All connections of the node are closed.
         for client in &mut self.clients {
-            if let ClientStep::Joining(_) | ClientStep::Syncing(..) = client.doing {
-                client.doing = ClientStep::Nothing;
+            if let ClientStep::Joining(_) | ClientStep::Syncing(..) = client.step {
+                client.step = ClientStep::Nothing;
             }
             client.committing = None;
         }
@@ -315,7 +315,7 @@ impl Simulation {
         let stored = self.harness.fetched("t");
         // Later commits have higher offsets here, but a delayed write of a lower offset may have arrived last.
         assert!(
-            stored == self.acknowledged || self.unsure.contains(&stored) || stored >= 0 && stored < self.acknowledged,
+            stored == self.acknowledged || self.unconfirmed.contains(&stored) || stored >= 0 && stored < self.acknowledged,
             "{stored} was never committed"
         );
         assert!(stored >= 0 || self.acknowledged < 0, "an acknowledged commit is gone");
@@ -335,9 +335,9 @@ impl Simulation {
         }
         for client in &self.clients {
             assert!(
-                !matches!(client.doing, ClientStep::Joining(_) | ClientStep::Syncing(..)),
+                !matches!(client.step, ClientStep::Joining(_) | ClientStep::Syncing(..)),
                 "a lost waiter: {:?}",
-                client.doing
+                client.step
             );
             assert!(client.committing.is_none(), "a lost commit");
         }
@@ -352,25 +352,25 @@ impl Simulation {
             self.harness.settle(Ok(()));
         }
         let generation = self.harness.shard.describe(GROUP).map_or(0, |described| described.generation);
-        let join = self.harness.join(join_of(""));
+        let join = self.harness.join(join_request(""));
         self.harness.advance(10_000);
         assert_eq!(self.harness.joined(join).generation, generation + 1);
     }
 }
 
 fn run(seed: u64) -> (Coverage, Vec<(Waiter, Reply)>) {
-    let mut world = Simulation::new(seed);
+    let mut simulation = Simulation::new(seed);
     for _ in 0..600 {
-        world.step();
+        simulation.step();
     }
-    world.finish();
-    (world.seen, world.harness.replies.into_iter().collect())
+    simulation.finish();
+    (simulation.seen, simulation.harness.replies.into_iter().collect())
 }
 
 /// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.
 const SEEDS: u64 = 400;
 /// Minimum count of each event, per seed and per hundred seeds.
-const FLOORS: [(&str, usize, usize); 8] = [
+const COVERAGE_MIN: [(&str, usize, usize); 8] = [
     ("joins", 20, 5_000),
     ("syncs", 0, 1_200),
     ("rebalances", 5, 1_900),
@@ -389,7 +389,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn promises_hold_for_many_seeds() {
+fn invariants_hold_for_many_seeds() {
     let mut totals: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let seeds = seeds();
     for seed in seeds.clone() {
@@ -401,7 +401,7 @@ fn promises_hold_for_many_seeds() {
     }
     println!("{} seeds, the least in one and the total: {totals:?}", seeds.end - seeds.start);
     // A simulation in which little happens proves little.
-    for (name, each, of_hundred) in FLOORS {
+    for (name, each, of_hundred) in COVERAGE_MIN {
         let (least, total) = totals[name];
         let floor = of_hundred * usize::try_from(seeds.end - seeds.start).unwrap() / 100;
         assert!(least >= each && total >= floor, "{name}: {least} in a seed, {total} of at least {floor} in all");
@@ -409,7 +409,7 @@ fn promises_hold_for_many_seeds() {
 }
 
 #[test]
-fn a_seed_gives_the_same_run_again() {
+fn simulation_is_deterministic() {
     for seed in seeds().step_by(100) {
         assert_eq!(run(seed).1, run(seed).1, "seed {seed}");
     }

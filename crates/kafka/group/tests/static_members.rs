@@ -1,12 +1,12 @@
 //! Static members return without a rebalance and fence their old instances.
 
 use crate::harness;
-use crate::harness::{GROUP, Harness, join_of};
+use crate::harness::{GROUP, Harness, join_request};
 use bytes::Bytes;
 use millstream_group::{Config, Error, GroupState, JoinRequest, Protocol, WriteError};
 
 fn static_join(id: &str, instance: &str) -> JoinRequest {
-    JoinRequest { instance: Some(instance.into()), requires_known_member: true, ..join_of(id) }
+    JoinRequest { instance: Some(instance.into()), requires_known_member: true, ..join_request(id) }
 }
 
 fn fenced(sent: &str, current: &str) -> Error {
@@ -77,7 +77,7 @@ fn a_static_member_whose_votes_change_the_protocol_makes_the_group_rebalance() {
 }
 
 #[test]
-fn the_older_of_two_with_one_name_is_fenced() {
+fn older_instance_is_fenced() {
     let (mut harness, first, _) = stable();
     let join = harness.join(static_join("", "i1"));
     let newer = harness.joined(join).member;
@@ -96,13 +96,13 @@ fn the_older_of_two_with_one_name_is_fenced() {
         member: first.clone(),
         instance: Some("i1".into()),
         generation: 1,
-        ..harness::commit_of("t", 1)
+        ..harness::commit_request("t", 1)
     });
     assert_eq!(harness.offsets(commit), Err(fenced(&first, &newer)));
 }
 
 #[test]
-fn a_join_that_waits_is_fenced_by_a_newer_one_of_its_name() {
+fn waiting_join_is_fenced_by_a_newer_instance() {
     let (mut harness, first, _) = stable();
     let waiting = harness.join(static_join(&first, "i1"));
     assert!(harness.is_waiting(waiting), "the leader asks for a rebalance");

@@ -1,7 +1,7 @@
 //! SyncGroup, heartbeats, leaving and session expiration: the events that keep or end a generation.
 
 use crate::harness;
-use crate::harness::{GROUP, Harness, join_of};
+use crate::harness::{GROUP, Harness, join_request};
 use millstream_group::{Config, Error, GroupState, LeaveRequest, SyncRequest, Waiter, WriteError};
 
 fn harness() -> Harness {
@@ -14,7 +14,7 @@ fn state(harness: &Harness) -> GroupState {
 
 /// Creates a group whose two members have joined generation 1 but not synced. Returns the leader and the follower.
 fn completing(harness: &mut Harness) -> (String, String) {
-    let joins = [harness.join(join_of("")), harness.join(join_of(""))];
+    let joins = [harness.join(join_request("")), harness.join(join_request(""))];
     harness.advance(6_000);
     let joined = joins.map(|join| harness.joined(join));
     let follower = joined.iter().find(|one| one.member != one.leader).unwrap();
@@ -26,7 +26,7 @@ fn unknown(member: &str) -> Error {
 }
 
 #[test]
-fn everyone_gets_what_the_leader_gave_once_it_is_stored() {
+fn assignment_is_returned_once_stored() {
     let mut harness = harness();
     let (leader, follower) = completing(&mut harness);
     harness.writes_at_once = false;
@@ -145,12 +145,12 @@ fn heartbeats_are_answered_by_state() {
     assert_eq!(harness.heartbeat("m", 1), Err(unknown("m")));
     harness.sync(&leader, 1, &[]);
     assert_eq!(harness.heartbeat(&follower, 1), Ok(()), "stable");
-    harness.join(join_of(""));
+    harness.join(join_request(""));
     assert_eq!(harness.heartbeat(&follower, 1), Err(Error::RebalanceInProgress { group: GROUP.into() }), "preparing");
 }
 
 #[test]
-fn a_silent_member_is_out_and_heartbeats_keep_one_in() {
+fn session_expires_without_heartbeats() {
     let mut harness = harness();
     let (ids, generation) = harness.stable(2);
     for _ in 0..4 {
@@ -158,12 +158,12 @@ fn a_silent_member_is_out_and_heartbeats_keep_one_in() {
         let _ = harness.heartbeat(&ids[0], generation);
     }
     assert_eq!(harness.heartbeat(&ids[1], generation), Err(unknown(&ids[1])));
-    let join = harness.join(join_of(&ids[0]));
+    let join = harness.join(join_request(&ids[0]));
     assert_eq!((harness.joined(join).generation, harness.joined(join).members.len()), (2, 1));
 }
 
 #[test]
-fn a_member_whose_sync_waits_is_not_silent() {
+fn waiting_sync_keeps_the_session_alive() {
     let mut harness = harness();
     let (leader, follower) = completing(&mut harness);
     let waiting = harness.sync(&follower, 1, &[]);
@@ -189,7 +189,7 @@ fn heartbeats_do_not_extend_the_sync_timeout() {
     }
     assert_eq!(harness.synced(waiting), Err(Error::RebalanceInProgress { group: GROUP.into() }));
     assert_eq!(harness.heartbeat(&leader, 1), Err(unknown(&leader)));
-    let join = harness.join(join_of(&follower));
+    let join = harness.join(join_request(&follower));
     assert_eq!(harness.joined(join).leader, follower);
 }
 
@@ -204,7 +204,7 @@ fn a_group_whose_last_member_leaves_is_empty_and_stored_so() {
     assert_eq!(harness.log.len(), 2);
     harness.reload();
     assert_eq!(harness.shard.describe(GROUP).unwrap(), described);
-    let join = harness.join(join_of(""));
+    let join = harness.join(join_request(""));
     harness.advance(3_000);
     assert_eq!(harness.joined(join).generation, 3);
 }
@@ -228,23 +228,23 @@ fn a_leave_that_empties_the_group_is_answered_once_it_is_stored() {
     let request = LeaveRequest { group: GROUP.into(), members };
     let effects = harness.shard.leave(&request, Waiter(0), harness.now());
     assert!(effects.replies.is_empty() && effects.writes.len() == 1, "{effects:?}");
-    let told = harness.shard.written(effects.writes[0].ticket, Err(WriteError::NotAvailable), harness.now());
+    let response = harness.shard.written(effects.writes[0].ticket, Err(WriteError::NotAvailable), harness.now());
     let error = Error::CoordinatorNotAvailable { group: GROUP.into() };
-    assert_eq!(told.replies, [(Waiter(0), millstream_group::Reply::Leave(Err(error)))]);
+    assert_eq!(response.replies, [(Waiter(0), millstream_group::Reply::Leave(Err(error)))]);
 }
 
 #[test]
-fn the_last_to_be_waited_for_leaves_and_the_rebalance_goes_on() {
+fn rebalance_completes_when_the_last_missing_member_leaves() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);
-    let join = harness.join(join_of(&ids[0]));
+    let join = harness.join(join_request(&ids[0]));
     assert!(harness.is_waiting(join));
     harness.leave(&[(&ids[1], None)]).unwrap();
     assert_eq!(harness.joined(join).generation, 2);
 }
 
 #[test]
-fn members_are_there_after_a_reload_and_silent_ones_go() {
+fn members_survive_a_reload_until_they_expire() {
     let mut harness = harness();
     let (ids, generation) = harness.stable(2);
     harness.reload();
@@ -259,12 +259,12 @@ fn members_are_there_after_a_reload_and_silent_ones_go() {
 fn a_member_joins_again_if_its_generation_was_lost_in_a_failover() {
     let mut harness = harness();
     let (ids, generation) = harness.stable(1);
-    let join = harness.join(join_of(&ids[0]));
+    let join = harness.join(join_request(&ids[0]));
     assert_eq!(harness.joined(join).generation, generation + 1);
     harness.reload();
     let sync = harness.sync(&ids[0], generation + 1, &[]);
     assert_eq!(harness.synced(sync), Err(Error::RebalanceInProgress { group: GROUP.into() }));
-    harness.join(join_of(&ids[0]));
+    harness.join(join_request(&ids[0]));
     let sync = harness.sync(&ids[0], generation + 2, &[]);
     assert!(matches!(harness.synced(sync), Err(Error::IllegalGeneration { .. })));
 }
@@ -273,10 +273,10 @@ fn a_member_joins_again_if_its_generation_was_lost_in_a_failover() {
 fn waiters_fail_when_the_group_is_unloaded() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);
-    let joining = harness.join(join_of(&ids[0]));
+    let joining = harness.join(join_request(&ids[0]));
     harness.writes_at_once = false;
-    let committing = harness.commit(harness::commit_of("t", 1));
-    let other = harness.join(millstream_group::JoinRequest { group: "h".into(), ..join_of("") });
+    let committing = harness.commit(harness::commit_request("t", 1));
+    let other = harness.join(millstream_group::JoinRequest { group: "h".into(), ..join_request("") });
     let effects = harness.shard.unload(harness.now());
     harness.absorb(effects);
     assert!(matches!(harness.join_error(joining).error, Error::NotCoordinator { .. }));

@@ -1,6 +1,6 @@
 //! Offsets in transactions: pending, reported as unstable, and committed or discarded with the marker.
 
-use crate::harness::{GROUP, commit_of, join_of};
+use crate::harness::{GROUP, commit_request, join_request};
 use millstream_group::{
     ByTopic, CommitRequest, Config, Effects, Error, FetchRequest, FetchedOffset, NoTopics, Now, Producer, Reply, Shard,
     Ticket, Waiter, WriteError,
@@ -25,21 +25,21 @@ fn shard() -> Shard {
 fn settle(shard: &mut Shard, effects: Effects, outcome: Result<(), WriteError>) -> Reply {
     assert!(effects.replies.is_empty(), "answered before it is written");
     let ticket = effects.writes[0].ticket;
-    let mut told = shard.written(ticket, outcome, NOW).replies;
-    assert_eq!(told.len(), 1);
-    told.remove(0).1
+    let mut response = shard.written(ticket, outcome, NOW).replies;
+    assert_eq!(response.len(), 1);
+    response.remove(0).1
 }
 
 fn commit(shard: &mut Shard, by: i64, offset: i64) {
-    let effects = shard.commit_in_transaction(commit_of("t", offset), producer(by), WAITER, NOW);
+    let effects = shard.commit_in_transaction(commit_request("t", offset), producer(by), WAITER, NOW);
     assert_eq!(effects.writes[0].transaction, Some(producer(by)));
     assert!(matches!(settle(shard, effects, Ok(())), Reply::Offsets(Ok(_))));
 }
 
 fn end(shard: &mut Shard, by: i64, commits: bool) {
     let effects = shard.end_transaction(producer(by), WAITER);
-    let told = shard.ended(effects.writes[0].ticket, (ProducerId(by), commits), Ok(()), NOW);
-    assert_eq!(told.replies, [(WAITER, Reply::Ended(Ok(())))]);
+    let response = shard.ended(effects.writes[0].ticket, (ProducerId(by), commits), Ok(()), NOW);
+    assert_eq!(response.replies, [(WAITER, Reply::Ended(Ok(())))]);
 }
 
 fn fetch(shard: &Shard, require_stable: bool) -> FetchedOffset {
@@ -82,7 +82,7 @@ fn transactions_of_several_producers_end_on_their_own() {
 }
 
 #[test]
-fn a_group_that_only_an_aborted_transaction_made_is_there_until_somebody_looks_for_what_is_left_of_it() {
+fn group_of_an_aborted_transaction_stays_until_expiry() {
     let mut shard = shard();
     commit(&mut shard, 7, 5);
     end(&mut shard, 7, false);
@@ -94,14 +94,14 @@ fn a_group_that_only_an_aborted_transaction_made_is_there_until_somebody_looks_f
 }
 
 #[test]
-fn what_could_not_be_written_is_told_and_not_held() {
+fn failed_transactional_write_is_reported_and_dropped() {
     for (cause, error) in [
         (WriteError::ProducerFenced, Error::ProducerFenced { group: GROUP.into() }),
         (WriteError::NotInTransaction, Error::NotInTransaction { group: GROUP.into() }),
         (WriteError::NotAvailable, Error::CoordinatorNotAvailable { group: GROUP.into() }),
     ] {
         let mut shard = shard();
-        let effects = shard.commit_in_transaction(commit_of("t", 5), producer(7), WAITER, NOW);
+        let effects = shard.commit_in_transaction(commit_request("t", 5), producer(7), WAITER, NOW);
         assert_eq!(settle(&mut shard, effects, Err(cause)), Reply::Offsets(Err(error)));
         assert_eq!(seen(&shard), (-1, false));
     }
@@ -113,8 +113,8 @@ fn a_marker_that_could_not_be_written_ends_nothing() {
     commit(&mut shard, 7, 5);
     let effects = shard.end_transaction(producer(7), WAITER);
     let failed = Err(WriteError::NotAvailable);
-    let told = shard.ended(effects.writes[0].ticket, (ProducerId(7), true), failed, NOW);
-    assert_eq!(told.replies, [(WAITER, Reply::Ended(failed))]);
+    let response = shard.ended(effects.writes[0].ticket, (ProducerId(7), true), failed, NOW);
+    assert_eq!(response.replies, [(WAITER, Reply::Ended(failed))]);
     assert_eq!(seen(&shard), (-1, true));
     end(&mut shard, 7, true);
     assert_eq!(seen(&shard), (5, false));
@@ -125,7 +125,7 @@ fn replay_restores_the_same_state() {
     let mut before = shard();
     let mut log = Vec::new();
     for (by, offset) in [(1, 10), (2, 20)] {
-        let effects = before.commit_in_transaction(commit_of("t", offset), producer(by), WAITER, NOW);
+        let effects = before.commit_in_transaction(commit_request("t", offset), producer(by), WAITER, NOW);
         log.extend(effects.writes[0].records.iter().map(|record| (by, record.clone())));
         settle(&mut before, effects, Ok(()));
     }
@@ -142,19 +142,19 @@ fn replay_restores_the_same_state() {
 }
 
 #[test]
-fn a_transaction_may_commit_for_a_group_with_members_only_as_one_of_them() {
+fn transactional_commit_to_an_active_group_needs_membership() {
     let mut shard = shard();
-    let joining = shard.join(&join_of(""), WAITER, NOW);
+    let joining = shard.join(&join_request(""), WAITER, NOW);
     assert!(joining.writes.is_empty());
-    let stranger = CommitRequest { generation: 3, member: "nobody".into(), ..commit_of("t", 1) };
+    let stranger = CommitRequest { generation: 3, member: "nobody".into(), ..commit_request("t", 1) };
     let effects = shard.commit_in_transaction(stranger, producer(7), WAITER, NOW);
     let [(_, Reply::Offsets(Err(Error::UnknownMemberId { .. })))] = effects.replies.as_slice() else {
         panic!("refused: {effects:?}")
     };
     // Older clients send no member information, so their commit is accepted without a membership check.
-    let effects = shard.commit_in_transaction(commit_of("t", 1), producer(7), WAITER, NOW);
+    let effects = shard.commit_in_transaction(commit_request("t", 1), producer(7), WAITER, NOW);
     assert!(matches!(settle(&mut shard, effects, Ok(())), Reply::Offsets(Ok(_))));
-    let unknown = CommitRequest { group: "other".into(), generation: 3, ..commit_of("t", 1) };
+    let unknown = CommitRequest { group: "other".into(), generation: 3, ..commit_request("t", 1) };
     let effects = shard.commit_in_transaction(unknown, producer(7), WAITER, NOW);
     assert!(matches!(effects.replies[0].1, Reply::Offsets(Err(Error::GroupIdNotFound { .. }))));
 }

@@ -27,14 +27,14 @@ fn echo(content: bytes::Bytes) -> Answer {
 
 #[tokio::test]
 async fn pipelined_requests_are_answered_one_at_a_time_in_order() {
-    static AT_ONCE: AtomicUsize = AtomicUsize::new(0);
+    static CONCURRENT: AtomicUsize = AtomicUsize::new(0);
     let node = Node::start(|_, content| {
         Box::pin(async move {
-            assert_eq!(AT_ONCE.fetch_add(1, Ordering::SeqCst), 0, "two requests of one connection at once");
+            assert_eq!(CONCURRENT.fetch_add(1, Ordering::SeqCst), 0, "two requests of one connection at once");
             for _ in 0..content[0] % 7 {
                 tokio::task::yield_now().await;
             }
-            AT_ONCE.fetch_sub(1, Ordering::SeqCst);
+            CONCURRENT.fetch_sub(1, Ordering::SeqCst);
             echo(content)
         })
     })
@@ -48,14 +48,14 @@ async fn pipelined_requests_are_answered_one_at_a_time_in_order() {
 }
 
 #[tokio::test]
-async fn frames_that_overlap_are_begun_together_and_answered_in_order_and_others_wait_for_them() {
+async fn overlapping_frames_start_together_and_answer_in_order() {
     let node = Node::start(|state, content| {
         Box::pin(async move {
             if content.starts_with(b"overlaps, first") {
                 // The second request releases the first. Without overlap, the test would hang.
-                state.go_on.notified().await;
+                state.proceed.notified().await;
             } else if content.starts_with(OVERLAPS) {
-                state.go_on.notify_one();
+                state.proceed.notify_one();
             }
             state.started.notify_one();
             echo(content)
@@ -71,7 +71,7 @@ async fn frames_that_overlap_are_begun_together_and_answered_in_order_and_others
 }
 
 #[tokio::test]
-async fn a_close_among_frames_that_overlap_lets_the_answers_before_it_out() {
+async fn close_flushes_earlier_overlapping_responses() {
     let node = Node::start(|_, content| {
         Box::pin(async move {
             if content.ends_with(b"bad") { Answer::Close("it is bad".to_owned()) } else { echo(content) }
@@ -166,7 +166,7 @@ async fn stopping_finishes_the_request_being_answered_and_takes_no_other() {
     let node = Node::start(|node, content| {
         Box::pin(async move {
             node.started.notify_one();
-            node.go_on.notified().await;
+            node.proceed.notified().await;
             echo(content)
         })
     })
@@ -179,7 +179,7 @@ async fn stopping_finishes_the_request_being_answered_and_takes_no_other() {
     let stopped = async { serving.stop_and_wait(Duration::from_secs(10)).await };
     let client = async {
         assert_eq!(idle.read(&mut [0; 16]).await.unwrap(), 0, "an idle connection is closed at once");
-        node.state.go_on.notify_one();
+        node.state.proceed.notify_one();
         assert_eq!(read_frame(&mut busy).await.unwrap(), b"first");
         assert_eq!(busy.read(&mut [0; 16]).await.unwrap_or(0), 0, "the second is not begun");
     };
@@ -188,7 +188,7 @@ async fn stopping_finishes_the_request_being_answered_and_takes_no_other() {
 }
 
 #[tokio::test]
-async fn a_taken_port_and_a_wrong_address_are_told() {
+async fn bind_errors_are_reported() {
     let node = Node::start(|_, content| Box::pin(async { echo(content) })).await;
     let taken = node.serving.address().to_string();
     let error = Listener::bind(ListenerConfig::new("PLAINTEXT", &taken)).await.expect_err("taken");
@@ -199,7 +199,7 @@ async fn a_taken_port_and_a_wrong_address_are_told() {
 }
 
 #[tokio::test]
-async fn a_connection_that_another_crate_accepted_is_served_until_the_runtime_stops() {
+async fn external_connection_is_served_until_shutdown() {
     let (runtime, metrics) = (Runtime::real(), Metrics::new());
     let answers = handler(|_, content| Box::pin(async { echo(content) }));
     let adopted = ExternalConnections::new(ListenerConfig::new("CLUSTER", ""), &runtime, &metrics, answers);

@@ -18,7 +18,7 @@ fn records(topic: usize, partition: usize, len: usize) -> Vec<u8> {
 }
 
 /// Returns the frame as sent by the socket, without its length prefix.
-fn joined(answer: &FetchAnswer, version: i16) -> Bytes {
+fn frame_bytes(answer: &FetchAnswer, version: i16) -> Bytes {
     let frame = encode_fetch(answer, version, 99).unwrap();
     let mut bytes = BytesMut::new();
     for piece in &frame.pieces {
@@ -43,46 +43,46 @@ fn assert_same(answer: &FetchAnswer, version: i16, read: &FetchResponse) {
     let session = if version >= 7 { (answer.error_code, answer.session_id) } else { (0, 0) };
     assert_eq!((read.error_code, read.session_id), session);
     assert_eq!(read.responses.len(), answer.topics.len());
-    for (place, (topic, told)) in read.responses.iter().zip(&answer.topics).enumerate() {
+    for (place, (topic, expected)) in read.responses.iter().zip(&answer.topics).enumerate() {
         if version >= 13 {
-            assert_eq!(topic.topic_id, told.id.0);
+            assert_eq!(topic.topic_id, expected.id.0);
         } else {
-            assert_eq!(topic.topic.0, told.name);
+            assert_eq!(topic.topic.0, expected.name);
         }
-        assert_eq!(topic.partitions.len(), told.partitions.len());
-        for (within, (partition, told)) in topic.partitions.iter().zip(&told.partitions).enumerate() {
-            assert_partition(told, version, partition);
-            let stored = records(place, within, told.records_len);
+        assert_eq!(topic.partitions.len(), expected.partitions.len());
+        for (within, (partition, expected)) in topic.partitions.iter().zip(&expected.partitions).enumerate() {
+            assert_partition(expected, version, partition);
+            let stored = records(place, within, expected.records_len);
             assert_eq!(partition.records.as_deref(), Some(&stored[..]));
         }
     }
     let endpoints = if version >= 16 { answer.node_endpoints.len() } else { 0 };
     assert_eq!(read.node_endpoints.len(), endpoints);
-    for (read, told) in read.node_endpoints.iter().zip(&answer.node_endpoints) {
+    for (read, expected) in read.node_endpoints.iter().zip(&answer.node_endpoints) {
         assert_eq!(
             (read.node_id.0, &read.host, read.port, &read.rack),
-            (told.node.0, &told.host, told.port, &told.rack)
+            (expected.node.0, &expected.host, expected.port, &expected.rack)
         );
     }
 }
 
-fn assert_partition(told: &PartitionAnswer, version: i16, read: &messages::fetch_response::PartitionData) {
-    assert_eq!((read.partition_index, read.error_code), (told.partition.0, told.error_code));
-    assert_eq!((read.high_watermark, read.last_stable_offset), (told.high_watermark.0, told.last_stable.0));
-    assert_eq!(read.log_start_offset, if version >= 5 { told.log_start.0 } else { -1 });
-    assert_eq!(read.preferred_read_replica.0, if version >= 11 { told.preferred_read_replica.0 } else { -1 });
+fn assert_partition(expected: &PartitionAnswer, version: i16, read: &messages::fetch_response::PartitionData) {
+    assert_eq!((read.partition_index, read.error_code), (expected.partition.0, expected.error_code));
+    assert_eq!((read.high_watermark, read.last_stable_offset), (expected.high_watermark.0, expected.last_stable.0));
+    assert_eq!(read.log_start_offset, if version >= 5 { expected.log_start.0 } else { -1 });
+    assert_eq!(read.preferred_read_replica.0, if version >= 11 { expected.preferred_read_replica.0 } else { -1 });
     let aborted = read
         .aborted_transactions
         .as_ref()
         .map(|all| all.iter().map(|one| (one.producer_id.0, one.first_offset)).collect::<Vec<_>>());
-    let expected = told
+    let expected = expected
         .aborted_transactions
         .as_ref()
         .map(|all| all.iter().map(|one| (one.producer.0, one.first_offset.0)).collect::<Vec<_>>());
     assert_eq!(aborted, expected);
-    let diverging = told.diverging_epoch.filter(|_| version >= 12).map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
+    let diverging = expected.diverging_epoch.filter(|_| version >= 12).map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
     assert_eq!((read.diverging_epoch.epoch, read.diverging_epoch.end_offset), diverging);
-    let leader = told.current_leader.filter(|_| version >= 12).map_or((-1, -1), |(id, epoch)| (id.0, epoch.0));
+    let leader = expected.current_leader.filter(|_| version >= 12).map_or((-1, -1), |(id, epoch)| (id.0, epoch.0));
     assert_eq!((read.current_leader.leader_id.0, read.current_leader.leader_epoch), leader);
 }
 
@@ -147,9 +147,9 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_fetch_answer_reads_back_in_every_version(answer in answer()) {
+    fn fetch_response_round_trips_in_every_version(answer in answer()) {
         for version in supported(ApiKey::Fetch).unwrap() {
-            let (correlation_id, read) = decode_response::<FetchRequest>(joined(&answer, version), version).unwrap();
+            let (correlation_id, read) = decode_response::<FetchRequest>(frame_bytes(&answer, version), version).unwrap();
             prop_assert_eq!(correlation_id, 99);
             assert_same(&answer, version, &read);
         }
@@ -157,13 +157,13 @@ proptest! {
 }
 
 #[test]
-fn a_fetch_answer_is_as_the_general_encoder_writes_it() {
+fn fetch_encoding_matches_the_general_encoder() {
     let mut answer = FetchAnswer { session_id: 5, ..FetchAnswer::default() };
     let partition = PartitionAnswer { records_len: 300, ..PartitionAnswer::empty(PartitionIndex(3), 0) };
     let name = StrBytes::from_static_str("topic");
     answer.topics.push(TopicAnswer { name, id: TopicId::ZERO, partitions: vec![partition] });
     for version in 7..=18 {
-        let whole = joined(&answer, version);
+        let whole = frame_bytes(&answer, version);
         let (_, read) = decode_response::<FetchRequest>(whole.clone(), version).unwrap();
         assert_eq!(encode(&read, version, 99).unwrap()[4..], whole, "v{version}");
     }
@@ -177,7 +177,7 @@ fn a_fetch_version_that_is_not_served_is_refused() {
 }
 
 #[test]
-fn a_fetch_answer_larger_than_a_frame_is_refused() {
+fn oversized_fetch_response_is_refused() {
     let partition = PartitionAnswer { records_len: i32::MAX as usize, ..PartitionAnswer::empty(PartitionIndex(0), 0) };
     let topic = TopicAnswer { name: StrBytes::new(), id: TopicId::ZERO, partitions: vec![partition] };
     let answer = FetchAnswer { topics: vec![topic], ..FetchAnswer::default() };
@@ -193,9 +193,9 @@ fn api_versions_reads_back_with_features_in_every_version() {
         let (correlation_id, read) = decode_response::<messages::ApiVersionsRequest>(frame, version).unwrap();
         assert_eq!((correlation_id, read.error_code), (3, 0));
         assert_eq!(read.api_keys.len(), SERVED.len());
-        for told in &read.api_keys {
-            let range = advertised(ApiKey::try_from(told.api_key).unwrap()).unwrap();
-            assert_eq!(told.min_version..=told.max_version, range);
+        for expected in &read.api_keys {
+            let range = advertised(ApiKey::try_from(expected.api_key).unwrap()).unwrap();
+            assert_eq!(expected.min_version..=expected.max_version, range);
         }
         if version >= 3 {
             assert_eq!(read.finalized_features_epoch, 17);
@@ -209,7 +209,7 @@ fn api_versions_reads_back_with_features_in_every_version() {
 }
 
 #[test]
-fn an_answer_of_any_api_is_the_same_by_its_kind() {
+fn encode_kind_matches_encode() {
     let body = HeartbeatResponse::default().with_error_code(27);
     for version in supported(ApiKey::Heartbeat).unwrap() {
         let kind = ResponseKind::from(body.clone());
@@ -222,7 +222,7 @@ fn an_answer_of_any_api_is_the_same_by_its_kind() {
 }
 
 #[test]
-fn every_default_answer_has_the_size_it_says() {
+fn default_responses_have_their_computed_size() {
     let body = messages::MetadataResponse::default();
     for version in supported(ApiKey::Metadata).unwrap() {
         let frame = encode(&body, version, 1).unwrap();
@@ -232,7 +232,7 @@ fn every_default_answer_has_the_size_it_says() {
 }
 
 #[test]
-fn an_answer_that_does_not_decode_is_told() {
+fn undecodable_response_is_an_error() {
     for frame in [&b""[..], &[0, 0, 0], &[0, 0, 0, 1], &[0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]] {
         let error = decode_response::<HeartbeatRequest>(Bytes::copy_from_slice(frame), 4).expect_err("cut short");
         assert!(matches!(error, Error::Decode { version: 4, .. }), "{error}");

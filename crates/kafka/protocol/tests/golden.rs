@@ -67,7 +67,7 @@ fn fields_have_the_values_that_were_sent() {
 }
 
 #[test]
-fn requests_that_may_wait_long_are_told_by_their_first_bytes() {
+fn waiting_requests_are_recognized_by_their_header() {
     let names: BTreeSet<String> =
         golden().filter(|(_, _, frame)| may_wait(frame)).map(|(name, _, _)| name.to_owned()).collect();
     assert_eq!(names.iter().collect::<Vec<_>>(), ["Fetch", "JoinGroup", "ShareFetch", "SyncGroup"]);

@@ -73,13 +73,13 @@ fn the_path_names_the_element() {
 }
 
 #[test]
-fn null_where_there_is_none_is_refused() {
+fn null_in_a_required_field_is_refused() {
     assert_eq!(fault(request(ApiKey::Heartbeat, 0, &[0xff, 0xff])), ("GroupId".to_owned(), Fault::Null));
     assert_eq!(fault(request(ApiKey::DeleteGroups, 2, &[0])), ("GroupsNames".to_owned(), Fault::Null));
 }
 
 #[test]
-fn a_tagged_field_must_take_the_bytes_it_says() {
+fn tagged_field_must_match_its_size() {
     // Fetch v15: everything is empty, then tag 1 (ReplicaState) has a size other than its actual 13 bytes.
     let mut body = BytesMut::new();
     body.put_slice(&[0; 4 + 4 + 4 + 1 + 4 + 4]);
@@ -91,7 +91,7 @@ fn a_tagged_field_must_take_the_bytes_it_says() {
 }
 
 #[test]
-fn tagged_fields_without_end_are_refused() {
+fn too_many_tagged_fields_are_refused() {
     let body = [&[0, 0, 0, 0][..], &[0xff, 0xff, 0xff, 0xff, 0x0f]].concat();
     assert!(matches!(fault(request(ApiKey::Metadata, 9, &body)).1, Fault::Count { .. }));
     let mut many = vec![0, 0, 0, 0, 0x80, 0x80, 0x01];
@@ -116,7 +116,7 @@ fn a_text_that_is_not_utf8_is_refused() {
 }
 
 #[test]
-fn an_unknown_api_is_told_apart_from_an_unknown_version() {
+fn unknown_api_and_unknown_version_differ() {
     let unknown = decode(Bytes::from_static(&[0x7f, 0xff, 0, 1, 0, 0, 0, 9])).expect_err("no such key");
     assert_eq!(unknown, Refused::UnknownApi { key: 0x7fff, version: 1, correlation_id: 9 });
     assert_eq!(unknown.answer(), None);

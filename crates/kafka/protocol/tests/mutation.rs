@@ -13,12 +13,12 @@ use std::cell::Cell;
 /// bytes.
 const FACTOR: usize = 64;
 /// Additional fixed memory, for a few unknown tagged fields and error messages.
-const BESIDE: usize = 64 << 10;
+const OVERHEAD_BYTES: usize = 64 << 10;
 const FRAMES: u64 = 200_000;
 const SEED: u64 = 0x6d69_6c6c;
 
 thread_local! {
-    static TAKEN: Cell<usize> = const { Cell::new(0) };
+    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
 }
 
 struct Counting;
@@ -30,7 +30,7 @@ static ALLOCATOR: Counting = Counting;
 // SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        TAKEN.with(|taken| taken.set(taken.get() + layout.size()));
+        ALLOCATED.with(|taken| taken.set(taken.get() + layout.size()));
         // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
@@ -41,16 +41,16 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        TAKEN.with(|taken| taken.set(taken.get() + size));
+        ALLOCATED.with(|taken| taken.set(taken.get() + size));
         // SAFETY: the caller upholds the contract of `realloc`.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }
 
 /// SplitMix64, which is good enough to choose mutations.
-struct Draw(u64);
+struct Rng(u64);
 
-impl Draw {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -78,29 +78,29 @@ const HOSTILE: &[&[u8]] = &[
     &[0xff],
 ];
 
-fn mutate(frame: &[u8], draw: &mut Draw) -> Vec<u8> {
+fn mutate(frame: &[u8], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = frame.to_vec();
-    for _ in 0..=draw.below(3) {
-        let at = draw.below(bytes.len());
-        match draw.below(6) {
-            0 => bytes[at..].iter_mut().take(1).for_each(|byte| *byte ^= 1 << draw.below(8)),
+    for _ in 0..=rng.below(3) {
+        let at = rng.below(bytes.len());
+        match rng.below(6) {
+            0 => bytes[at..].iter_mut().take(1).for_each(|byte| *byte ^= 1 << rng.below(8)),
             1 => bytes.truncate(at),
             2 => {
-                let hostile = HOSTILE[draw.below(HOSTILE.len())];
+                let hostile = HOSTILE[rng.below(HOSTILE.len())];
                 let end = bytes.len().min(at + hostile.len());
                 bytes.splice(at..end, hostile.iter().copied());
             }
             3 => {
-                let end = at + draw.below(bytes.len() - at);
+                let end = at + rng.below(bytes.len() - at);
                 let piece = bytes[at..end].to_vec();
                 bytes.splice(at..at, piece);
             }
             4 => {
-                let zeros = vec![draw.below(3) as u8; draw.below(2_000)];
+                let zeros = vec![rng.below(3) as u8; rng.below(2_000)];
                 bytes.splice(at..at, zeros);
             }
             _ => {
-                let end = bytes.len().min(at + draw.below(8));
+                let end = bytes.len().min(at + rng.below(8));
                 bytes.drain(at..end);
             }
         }
@@ -109,7 +109,7 @@ fn mutate(frame: &[u8], draw: &mut Draw) -> Vec<u8> {
         }
     }
     // The header usually stays intact, so that the decoder reaches the body.
-    if draw.below(8) != 0 && bytes.len() >= 8 {
+    if rng.below(8) != 0 && bytes.len() >= 8 {
         bytes[..8].copy_from_slice(&frame[..8]);
     }
     bytes
@@ -120,33 +120,33 @@ fn no_mutated_frame_panics_or_takes_much_memory() {
     let seeds: Vec<Bytes> = golden().map(|(_, _, frame)| frame).collect();
     // The first frame initializes the shape table, whose memory must not count.
     let _ = decode(seeds[0].clone());
-    let mut draw = Draw(SEED);
+    let mut rng = Rng(SEED);
     let (mut taken_in, mut refused) = (0u64, 0u64);
     for number in 0..FRAMES {
-        let frame = Bytes::from(mutate(&seeds[draw.below(seeds.len())], &mut draw));
-        let before = TAKEN.get();
+        let frame = Bytes::from(mutate(&seeds[rng.below(seeds.len())], &mut rng));
+        let before = ALLOCATED.get();
         let outcome = std::panic::catch_unwind(|| decode(frame.clone()).is_ok());
-        let taken = TAKEN.get() - before;
+        let taken = ALLOCATED.get() - before;
         let hex = || frame.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         match outcome {
             Ok(true) => taken_in += 1,
             Ok(false) => refused += 1,
             Err(_) => panic!("frame {number} panics: {}", hex()),
         }
-        assert!(taken <= FACTOR * frame.len() + BESIDE, "frame {number} takes {taken} bytes: {}", hex());
+        assert!(taken <= FACTOR * frame.len() + OVERHEAD_BYTES, "frame {number} takes {taken} bytes: {}", hex());
     }
     // Both accepted and refused frames must occur, otherwise the mutations test nothing.
     assert!(taken_in > FRAMES / 50 && refused > FRAMES / 4, "{taken_in} taken in, {refused} refused");
 }
 
-fn taken_by(frame: Bytes) -> usize {
-    let before = TAKEN.get();
+fn allocated_by(frame: Bytes) -> usize {
+    let before = ALLOCATED.get();
     assert!(decode(frame).is_ok(), "the frame is costly but valid");
-    TAKEN.get() - before
+    ALLOCATED.get() - before
 }
 
 /// Returns a frame with an array of `count` copies of `element`, followed by `tail`.
-fn dear(api: ApiKey, version: i16, element: &[u8], count: usize, tail: &[u8]) -> Bytes {
+fn costly_frame(api: ApiKey, version: i16, element: &[u8], count: usize, tail: &[u8]) -> Bytes {
     let mut frame = [&(api as i16).to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 0xff, 0xff, 0]].concat();
     let mut announced = count + 1;
     while announced >= 0x80 {
@@ -164,23 +164,23 @@ fn worst_case_frames_allocate_a_small_multiple_of_their_size() {
     let _ = decode(Bytes::new());
     let count = 100_000;
     let frames = [
-        dear(ApiKey::Metadata, 9, &[1, 0], count, &[0, 0, 0, 0]),
-        dear(ApiKey::DeleteTopics, 4, &[1], count, &[0, 0, 0, 0, 0]),
-        dear(ApiKey::DescribeGroups, 5, &[1], count, &[0, 0]),
+        costly_frame(ApiKey::Metadata, 9, &[1, 0], count, &[0, 0, 0, 0]),
+        costly_frame(ApiKey::DeleteTopics, 4, &[1], count, &[0, 0, 0, 0, 0]),
+        costly_frame(ApiKey::DescribeGroups, 5, &[1], count, &[0, 0]),
     ];
     for frame in frames {
         let len = frame.len();
-        let taken = taken_by(frame);
+        let taken = allocated_by(frame);
         assert!(taken <= FACTOR * len, "{taken} for {len}");
         assert!(taken > 8 * len, "{taken} for {len}: too cheap to exercise the memory limit");
     }
 }
 
 #[test]
-fn unknown_tagged_fields_take_little_in_all() {
+fn unknown_tagged_fields_use_bounded_memory() {
     let _ = decode(Bytes::new());
-    let frame = dear(ApiKey::Metadata, 9, &[1, 1, 5, 0], UNKNOWN_TAGS_MAX, &[0, 0, 0, 0]);
+    let frame = costly_frame(ApiKey::Metadata, 9, &[1, 1, 5, 0], UNKNOWN_TAGS_MAX, &[0, 0, 0, 0]);
     let len = frame.len();
-    let taken = taken_by(frame);
+    let taken = allocated_by(frame);
     assert!(taken <= FACTOR * len + 512 * UNKNOWN_TAGS_MAX, "{taken} for {len}");
 }

@@ -91,7 +91,7 @@ fn topic_answer(topic: &TopicKey) -> TopicAnswer {
 }
 
 /// Returns the fields that a session compares with the previous response.
-pub(crate) fn outcome(found: &PartitionRead) -> Outcome {
+pub(crate) fn session_outcome(found: &PartitionRead) -> Outcome {
     match found {
         PartitionRead::Read(read) => Outcome {
             high_watermark: read.bounds.high_watermark,

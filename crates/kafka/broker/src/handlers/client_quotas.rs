@@ -2,8 +2,8 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use kafka_protocol::messages::alter_client_quotas_request::EntryData as AcquireRequest;
-use kafka_protocol::messages::alter_client_quotas_response::{EntityData as Altered, EntryData as Done};
+use kafka_protocol::messages::alter_client_quotas_request::EntryData as RequestEntry;
+use kafka_protocol::messages::alter_client_quotas_response::{EntityData as ResponseEntity, EntryData as ResponseEntry};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{
@@ -81,9 +81,9 @@ impl Broker {
             }
             let entity = parts.into_iter().map(|(kind, name)| {
                 let name = name.map(StrBytes::from_string);
-                Altered::default().with_entity_type(StrBytes::from_string(kind)).with_entity_name(name)
+                ResponseEntity::default().with_entity_type(StrBytes::from_string(kind)).with_entity_name(name)
             });
-            let entry = Done::default().with_entity(entity.collect());
+            let entry = ResponseEntry::default().with_entity(entity.collect());
             entries.push(match done {
                 Ok(()) => entry.with_error_message(None),
                 Err(failure) => entry.with_error_code(failure.code.code()).with_error_message(failure.text()),
@@ -95,7 +95,7 @@ impl Broker {
     async fn alter_client_quota(
         &self,
         parts: &BTreeMap<String, Option<String>>,
-        entry: &AcquireRequest,
+        entry: &RequestEntry,
         validate_only: bool,
     ) -> Result<(), Failure> {
         let changes = entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
@@ -106,12 +106,12 @@ impl Broker {
 }
 
 /// Returns the components of an entity. If a type occurs twice, the last one wins, as in Kafka.
-fn parts(entry: &AcquireRequest) -> BTreeMap<String, Option<String>> {
+fn parts(entry: &RequestEntry) -> BTreeMap<String, Option<String>> {
     let parts = entry.entity.iter();
     parts.map(|part| (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))).collect()
 }
 
-fn duplicates(entries: &[AcquireRequest]) -> BTreeSet<BTreeMap<String, Option<String>>> {
+fn duplicates(entries: &[RequestEntry]) -> BTreeSet<BTreeMap<String, Option<String>>> {
     let mut seen = BTreeSet::new();
     entries.iter().map(parts).filter(|parts| !seen.insert(parts.clone())).collect()
 }

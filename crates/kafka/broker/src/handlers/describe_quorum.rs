@@ -20,12 +20,12 @@ impl Broker {
     ) -> DescribeQuorumResponse {
         let quorum = self.quorum.describe().await;
         let state = &quorum.state;
-        let mut is_told = false;
+        let mut is_described = false;
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
                 let is_metadata = topic.topic_name.as_str() == METADATA_TOPIC && index == 0;
-                is_told |= is_metadata;
+                is_described |= is_metadata;
                 if is_metadata {
                     self.described(call.version, &quorum)
                 } else {
@@ -36,7 +36,7 @@ impl Broker {
             TopicData::default().with_topic_name(topic.topic_name).with_partitions(partitions)
         });
         let response = DescribeQuorumResponse::default().with_topics(topics.collect());
-        if is_told && call.version >= NODES_SINCE { response.with_nodes(self.nodes(state)) } else { response }
+        if is_described && call.version >= NODES_SINCE { response.with_nodes(self.nodes(state)) } else { response }
     }
 
     fn described(&self, version: i16, QuorumDescription { state, members, .. }: &QuorumDescription) -> PartitionData {

@@ -19,8 +19,8 @@ impl Broker {
         let kind = request.election_type;
         let is_known = kind == PREFERRED || kind == UNCLEAN;
         // An empty list elects nothing, even with an unknown election type.
-        let asks = request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty());
-        let code = if is_known || !asks { 0 } else { ResponseError::InvalidRequest.code() };
+        let names_partitions = request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty());
+        let code = if is_known || !names_partitions { 0 } else { ResponseError::InvalidRequest.code() };
         let answer = ElectLeadersResponse::default().with_error_code(code);
         let Some(topics) = request.topic_partitions else {
             let results = if is_known { self.elect_all(call, kind).await } else { Vec::new() };

@@ -323,8 +323,8 @@ impl Broker {
 
 /// A request that renews locks must not fetch records.
 fn check_renewal(request: &ShareFetchRequest) -> Result<(), Failure> {
-    let asks = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
-    if request.is_renew_ack && asks.iter().any(|limit| *limit != 0) {
+    let fetch_fields = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
+    if request.is_renew_ack && fetch_fields.iter().any(|limit| *limit != 0) {
         let message = "a share fetch that renews locks fetches nothing: set its wait, bytes and records to 0";
         return Err(Failure::new(ResponseError::InvalidRequest, message));
     }

@@ -5,7 +5,7 @@ use crate::shares::open_partition::OpenPartition;
 use crate::shares::options::ShareOptions;
 use crate::shares::registry::Registry;
 use crate::shares::scan::Scanned;
-use millstream_group::share::{AcquireRequest, Acquired, Read as Shared};
+use millstream_group::share::{AcquireRequest, Acquired, Read as ShareRead};
 use millstream_partition::{Chunk, Error as PartitionError, Read, ReadRequest};
 use millstream_protocol::ResponseError;
 use millstream_types::Offset;
@@ -107,7 +107,7 @@ impl Registry {
             };
             let scanned = Scanned::new(read.records).await.map_err(failed)?;
             let (ranges, aborted) = (scanned.ranges(), scanned.aborted(&read.aborted));
-            let shared = Shared { from: from.0, batches: &ranges, aborted: &aborted };
+            let shared = ShareRead { from: from.0, batches: &ranges, aborted: &aborted };
             let (acquired, goes_on) = self.acquire(opened, acquire_limits, &shared);
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let (chunks, len) = scanned.slice(first.first, last.last);
@@ -125,7 +125,7 @@ impl Registry {
         &self,
         opened: &OpenPartition,
         acquire_limits: &AcquireLimits,
-        read: &Shared<'_>,
+        read: &ShareRead<'_>,
     ) -> (Vec<Acquired>, bool) {
         let request = AcquireRequest {
             member: acquire_limits.member.clone(),

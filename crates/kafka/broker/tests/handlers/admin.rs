@@ -59,7 +59,7 @@ async fn a_created_topic_is_described() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn defaults_are_the_brokers_and_assignments_are_taken() {
+async fn topics_use_broker_defaults_or_assignments() {
     let node = Node::with(&[("num.partitions", "4")]).await;
     assert_eq!(create(&node, creatable("t", -1, -1)).await.num_partitions, 4);
     let assign = |partition, broker| {
@@ -112,7 +112,7 @@ async fn defaults_are_the_brokers_and_assignments_are_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_named_twice_or_only_checked_is_not_made() {
+async fn duplicate_or_validate_only_topic_is_not_created() {
     let node = Node::start().await;
     let twice = CreateTopicsRequest::default().with_topics(vec![
         creatable("t", 1, 1),
@@ -130,7 +130,7 @@ async fn a_topic_named_twice_or_only_checked_is_not_made() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_an_option_that_is_named_twice_the_last_value_counts() {
+async fn last_value_of_a_repeated_option_wins() {
     let node = Node::start().await;
     let code = async |name: &str, values: [Option<&str>; 2]| {
         let config = |value: Option<&str>| {
@@ -145,7 +145,7 @@ async fn of_an_option_that_is_named_twice_the_last_value_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_topic_is_made_where_that_is_allowed() {
+async fn missing_topic_is_auto_created_if_enabled() {
     let node = Node::start().await;
     let response = node.ask(12, &named(&["auto"])).await;
     assert_eq!((response.topics[0].error_code, response.topics[0].partitions.len()), (0, 1));
@@ -158,7 +158,7 @@ async fn a_missing_topic_is_made_where_that_is_allowed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_topic_of_the_coordinators_is_made_as_they_need_it() {
+async fn internal_topic_is_auto_created_with_its_own_options() {
     let node = Node::start().await;
     for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC] {
         assert_eq!(node.ask(12, &named(&[name])).await.topics[0].partitions.len(), 3, "{name}: num.partitions is 1");
@@ -166,7 +166,7 @@ async fn a_missing_topic_of_the_coordinators_is_made_as_they_need_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_asked_for_by_id_all_or_none() {
+async fn metadata_by_id_ignores_names() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     let by_id =
@@ -184,7 +184,7 @@ async fn topics_are_asked_for_by_id_all_or_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn operations_are_told_when_they_are_asked_for() {
+async fn authorized_operations_are_returned_on_request() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     let request = named(&["t"]).with_include_topic_authorized_operations(true);
@@ -218,7 +218,7 @@ async fn topics_are_deleted_by_name_and_by_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_topic_is_deleted_where_that_is_disabled() {
+async fn topic_deletion_can_be_disabled() {
     let node = Node::with(&[("delete.topic.enable", "false")]).await;
     node.topic("t", 1, &[]).await;
     let request = |version: i16| {
@@ -236,7 +236,7 @@ async fn no_topic_is_deleted_where_that_is_disabled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_are_added_and_only_added() {
+async fn partition_count_only_grows() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     let grow = |name, count| {

@@ -18,12 +18,12 @@ use millstream_sasl::{Mechanism, Rules, Scram};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const PASSED: &[u8] = b"\0alice\0one";
+const VALID_TOKEN: &[u8] = b"\0alice\0one";
 
 async fn node(session_ms: Option<u64>) -> Node {
     let mechanisms = vec![Mechanism::Plain, Mechanism::Scram(Scram::Sha256)];
     let listeners = [("PLAINTEXT".to_owned(), Rules { mechanisms, session_ms })].into();
-    Node::asking(Sasl { listeners, users: vec![("alice".into(), "one".into())] }).await
+    Node::with_sasl(Sasl { listeners, users: vec![("alice".into(), "one".into())] }).await
 }
 
 fn handshake(mechanism: &'static str) -> SaslHandshakeRequest {
@@ -41,7 +41,7 @@ async fn last(answer: Answer, version: i16) -> SaslAuthenticateResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_answered_before_the_client_is_known() {
+async fn unauthenticated_requests_are_not_served() {
     let node = node(None).await;
     assert_eq!(node.ask(0, &ApiVersionsRequest::default()).await.error_code, 0);
     for _ in 0..2 {
@@ -50,16 +50,16 @@ async fn nothing_is_answered_before_the_client_is_known() {
     }
     let offered = node.ask(1, &handshake("PLAIN")).await;
     assert_eq!(offered.mechanisms, ["PLAIN", "SCRAM-SHA-256"].map(StrBytes::from));
-    let answer = node.ask(2, &token(PASSED)).await;
+    let answer = node.ask(2, &token(VALID_TOKEN)).await;
     assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 0));
     assert_eq!(node.ask(9, &MetadataRequest::default()).await.brokers.len(), 1);
-    let needless = node.ask(2, &token(PASSED)).await;
+    let needless = node.ask(2, &token(VALID_TOKEN)).await;
     assert_eq!(needless.error_code, ResponseError::IllegalSaslState.code());
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_authentication_is_delayed_and_closes() {
-    for (mechanism, tried, told) in [
+    for (mechanism, tried, reported) in [
         ("PLAIN", &b"\0alice\0two"[..], "Authentication failed: Invalid username or password"),
         ("PLAIN", b"\0bob\0one", "Authentication failed: Invalid username or password"),
         (
@@ -73,9 +73,9 @@ async fn failed_authentication_is_delayed_and_closes() {
         let begun = Instant::now();
         let answer = last(node.send(2, &token(tried)).await, 2).await;
         assert_eq!(answer.error_code, ResponseError::SaslAuthenticationFailed.code());
-        assert_eq!(answer.error_message.as_deref(), Some(told));
+        assert_eq!(answer.error_message.as_deref(), Some(reported));
         assert!(begun.elapsed() >= Duration::from_millis(100), "{:?}", begun.elapsed());
-        assert!(matches!(node.send(2, &token(PASSED)).await, Answer::Close(_)), "it is too late");
+        assert!(matches!(node.send(2, &token(VALID_TOKEN)).await, Answer::Close(_)), "it is too late");
     }
     let node = node(None).await;
     let Answer::Last(parts, reason) = node.send(1, &handshake("SCRAM-SHA-512")).await else { panic!("not offered") };
@@ -91,7 +91,7 @@ async fn a_second_handshake_fails_and_closes() {
     let Answer::Last(parts, _) = node.send(1, &handshake("PLAIN")).await else { panic!("the last answer") };
     let (_, answer) = decode_response::<SaslHandshakeRequest>(whole(parts).await, 1).unwrap();
     assert_eq!((answer.error_code, answer.mechanisms.len()), (ResponseError::IllegalSaslState.code(), 0));
-    assert!(matches!(node.send(2, &token(PASSED)).await, Answer::Close(_)), "it is too late");
+    assert!(matches!(node.send(2, &token(VALID_TOKEN)).await, Answer::Close(_)), "it is too late");
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn raw_sasl_tokens_get_raw_responses() {
     let send = |bytes: Bytes| node.service.handle(&context, Frame { bytes, more: false });
     let request = millstream_protocol::encode_request(&handshake("PLAIN"), 0, 1, None).unwrap();
     assert!(matches!(send(request.slice(4..)).await, Answer::Reply(_)));
-    let Answer::Reply(parts) = send(Bytes::from_static(PASSED)).await else { panic!("let in") };
+    let Answer::Reply(parts) = send(Bytes::from_static(VALID_TOKEN)).await else { panic!("let in") };
     assert_eq!(whole(parts).await, Bytes::new());
     let request = millstream_protocol::encode_request(&MetadataRequest::default(), 9, 1, None).unwrap();
     assert!(matches!(send(request.slice(4..)).await, Answer::Reply(_)));
@@ -116,12 +116,12 @@ async fn raw_sasl_tokens_get_raw_responses() {
 async fn a_session_ends_unless_the_client_logs_in_again() {
     let node = node(Some(60_000)).await;
     node.ask(1, &handshake("PLAIN")).await;
-    assert_eq!(node.ask(2, &token(PASSED)).await.session_lifetime_ms, 60_000);
+    assert_eq!(node.ask(2, &token(VALID_TOKEN)).await.session_lifetime_ms, 60_000);
     for _ in 0..3 {
         tokio::time::advance(Duration::from_secs(50)).await;
         assert_eq!(node.ask(9, &MetadataRequest::default()).await.brokers.len(), 1);
         node.ask(1, &handshake("PLAIN")).await;
-        assert_eq!(node.ask(2, &token(PASSED)).await.session_lifetime_ms, 60_000);
+        assert_eq!(node.ask(2, &token(VALID_TOKEN)).await.session_lifetime_ms, 60_000);
     }
     tokio::time::advance(Duration::from_secs(61)).await;
     let Answer::Close(reason) = node.send(9, &MetadataRequest::default()).await else { panic!("it is over") };
@@ -141,12 +141,12 @@ fn upsertion(user: &'static str, mechanism: i8, iterations: i32) -> ScramCredent
 async fn a_stored_credential_replaces_the_initial_password() {
     let node = node(Some(60_000)).await;
     node.ask(1, &handshake("PLAIN")).await;
-    node.ask(2, &token(PASSED)).await;
+    node.ask(2, &token(VALID_TOKEN)).await;
     let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion("alice", 1, 4_096)]);
     assert_eq!(node.ask(0, &request).await.results[0].error_code, 0);
     tokio::time::advance(Duration::from_secs(50)).await;
     node.ask(1, &handshake("PLAIN")).await;
-    let answer = last(node.send(2, &token(PASSED)).await, 2).await;
+    let answer = last(node.send(2, &token(VALID_TOKEN)).await, 2).await;
     assert_eq!(answer.error_code, ResponseError::SaslAuthenticationFailed.code());
 }
 
@@ -179,11 +179,11 @@ async fn credentials_are_altered_and_described_by_kafkas_codes() {
     let describe = async |users: Option<&[&'static str]>| {
         let users = users.map(|users| users.iter().map(|user| UserName::default().with_name((*user).into())).collect());
         let results = node.ask(0, &DescribeUserScramCredentialsRequest::default().with_users(users)).await.results;
-        let told = results.into_iter().map(|result| {
+        let reported = results.into_iter().map(|result| {
             let infos = result.credential_infos.iter().map(|info| (info.mechanism, info.iterations));
             (result.user.to_string(), result.error_code, infos.collect::<Vec<_>>())
         });
-        told.collect::<Vec<_>>()
+        reported.collect::<Vec<_>>()
     };
     let alice = ("alice".to_owned(), 0, vec![(1, 8_192)]);
     assert_eq!(describe(None).await, std::slice::from_ref(&alice));

@@ -20,18 +20,18 @@ use millstream_protocol::messages as later;
 use std::time::Duration;
 use uuid::Uuid;
 
-async fn limit(node: &Node, kind: &'static str, who: Option<&'static str>, key: &'static str, value: f64) -> i16 {
-    let entity = EntityData::default().with_entity_type(kind.into()).with_entity_name(who.map(StrBytes::from));
+async fn set_quota(node: &Node, kind: &'static str, entity_name: Option<&'static str>, key: &'static str, value: f64) -> i16 {
+    let entity = EntityData::default().with_entity_type(kind.into()).with_entity_name(entity_name.map(StrBytes::from));
     let op = OpData::default().with_key(key.into()).with_value(value);
     let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![op]);
     node.ask(1, &AlterClientQuotasRequest::default().with_entries(vec![entry])).await.entries[0].error_code
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_producer_above_its_quota_is_told_and_its_connection_waits() {
+async fn producer_above_its_quota_is_throttled() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
-    assert_eq!(limit(&node, "client-id", Some("test"), "producer_byte_rate", 1_000.0).await, 0);
+    assert_eq!(set_quota(&node, "client-id", Some("test"), "producer_byte_rate", 1_000.0).await, 0);
     let big = "x".repeat(20_000);
     let answer = node.ask(9, &produce("t", 0, Some(batch(&[&big])), -1)).await;
     // A burst of 10 seconds is allowed. The next 10 KB cost about 10 seconds.
@@ -47,13 +47,13 @@ async fn a_producer_above_its_quota_is_told_and_its_connection_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_that_is_far_behind_gets_no_more_a_second_than_its_quota() {
+async fn lagging_consumer_is_limited_to_its_quota() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     for _ in 0..100 {
         node.produce("t", batch(&[&"x".repeat(1_000)])).await;
     }
-    assert_eq!(limit(&node, "client-id", Some("test"), "consumer_byte_rate", 1_000.0).await, 0);
+    assert_eq!(set_quota(&node, "client-id", Some("test"), "consumer_byte_rate", 1_000.0).await, 0);
     let begun = tokio::time::Instant::now();
     let mut bytes = 0;
     for _ in 0..20 {
@@ -68,10 +68,10 @@ async fn a_consumer_that_is_far_behind_gets_no_more_a_second_than_its_quota() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_of_another_name_is_not_held_back() {
+async fn other_client_ids_are_not_throttled() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
-    assert_eq!(limit(&node, "client-id", Some("other"), "producer_byte_rate", 1.0).await, 0);
+    assert_eq!(set_quota(&node, "client-id", Some("other"), "producer_byte_rate", 1.0).await, 0);
     let answer = node.ask(9, &produce("t", 0, Some(batch(&["a"])), -1)).await;
     assert_eq!(answer.throttle_time_ms, 0);
 }
@@ -88,9 +88,9 @@ async fn create(node: &Node, version: i16, name: &'static str, partitions: i32) 
 #[tokio::test(start_paused = true)]
 async fn partition_mutations_over_the_quota_are_throttled() {
     let throttled = ResponseError::ThrottlingQuotaExceeded.code();
-    let near = |seconds: i32, told: i32| (seconds * 1_000 - 200..=seconds * 1_000).contains(&told);
+    let near = |seconds: i32, exported: i32| (seconds * 1_000 - 200..=seconds * 1_000).contains(&exported);
     let node = Node::start().await;
-    assert_eq!(limit(&node, "client-id", Some("test"), "controller_mutation_rate", 1.0).await, 0);
+    assert_eq!(set_quota(&node, "client-id", Some("test"), "controller_mutation_rate", 1.0).await, 0);
     // The bucket holds eleven tokens. A single request may exceed that.
     assert_eq!(create(&node, 7, "a", 20).await, (0, 0));
     let (code, wait) = create(&node, 7, "b", 1).await;
@@ -115,10 +115,10 @@ async fn partition_mutations_over_the_quota_are_throttled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_that_have_no_broker_count_for_who_asked_for_them() {
+async fn unplaceable_partitions_count_against_the_quota() {
     let node = Node::start().await;
     node.topic("a", 1, &[]).await;
-    assert_eq!(limit(&node, "client-id", Some("test"), "controller_mutation_rate", 1.0).await, 0);
+    assert_eq!(set_quota(&node, "client-id", Some("test"), "controller_mutation_rate", 1.0).await, 0);
     let nowhere = CreatePartitionsAssignment::default().with_broker_ids(vec![BrokerId(9)]);
     let grow = CreatePartitionsTopic::default().with_name(TopicName("a".into())).with_count(13);
     let grow = grow.with_assignments(Some(vec![nowhere; 12]));
@@ -128,9 +128,9 @@ async fn partitions_that_have_no_broker_count_for_who_asked_for_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_of_old_that_changes_more_than_its_quota_is_served_and_waits() {
+async fn old_client_over_the_mutation_quota_is_only_throttled() {
     let node = Node::start().await;
-    assert_eq!(limit(&node, "client-id", Some("test"), "controller_mutation_rate", 1.0).await, 0);
+    assert_eq!(set_quota(&node, "client-id", Some("test"), "controller_mutation_rate", 1.0).await, 0);
     let (code, wait) = create(&node, 5, "a", 20).await;
     assert!(code == 0 && (8_800..=9_000).contains(&wait), "{code} {wait}");
     let begun = tokio::time::Instant::now();
@@ -142,10 +142,10 @@ async fn a_client_of_old_that_changes_more_than_its_quota_is_served_and_waits() 
 #[tokio::test(start_paused = true)]
 async fn quotas_are_described_by_a_filter() {
     let node = Node::start().await;
-    assert_eq!(limit(&node, "user", Some("u"), "consumer_byte_rate", 5.0).await, 0);
-    assert_eq!(limit(&node, "user", None, "request_percentage", 50.0).await, 0);
-    assert_eq!(limit(&node, "ip", Some("1.2.3.4"), "connection_creation_rate", 7.0).await, 0);
-    assert_eq!(limit(&node, "user", Some("u"), "nope", 5.0).await, ResponseError::InvalidRequest.code());
+    assert_eq!(set_quota(&node, "user", Some("u"), "consumer_byte_rate", 5.0).await, 0);
+    assert_eq!(set_quota(&node, "user", None, "request_percentage", 50.0).await, 0);
+    assert_eq!(set_quota(&node, "ip", Some("1.2.3.4"), "connection_creation_rate", 7.0).await, 0);
+    assert_eq!(set_quota(&node, "user", Some("u"), "nope", 5.0).await, ResponseError::InvalidRequest.code());
     let found = async |kind: &'static str, how: i8, name: Option<&'static str>| {
         let component = ComponentData::default()
             .with_entity_type(kind.into())
@@ -176,7 +176,7 @@ async fn subscribe(node: &Node, option: &'static str, value: &'static str) -> i1
 }
 
 /// Returns a gauge `a.b` with value 2.5 as OpenTelemetry protobuf.
-fn pushed() -> Bytes {
+fn gauge_push() -> Bytes {
     let point = [&[0x21][..], &2.5_f64.to_le_bytes()].concat();
     let wrap = |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8][..], content].concat();
     let metric = [wrap(1, b"a.b"), wrap(5, &wrap(1, &point))].concat();
@@ -198,26 +198,26 @@ async fn telemetry_is_offered_once_a_subscription_exists() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_is_asked_for_metrics_and_what_it_pushes_is_told_on() {
+async fn pushed_client_metrics_are_exported() {
     let node = Node::start().await;
     let idle = node.ask(0, &GetTelemetrySubscriptionsRequest::default()).await;
     assert_eq!((idle.error_code, idle.requested_metrics), (0, vec![]));
     assert_eq!(subscribe(&node, "match", "client_id=[").await, ResponseError::InvalidConfig.code());
     assert_eq!(subscribe(&node, "metrics", "*").await, 0);
-    let asked = node.ask(0, &GetTelemetrySubscriptionsRequest::default()).await;
-    assert_eq!(asked.requested_metrics, [StrBytes::from("*")]);
-    assert!(!asked.client_instance_id.is_nil());
+    let subscription = node.ask(0, &GetTelemetrySubscriptionsRequest::default()).await;
+    assert_eq!(subscription.requested_metrics, [StrBytes::from("*")]);
+    assert!(!subscription.client_instance_id.is_nil());
     let push = PushTelemetryRequest::default()
-        .with_client_instance_id(asked.client_instance_id)
-        .with_subscription_id(asked.subscription_id)
-        .with_metrics(pushed());
+        .with_client_instance_id(subscription.client_instance_id)
+        .with_subscription_id(subscription.subscription_id)
+        .with_metrics(gauge_push());
     assert_eq!(node.ask(0, &push).await.error_code, 0);
-    let told = node.metrics.export();
-    let line = told.lines().find(|line| line.starts_with("kafka_client_metric{")).unwrap();
+    let exported = node.metrics.export();
+    let line = exported.lines().find(|line| line.starts_with("kafka_client_metric{")).unwrap();
     assert!(line.contains("client_id=\"test\"") && line.contains("metric=\"a.b\"") && line.ends_with(" 2.5"), "{line}");
     assert_eq!(node.ask(0, &push).await.error_code, ResponseError::ThrottlingQuotaExceeded.code(), "too soon");
     let table = [
-        (push.clone().with_subscription_id(asked.subscription_id ^ 1), ResponseError::UnknownSubscriptionId),
+        (push.clone().with_subscription_id(subscription.subscription_id ^ 1), ResponseError::UnknownSubscriptionId),
         (push.clone().with_client_instance_id(Uuid::nil()), ResponseError::InvalidRequest),
     ];
     for (wrong, code) in table {

@@ -23,7 +23,7 @@ fn group() -> GroupId {
     GroupId("g".into())
 }
 
-fn joins(member: &str) -> ConsumerGroupHeartbeatRequest {
+fn join_heartbeat(member: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group())
         .with_member_id(StrBytes::from_string(member.to_owned()))
@@ -50,11 +50,11 @@ async fn node() -> Node {
 #[tokio::test]
 async fn a_member_joins_commits_and_is_described() {
     let node = node().await;
-    let beaten = node.ask(1, &joins("m")).await;
-    assert_eq!((beaten.error_code, beaten.member_epoch, beaten.heartbeat_interval_ms), (0, 2, 5_000));
-    let assigned = beaten.assignment.unwrap().topic_partitions;
+    let response = node.ask(1, &join_heartbeat("m")).await;
+    assert_eq!((response.error_code, response.member_epoch, response.heartbeat_interval_ms), (0, 2, 5_000));
+    let assigned = response.assignment.unwrap().topic_partitions;
     assert_eq!((assigned.len(), assigned[0].partitions.as_slice()), (1, [0, 1].as_slice()));
-    let stale = joins("m").with_member_epoch(7);
+    let stale = join_heartbeat("m").with_member_epoch(7);
     let stale = node.ask(1, &stale).await;
     assert_eq!(stale.error_code, E::FencedMemberEpoch.code());
     assert!(stale.error_message.is_some());
@@ -74,9 +74,9 @@ async fn a_member_joins_commits_and_is_described() {
         assert_eq!(answer.topics[0].partitions[0].error_code, code, "epoch {epoch} in version {version}");
     }
     let fetch = |epoch| {
-        let asked = OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(None);
-        let asked = asked.with_member_id(Some("m".into())).with_member_epoch(epoch);
-        OffsetFetchRequest::default().with_groups(vec![asked])
+        let request = OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(None);
+        let request = request.with_member_id(Some("m".into())).with_member_epoch(epoch);
+        OffsetFetchRequest::default().with_groups(vec![request])
     };
     let fetched = node.ask(9, &fetch(2)).await;
     assert_eq!(fetched.groups[0].topics[0].partitions[0].committed_offset, 5);
@@ -84,8 +84,8 @@ async fn a_member_joins_commits_and_is_described() {
         assert_eq!(node.ask(9, &fetch(other)).await.groups[0].error_code, E::StaleMemberEpoch.code());
     }
 
-    let asked = vec![group(), GroupId("none".into()), GroupId("".into())];
-    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(asked);
+    let request = vec![group(), GroupId("none".into()), GroupId("".into())];
+    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(request);
     let describe = describe.with_include_authorized_operations(true);
     let described = node.ask(1, &describe).await;
     let first = &described.groups[0];
@@ -104,17 +104,17 @@ async fn a_member_joins_commits_and_is_described() {
 }
 
 #[tokio::test]
-async fn requests_that_contradict_themselves_are_refused_with_kafkas_codes() {
+async fn inconsistent_heartbeats_are_refused() {
     let node = node().await;
     let topics = vec![TopicPartitions::default().with_partitions(vec![1])];
     let table = [
-        (joins("m").with_rebalance_timeout_ms(-1), E::InvalidRequest),
-        (joins("m").with_topic_partitions(Some(topics)), E::InvalidRequest),
-        (joins(""), E::InvalidRequest),
-        (joins("m").with_member_epoch(-5), E::InvalidRequest),
-        (joins("m").with_server_assignor(Some("mine".into())), E::UnsupportedAssignor),
-        (joins("m").with_subscribed_topic_regex(Some("[".into())), E::InvalidRegularExpression),
-        (joins("m").with_member_epoch(4), E::GroupIdNotFound),
+        (join_heartbeat("m").with_rebalance_timeout_ms(-1), E::InvalidRequest),
+        (join_heartbeat("m").with_topic_partitions(Some(topics)), E::InvalidRequest),
+        (join_heartbeat(""), E::InvalidRequest),
+        (join_heartbeat("m").with_member_epoch(-5), E::InvalidRequest),
+        (join_heartbeat("m").with_server_assignor(Some("mine".into())), E::UnsupportedAssignor),
+        (join_heartbeat("m").with_subscribed_topic_regex(Some("[".into())), E::InvalidRegularExpression),
+        (join_heartbeat("m").with_member_epoch(4), E::GroupIdNotFound),
     ];
     for (request, code) in table {
         assert_eq!(node.ask(1, &request).await.error_code, code.code(), "{request:?}");
@@ -124,9 +124,9 @@ async fn requests_that_contradict_themselves_are_refused_with_kafkas_codes() {
 /// Members of the classic protocol do not refresh the group's view of the metadata, so their topic may be newer than
 /// that view.
 #[tokio::test]
-async fn nobody_gets_what_a_member_of_the_older_protocol_still_has() {
+async fn partitions_of_a_classic_member_are_not_reassigned_early() {
     let node = node().await;
-    node.ask(1, &joins("m").with_group_id(GroupId("other".into()))).await;
+    node.ask(1, &join_heartbeat("m").with_group_id(GroupId("other".into()))).await;
     node.topic("new", 1, &[]).await;
     // Version, topics with their partitions, and user data.
     let subscription = b"\0\0\0\0\0\x01\0\x03new\xff\xff\xff\xff";
@@ -149,10 +149,10 @@ async fn nobody_gets_what_a_member_of_the_older_protocol_still_has() {
         .with_member_id(joined.member_id)
         .with_assignments(vec![given]);
     assert_eq!(node.ask(3, &sync).await.error_code, 0);
-    let newer = joins("m").with_subscribed_topic_names(Some(vec![topic_name("new")]));
-    let beaten = node.ask(1, &newer).await;
-    assert_eq!((beaten.error_code, beaten.member_epoch), (0, joined.generation_id + 1));
-    assert!(beaten.assignment.unwrap().topic_partitions.is_empty());
+    let newer = join_heartbeat("m").with_subscribed_topic_names(Some(vec![topic_name("new")]));
+    let response = node.ask(1, &newer).await;
+    assert_eq!((response.error_code, response.member_epoch), (0, joined.generation_id + 1));
+    assert!(response.assignment.unwrap().topic_partitions.is_empty());
 }
 
 #[tokio::test]
@@ -175,5 +175,5 @@ async fn a_group_has_options_of_its_own() {
     let of_consumers = described.results[0].configs.iter().filter(|one| one.name.starts_with("consumer."));
     let shown = of_consumers.map(|one| (one.value.as_deref(), one.config_source));
     assert_eq!(shown.collect::<Vec<_>>(), [(Some("0"), 5), (Some("9000"), 8), (Some("45000"), 5)]);
-    assert_eq!(node.ask(1, &joins("m")).await.heartbeat_interval_ms, 9_000);
+    assert_eq!(node.ask(1, &join_heartbeat("m")).await.heartbeat_interval_ms, 9_000);
 }

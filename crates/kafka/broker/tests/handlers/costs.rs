@@ -27,7 +27,7 @@ fn allocations(node: &Node, records: Bytes) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_takes_little_room() {
+async fn produce_future_is_small() {
     let node = Node::start().await;
     let context = connection(1, false);
     let answer = node.service.handle(&context, frame(batch(&["a"])));
@@ -36,7 +36,7 @@ async fn a_request_takes_little_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_record_costs_an_allocation() {
+async fn allocations_do_not_grow_with_records() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     node.produce("t", batch(&["first"])).await;

@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
 use millstream_coordinator::OFFSETS_TOPIC;
 use millstream_protocol::ResponseError as E;
 
-const NOWHERE: &str = "nowhere";
+const UNKNOWN_TOPIC: &str = "nowhere";
 
 /// Returns a node with a topic and a loaded coordinator.
 async fn ready() -> Node {
@@ -46,7 +46,7 @@ async fn ready() -> Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn markers_of_one_producer_are_answered_together_and_for_every_partition() {
+async fn marker_results_are_grouped_by_producer() {
     let node = ready().await;
     let marker = |producer, topics: &[(&str, &[i32])]| {
         let topics = topics.iter().map(|(name, indexes)| {
@@ -58,18 +58,18 @@ async fn markers_of_one_producer_are_answered_together_and_for_every_partition()
             .with_topics(topics.collect())
     };
     let markers = vec![
-        marker(5, &[("t", &[0, 7]), (NOWHERE, &[0])]),
-        marker(6, &[(NOWHERE, &[-1])]),
+        marker(5, &[("t", &[0, 7]), (UNKNOWN_TOPIC, &[0])]),
+        marker(6, &[(UNKNOWN_TOPIC, &[-1])]),
         marker(5, &[("t", &[1])]),
         marker(7, &[("t", &[])]),
     ];
     let request = WriteTxnMarkersRequest::default().with_markers(markers);
     let response = node.ask(1, &request).await;
-    let mut told = Vec::new();
+    let mut reply = Vec::new();
     for marker in &response.markers {
         for topic in &marker.topics {
             for partition in &topic.partitions {
-                told.push((
+                reply.push((
                     marker.producer_id.0,
                     topic.name.to_string(),
                     partition.partition_index,
@@ -80,14 +80,14 @@ async fn markers_of_one_producer_are_answered_together_and_for_every_partition()
     }
     let unknown = E::UnknownTopicOrPartition.code();
     let expected =
-        [(5, NOWHERE, 0, unknown), (5, "t", 0, 0), (5, "t", 1, 0), (5, "t", 7, unknown), (6, NOWHERE, -1, unknown)];
+        [(5, UNKNOWN_TOPIC, 0, unknown), (5, "t", 0, 0), (5, "t", 1, 0), (5, "t", 7, unknown), (6, UNKNOWN_TOPIC, -1, unknown)];
     let expected = expected.map(|(producer, topic, index, code)| (producer, topic.to_owned(), index, code));
-    assert_eq!(told, expected);
+    assert_eq!(reply, expected);
     assert_eq!(response.markers.len(), 2, "what no partition was named of is left out");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_marker_of_an_earlier_coordinator_is_refused_as_such_in_every_topic() {
+async fn marker_of_an_old_coordinator_is_fenced() {
     let node = ready().await;
     for (epoch, coordinator_epoch, code) in
         [(7, 1, 0), (7, 0, E::TransactionCoordinatorFenced.code()), (6, 0, E::InvalidProducerEpoch.code())]
@@ -100,24 +100,24 @@ async fn a_marker_of_an_earlier_coordinator_is_refused_as_such_in_every_topic() 
             .with_coordinator_epoch(coordinator_epoch)
             .with_topics(topics.to_vec());
         let response = node.ask(1, &WriteTxnMarkersRequest::default().with_markers(vec![marker])).await;
-        let told = response.markers[0].topics.iter().map(|topic| topic.partitions[0].error_code);
-        assert_eq!(told.collect::<Vec<_>>(), [code, code], "epoch {epoch} of coordinator {coordinator_epoch}");
+        let reply = response.markers[0].topics.iter().map(|topic| topic.partitions[0].error_code);
+        assert_eq!(reply.collect::<Vec<_>>(), [code, code], "epoch {epoch} of coordinator {coordinator_epoch}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_of_no_kind_is_refused_as_a_whole_where_all_topics_are_meant() {
+async fn unknown_election_type_fails_a_request_for_all_topics() {
     let node = ready().await;
-    let asked = |kind| ElectLeadersRequest::default().with_election_type(kind).with_topic_partitions(None);
-    let refused = node.ask(1, &asked(2)).await;
+    let request = |kind| ElectLeadersRequest::default().with_election_type(kind).with_topic_partitions(None);
+    let refused = node.ask(1, &request(2)).await;
     assert_eq!((refused.error_code, refused.replica_election_results.len()), (E::InvalidRequest.code(), 0));
-    assert_eq!(node.ask(1, &asked(0)).await.error_code, 0);
-    let nothing = asked(2).with_topic_partitions(Some(Vec::new()));
+    assert_eq!(node.ask(1, &request(0)).await.error_code, 0);
+    let nothing = request(2).with_topic_partitions(Some(Vec::new()));
     assert_eq!(node.ask(1, &nothing).await.error_code, 0, "nothing was asked of that kind");
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_clients_are_kept_out_of_internal_topics_in_a_transaction() {
+async fn only_brokers_add_internal_topics_to_a_transaction() {
     let node = ready().await;
     let topics = || {
         let topic =
@@ -146,13 +146,13 @@ async fn only_clients_are_kept_out_of_internal_topics_in_a_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bad_value_is_told_before_that_its_topic_is_not_there() {
+async fn invalid_value_is_reported_before_unknown_topic() {
     let node = ready().await;
     for (value, expected) in [("zip", E::InvalidConfig), ("gzip", E::UnknownTopicOrPartition)] {
         let config = AlterableConfig::default().with_name("compression.type".into()).with_value(Some(value.into()));
         let resource = AlterConfigsResource::default()
             .with_resource_type(2)
-            .with_resource_name(NOWHERE.into())
+            .with_resource_name(UNKNOWN_TOPIC.into())
             .with_configs(vec![config]);
         let response = node.ask(1, &AlterConfigsRequest::default().with_resources(vec![resource])).await;
         assert_eq!(response.responses[0].error_code, expected.code(), "{value}");
@@ -160,7 +160,7 @@ async fn a_bad_value_is_told_before_that_its_topic_is_not_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_folder_that_is_not_ours_is_told_before_the_topic_unless_its_name_is_too_long() {
+async fn log_dir_errors_have_kafkas_precedence() {
     let node = ready().await;
     let long = "a".repeat(250);
     for (name, expected) in [(".", E::LogDirNotFound), (long.as_str(), E::InvalidTopicException)] {
@@ -172,31 +172,31 @@ async fn a_folder_that_is_not_ours_is_told_before_the_topic_unless_its_name_is_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_that_are_not_there_are_told_of_without_partitions() {
+async fn unknown_topics_are_returned_without_partitions() {
     let node = ready().await;
     let commit = OffsetCommitRequest::default().with_group_id(GroupId("g".into())).with_topics(vec![
-        OffsetCommitRequestTopic::default().with_name(topic_name(NOWHERE)),
+        OffsetCommitRequestTopic::default().with_name(topic_name(UNKNOWN_TOPIC)),
         OffsetCommitRequestTopic::default().with_name(topic_name("t")),
     ]);
-    let told = node.ask(6, &commit).await.topics;
-    assert_eq!(told.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), [NOWHERE]);
+    let response = node.ask(6, &commit).await.topics;
+    assert_eq!(response.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), [UNKNOWN_TOPIC]);
     let commit = TxnOffsetCommitRequest::default().with_group_id(GroupId("g".into())).with_topics(vec![
-        TxnOffsetCommitRequestTopic::default().with_name(topic_name(NOWHERE)),
+        TxnOffsetCommitRequestTopic::default().with_name(topic_name(UNKNOWN_TOPIC)),
         TxnOffsetCommitRequestTopic::default().with_name(topic_name("t")),
     ]);
-    let told = node.ask(3, &commit).await.topics;
-    assert_eq!(told.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), [NOWHERE]);
+    let response = node.ask(3, &commit).await.topics;
+    assert_eq!(response.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), [UNKNOWN_TOPIC]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_without_a_name_is_told_before_the_producer_is_looked_at() {
+async fn empty_group_id_is_reported_before_producer_errors() {
     let node = ready().await;
     let partition = TxnOffsetCommitRequestPartition::default().with_partition_index(0).with_committed_offset(1);
     let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
     let commit = TxnOffsetCommitRequest::default().with_topics(vec![topic]);
     let response = node.ask(3, &commit).await;
     assert_eq!(response.topics[0].partitions[0].error_code, E::InvalidGroupId.code());
-    let topics = vec![OffsetDeleteRequestTopic::default().with_name(topic_name(NOWHERE))];
+    let topics = vec![OffsetDeleteRequestTopic::default().with_name(topic_name(UNKNOWN_TOPIC))];
     let delete = OffsetDeleteRequest::default().with_topics(topics.clone());
     assert_eq!(node.ask(0, &delete).await.error_code, E::InvalidGroupId.code());
 }
@@ -206,36 +206,36 @@ async fn an_unknown_isolation_level_refuses_the_whole_request() {
     let node = ready().await;
     let list = ListOffsetsRequest::default()
         .with_isolation_level(2)
-        .with_topics(vec![ListOffsetsTopic::default().with_name(topic_name(NOWHERE))]);
+        .with_topics(vec![ListOffsetsTopic::default().with_name(topic_name(UNKNOWN_TOPIC))]);
     assert_eq!(node.ask(5, &list).await.topics.len(), 1);
     assert_eq!(node.ask(5, &list.with_isolation_level(1)).await.topics.len(), 0);
     let topic = |name, partitions| FetchTopic::default().with_topic(topic_name(name)).with_partitions(partitions);
     let fetch = FetchRequest::default()
         .with_isolation_level(2)
         .with_session_epoch(-1)
-        .with_topics(vec![topic("t", vec![FetchPartition::default()]), topic(NOWHERE, Vec::new())]);
-    let told = node.ask(12, &fetch).await.responses;
-    assert_eq!(told.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>(), [1, 0]);
+        .with_topics(vec![topic("t", vec![FetchPartition::default()]), topic(UNKNOWN_TOPIC, Vec::new())]);
+    let response = node.ask(12, &fetch).await.responses;
+    assert_eq!(response.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>(), [1, 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_that_is_named_again_is_told_of_where_it_was_first() {
+async fn repeated_topic_is_merged_into_its_first_entry() {
     let node = ready().await;
     let topic = |name: &str, indexes: &[i32]| {
         let partition = |index: &i32| ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(-1);
         ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(indexes.iter().map(partition).collect())
     };
-    let topics = vec![topic("t", &[0, 1]), topic(NOWHERE, &[0]), topic("t", &[1, 7])];
-    let told = node.ask(5, &ListOffsetsRequest::default().with_topics(topics)).await.topics;
-    let told: Vec<(&str, Vec<(i32, i16)>)> = told
+    let topics = vec![topic("t", &[0, 1]), topic(UNKNOWN_TOPIC, &[0]), topic("t", &[1, 7])];
+    let response = node.ask(5, &ListOffsetsRequest::default().with_topics(topics)).await.topics;
+    let response: Vec<(&str, Vec<(i32, i16)>)> = response
         .iter()
         .map(|topic| {
-            let partitions = topic.partitions.iter().map(|told| (told.partition_index, told.error_code));
+            let partitions = topic.partitions.iter().map(|response| (response.partition_index, response.error_code));
             (topic.name.as_str(), partitions.collect())
         })
         .collect();
     let (twice, unknown) = (E::InvalidRequest.code(), E::UnknownTopicOrPartition.code());
-    assert_eq!(told, [("t", vec![(0, 0), (1, twice), (7, unknown)]), (NOWHERE, vec![(0, unknown)])]);
+    assert_eq!(response, [("t", vec![(0, 0), (1, twice), (7, unknown)]), (UNKNOWN_TOPIC, vec![(0, unknown)])]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -258,7 +258,7 @@ async fn negative_max_bytes_is_refused_when_records_exist() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_start_is_told_with_a_record_that_is_refused() {
+async fn refused_record_response_includes_the_log_start() {
     let node = ready().await;
     let control =
         crate::node::fill(millstream_record::BatchBuilder::new(millstream_record::Codec::None).control(), &["a"]);
@@ -272,7 +272,7 @@ async fn the_log_start_is_told_with_a_record_that_is_refused() {
     ];
     for (topic, acks, records, expected, log_start) in table {
         let response = node.ask(9, &produce(topic, 0, Some(records), acks)).await;
-        let told = &response.responses[0].partition_responses[0];
-        assert_eq!((told.error_code, told.log_start_offset), (expected.code(), log_start), "{topic} {acks}");
+        let reply = &response.responses[0].partition_responses[0];
+        assert_eq!((reply.error_code, reply.log_start_offset), (expected.code(), log_start), "{topic} {acks}");
     }
 }

@@ -45,7 +45,7 @@ fn offsets(data: &PartitionData) -> Vec<i64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_produced_is_fetched_in_the_oldest_and_the_newest_version() {
+async fn records_are_fetched_in_the_oldest_and_newest_version() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     node.produce("t", batch(&["a"])).await;
@@ -108,7 +108,7 @@ async fn a_fetch_waits_for_records_and_no_longer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_waits_for_as_many_bytes_as_it_asks_for() {
+async fn fetch_waits_for_min_bytes() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     let size = i32::try_from(batch(&["a"]).len()).unwrap();
@@ -124,7 +124,7 @@ async fn a_fetch_waits_for_as_many_bytes_as_it_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_are_shared_but_one_batch_always_comes() {
+async fn fetch_returns_at_least_one_batch_within_max_bytes() {
     let node = Node::start().await;
     node.topic("t", 2, &[]).await;
     for partition in 0..2 {
@@ -158,7 +158,7 @@ async fn a_session_sends_only_what_changed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_room_for_sessions_everything_is_sent() {
+async fn full_session_cache_falls_back_to_full_fetches() {
     let node = Node::with(&[("max.incremental.fetch.session.cache.slots", "0")]).await;
     node.topic("t", 1, &[]).await;
     assert_eq!(node.ask(12, &fetch(&[(0, 0)]).with_session_epoch(0)).await.session_id, 0);

@@ -54,10 +54,10 @@ fn join(member: &str) -> JoinGroupRequest {
 
 /// Joins and syncs as the only member; returns the member id and the generation.
 async fn joined(node: &Node) -> (StrBytes, i32) {
-    let asked = node.ask(9, &join("")).await;
-    assert_eq!(asked.error_code, E::MemberIdRequired.code());
-    let joined = node.ask(9, &join(&asked.member_id)).await;
-    assert_eq!((joined.error_code, &joined.leader), (0, &asked.member_id));
+    let first_join = node.ask(9, &join("")).await;
+    assert_eq!(first_join.error_code, E::MemberIdRequired.code());
+    let joined = node.ask(9, &join(&first_join.member_id)).await;
+    assert_eq!((joined.error_code, &joined.leader), (0, &first_join.member_id));
     assert_eq!(joined.members[0].metadata, Bytes::from_static(b"topics"));
     let assignment = SyncGroupRequestAssignment::default()
         .with_member_id(joined.member_id.clone())
@@ -92,7 +92,7 @@ fn commit(topic: &str, member: &StrBytes, generation: i32) -> OffsetCommitReques
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_joins_beats_commits_and_leaves() {
+async fn member_joins_heartbeats_commits_and_leaves() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     ready(&node).await;
@@ -162,7 +162,7 @@ async fn groups_are_described_listed_and_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_coordinators_are_found_at_once_and_what_is_not_served_is_not_available() {
+async fn batched_find_coordinator_reports_each_key() {
     let node = Node::start().await;
     let several = FindCoordinatorRequest::default().with_coordinator_keys(vec!["a".into(), "b".into()]);
     let found = node.ask(6, &several).await;
@@ -174,7 +174,7 @@ async fn several_coordinators_are_found_at_once_and_what_is_not_served_is_not_av
 }
 
 #[tokio::test(start_paused = true)]
-async fn before_there_are_offsets_every_group_asks_for_its_coordinator() {
+async fn groups_have_no_coordinator_before_the_offsets_topic_exists() {
     let node = Node::start().await;
     assert_eq!(node.ask(4, &heartbeat(&"m".into(), 1)).await.error_code, E::NotCoordinator.code());
     let probe = OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(Vec::new()));

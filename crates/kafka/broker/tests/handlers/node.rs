@@ -60,21 +60,21 @@ impl Node {
     }
 
     /// Starts a node with a listener that requires authentication.
-    pub async fn asking(sasl: Sasl) -> Self {
-        Self::made((Runtime::simulated(3, Arc::new(SimDisk::new())), "boot"), &[], sasl, &[]).await
+    pub async fn with_sasl(sasl: Sasl) -> Self {
+        Self::build((Runtime::simulated(3, Arc::new(SimDisk::new())), "boot"), &[], sasl, &[]).await
     }
 
     /// Starts a node over this runtime and boot id.
     pub async fn over(runtime: Runtime, boot: &str, options: &[(&str, &str)]) -> Self {
-        Self::made((runtime, boot), options, Sasl::default(), &[]).await
+        Self::build((runtime, boot), options, Sasl::default(), &[]).await
     }
 
     /// Starts a node with further data directories besides "data".
     pub async fn in_folders(disk: Arc<SimDisk>, others: &[&str]) -> Self {
-        Self::made((Runtime::simulated(3, disk), "boot"), &[], Sasl::default(), others).await
+        Self::build((Runtime::simulated(3, disk), "boot"), &[], Sasl::default(), others).await
     }
 
-    async fn made((runtime, boot): (Runtime, &str), options: &[(&str, &str)], sasl: Sasl, others: &[&str]) -> Self {
+    async fn build((runtime, boot): (Runtime, &str), options: &[(&str, &str)], sasl: Sasl, others: &[&str]) -> Self {
         let metrics = Metrics::new();
         let listener = Listener { name: "PLAINTEXT".into(), host: "broker.example".into(), port: 9092 };
         let quorum =
@@ -106,11 +106,11 @@ impl Node {
             partitions: partitions.clone(),
             coordinator: coordinator.clone(),
         };
-        let (asks, tls) = (!sasl.listeners.is_empty(), BTreeMap::new());
+        let (needs_authentication, tls) = (!sasl.listeners.is_empty(), BTreeMap::new());
         let node_options =
             vec![NodeOption { name: NODE_ID.name.to_owned(), definition: &NODE_ID, is_given: false, value: None }];
         let service = Service::new(Config { node: ME, values, node_options, sasl, tls }, deps).unwrap();
-        let context = connection(1, asks);
+        let context = connection(1, needs_authentication);
         Self { runtime, quorum, partitions, coordinator, service, metrics, context }
     }
 
@@ -173,7 +173,7 @@ impl Node {
     }
 
     /// Creates a compacted topic for the node's own state, which clients cannot create.
-    pub async fn own_topic(&self, name: &str) {
+    pub async fn reserved_topic(&self, name: &str) {
         let id = TopicId(Uuid::from_u128(self.runtime.random.next_u128()));
         let layout = Layout::Counts { partitions: 1, replication_factor: 1, draw: 0 };
         let configs = [("cleanup.policy".to_owned(), Some("compact".to_owned()))].into();
@@ -193,10 +193,10 @@ impl Node {
     }
 }
 
-/// Returns a connection. `asks` is set if its listener requires authentication.
-pub fn connection(id: u64, asks: bool) -> ConnectionContext {
+/// Returns a connection. `needs_authentication` is set if its listener requires authentication.
+pub fn connection(id: u64, needs_authentication: bool) -> ConnectionContext {
     let mut context = ConnectionContext::new("PLAINTEXT".into(), "127.0.0.1:40000".parse().unwrap(), id);
-    if asks {
+    if needs_authentication {
         context.authentication = Authentication::needed();
     }
     context
@@ -212,8 +212,8 @@ pub async fn whole(parts: Vec<Part>) -> Bytes {
         }
     }
     let frame = frame.freeze();
-    let told = i32::from_be_bytes(frame[..4].try_into().unwrap());
-    assert_eq!(usize::try_from(told).unwrap(), frame.len() - 4, "the frame's length");
+    let length_prefix = i32::from_be_bytes(frame[..4].try_into().unwrap());
+    assert_eq!(usize::try_from(length_prefix).unwrap(), frame.len() - 4, "the frame's length");
     frame.slice(4..)
 }
 

@@ -58,7 +58,7 @@ async fn alter(node: &Node, kind: i8, name: &str, changes: &[(&str, i8, Option<&
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topics_options_say_where_they_come_from() {
+async fn topic_options_report_their_source() {
     let node = Node::start().await;
     node.topic("t", 1, &[("retention.ms", "5000")]).await;
     let described = describe(&node, TOPIC, "t").await;
@@ -73,7 +73,7 @@ async fn a_topics_options_say_where_they_come_from() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_brokers_options_are_its_own_and_those_it_gives_to_topics() {
+async fn broker_options_include_topic_defaults() {
     let node = Node::with(&[("num.partitions", "2")]).await;
     let described = describe(&node, BROKER, "1").await;
     assert_eq!(
@@ -109,20 +109,20 @@ async fn a_listener_has_options_of_its_own() {
     assert_eq!(alter(&node, BROKER, "", &[(own, SET, Some("7"))]).await, 0);
     assert_eq!(alter(&node, BROKER, "1", &[(own, SET, Some("5"))]).await, 0);
     assert_eq!(alter(&node, BROKER, "", &[("max.connections", SET, Some("8"))]).await, 0);
-    let told = |result: DescribeConfigsResult| {
-        let told = config(&result, own);
-        let synonyms = told
+    let reported = |result: DescribeConfigsResult| {
+        let reported = config(&result, own);
+        let synonyms = reported
             .synonyms
             .iter()
             .map(|one| (one.name.to_string(), one.value.as_deref().unwrap().to_owned(), one.source));
-        (told.value.as_deref().unwrap().to_owned(), told.read_only, synonyms.collect::<Vec<_>>())
+        (reported.value.as_deref().unwrap().to_owned(), reported.read_only, synonyms.collect::<Vec<_>>())
     };
     let synonym = |name: &str, value: &str, source| (name.to_owned(), value.to_owned(), source);
     let of_all = [synonym(own, "7", 3), synonym("max.connections", "8", 3)];
-    assert_eq!(told(describe(&node, BROKER, "").await), ("7".to_owned(), true, of_all.to_vec()));
+    assert_eq!(reported(describe(&node, BROKER, "").await), ("7".to_owned(), true, of_all.to_vec()));
     let given = [synonym("max.connections", "9", 4), synonym("max.connections", "2147483647", 5)];
     let synonyms = [&[synonym(own, "5", 2)], &of_all[..], &given].concat();
-    assert_eq!(told(describe(&node, BROKER, "1").await), ("5".to_owned(), true, synonyms));
+    assert_eq!(reported(describe(&node, BROKER, "1").await), ("5".to_owned(), true, synonyms));
     let (request, option) = (E::InvalidRequest, E::InvalidConfig);
     for (name, value, code) in [
         (own, "many", request),
@@ -135,11 +135,11 @@ async fn a_listener_has_options_of_its_own() {
         assert_eq!(alter(&node, BROKER, "1", &[(name, SET, Some(value))]).await, code.code(), "{name}");
     }
     assert_eq!(alter(&node, BROKER, "1", &[(own, DELETE, None)]).await, 0);
-    assert_eq!(told(describe(&node, BROKER, "1").await).0, "7");
+    assert_eq!(reported(describe(&node, BROKER, "1").await).0, "7");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_set_for_a_broker_goes_before_what_is_set_for_all() {
+async fn per_broker_value_overrides_the_cluster_default() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     assert_eq!(alter(&node, BROKER, "", &[("log.retention.ms", SET, Some("7000"))]).await, 0);
@@ -182,7 +182,7 @@ async fn options_are_changed_one_by_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operation_that_is_none_fails_whatever_the_controller_was_to_do() {
+async fn unknown_operation_fails_all_controller_resources() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     let (retention, none) = ("log.retention.bytes", 9);
@@ -216,7 +216,7 @@ async fn an_operation_that_is_none_fails_whatever_the_controller_was_to_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_an_option_is_no_list_is_told_before_a_missing_name() {
+async fn non_list_option_is_reported_before_a_missing_name() {
     let node = Node::start().await;
     for kind in [TOPIC, GROUP] {
         assert_eq!(

@@ -14,7 +14,7 @@ async fn code_of(node: &Node, topic: &str, partition: i32, records: Option<Bytes
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_are_given_in_order_by_name_and_by_id() {
+async fn offsets_are_sequential_by_topic_name_and_id() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     assert_eq!(node.produce("t", batch(&["a", "b"])).await, 0);
@@ -43,7 +43,7 @@ async fn unknown_partitions_return_error_codes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_batch_is_refused_and_others_are_unharmed() {
+async fn malformed_batch_is_refused_without_affecting_others() {
     let node = Node::start().await;
     node.topic("t", 2, &[("max.message.bytes", "200")]).await;
     node.topic("compacted", 1, &[("cleanup.policy", "compact")]).await;
@@ -77,7 +77,7 @@ async fn what_is_no_batch_is_refused_and_others_are_unharmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_of_a_transaction_that_is_not_named_keep_their_whole_request_out() {
+async fn transactional_records_without_an_id_fail_the_request() {
     let node = Node::start().await;
     node.topic("t", 2, &[]).await;
     let mut request = produce("t", 0, Some(fill(BatchBuilder::new(Codec::None).transactional(), &["a"])), -1);
@@ -91,7 +91,7 @@ async fn records_of_a_transaction_that_is_not_named_keep_their_whole_request_out
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timestamp_too_far_ahead_blames_its_record() {
+async fn future_timestamp_error_names_its_record() {
     let node = Node::start().await;
     node.topic("t", 1, &[("message.timestamp.after.max.ms", "1000")]).await;
     let mut builder = BatchBuilder::new(Codec::None);
@@ -116,7 +116,7 @@ async fn a_retry_of_an_idempotent_producer_is_answered_as_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_acks_there_is_no_answer_but_a_close_on_errors() {
+async fn acks_0_has_no_response_and_closes_on_errors() {
     let node = Node::start().await;
     node.topic("t", 1, &[]).await;
     assert!(matches!(node.send(9, &produce("t", 0, Some(batch(&["a"])), 0)).await, Answer::NoReply));
@@ -135,7 +135,7 @@ async fn unknown_acks_and_internal_topics_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_brokers_time_is_told() {
+async fn log_append_time_is_returned() {
     let node = Node::start().await;
     node.topic("t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     let now = node.runtime.clock.now().0;

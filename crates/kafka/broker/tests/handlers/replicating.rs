@@ -135,7 +135,7 @@ async fn a_followers_fetches_complete_appends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn followers_learn_where_their_log_differs_and_what_is_deleted() {
+async fn followers_learn_divergence_and_log_start() {
     let pair = Pair::start().await;
     for value in ["a", "b"] {
         assert_eq!(code(&pair.node.ask(9, &produce("t", 0, Some(batch(&[value])), 1)).await), 0);

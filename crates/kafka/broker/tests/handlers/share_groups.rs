@@ -27,15 +27,15 @@ fn group() -> GroupId {
     GroupId("g".into())
 }
 
-fn joins(member: &str) -> ShareGroupHeartbeatRequest {
+fn join_heartbeat(member: &str) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest::default()
         .with_group_id(group())
         .with_member_id(StrBytes::from_string(member.to_owned()))
         .with_subscribed_topic_names(Some(vec![topic_name("t")]))
 }
 
-fn still(epoch: i32) -> ShareGroupHeartbeatRequest {
-    joins("m").with_subscribed_topic_names(None).with_member_epoch(epoch)
+fn unchanged(epoch: i32) -> ShareGroupHeartbeatRequest {
+    join_heartbeat("m").with_subscribed_topic_names(None).with_member_epoch(epoch)
 }
 
 /// Returns a node with topic "t" of two partitions and a loaded coordinator.
@@ -57,10 +57,10 @@ async fn offsets(node: &Node, topics: Option<Vec<i32>>) -> Vec<(i64, i64, i16)> 
     let topic = |all: Vec<i32>| {
         DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name("t")).with_partitions(all)
     };
-    let asked = DescribeShareGroupOffsetsRequestGroup::default()
+    let requested = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(group())
         .with_topics(topics.map(|all| vec![topic(all)]));
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![requested]);
     let answer = node.ask(1, &later::DescribeShareGroupOffsetsRequest::from(request)).await;
     assert_eq!(answer.groups[0].error_code, 0);
     let partitions = answer.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
@@ -85,21 +85,21 @@ fn delete(topic: &str) -> DeleteShareGroupOffsetsRequest {
 #[tokio::test]
 async fn a_member_joins_and_is_described() {
     let node = node().await;
-    let beaten = node.ask(1, &joins("m")).await;
-    assert_eq!((beaten.error_code, beaten.heartbeat_interval_ms), (0, 5_000), "{:?}", beaten.error_message);
-    let assigned = beaten.assignment.unwrap().topic_partitions;
+    let response = node.ask(1, &join_heartbeat("m")).await;
+    assert_eq!((response.error_code, response.heartbeat_interval_ms), (0, 5_000), "{:?}", response.error_message);
+    let assigned = response.assignment.unwrap().topic_partitions;
     assert_eq!((assigned.len(), assigned[0].partitions.as_slice()), (1, [0, 1].as_slice()));
-    let fenced = node.ask(1, &still(beaten.member_epoch + 1)).await;
+    let fenced = node.ask(1, &unchanged(response.member_epoch + 1)).await;
     assert_eq!(fenced.error_code, E::FencedMemberEpoch.code());
-    assert_eq!(node.ask(1, &joins("")).await.error_code, E::InvalidRequest.code());
+    assert_eq!(node.ask(1, &join_heartbeat("")).await.error_code, E::InvalidRequest.code());
 
-    let asked = vec![group(), GroupId("none".into()), GroupId("".into())];
-    let describe = ShareGroupDescribeRequest::default().with_group_ids(asked).with_include_authorized_operations(true);
+    let request = vec![group(), GroupId("none".into()), GroupId("".into())];
+    let describe = ShareGroupDescribeRequest::default().with_group_ids(request).with_include_authorized_operations(true);
     let described = node.ask(1, &describe).await;
     let first = &described.groups[0];
     assert_eq!((first.group_state.as_str(), first.assignor_name.as_str()), ("Stable", "simple"));
     let member = &first.members[0];
-    assert_eq!((member.member_id.as_str(), member.member_epoch), ("m", beaten.member_epoch));
+    assert_eq!((member.member_id.as_str(), member.member_epoch), ("m", response.member_epoch));
     assert_eq!(member.assignment.topic_partitions[0].topic_name, topic_name("t"));
     assert_ne!(first.authorized_operations, i32::MIN);
     for (unknown, code) in described.groups[1..].iter().zip([E::GroupIdNotFound, E::InvalidGroupId]) {
@@ -114,14 +114,14 @@ async fn a_member_joins_and_is_described() {
 }
 
 #[tokio::test]
-async fn offsets_are_seen_set_and_deleted() {
+async fn share_offsets_are_described_altered_and_deleted() {
     let node = node().await;
-    let beaten = node.ask(1, &joins("m")).await;
+    let response = node.ask(1, &join_heartbeat("m")).await;
     assert_eq!(offsets(&node, None).await, [(-1, -1, 0), (-1, -1, 0)], "nobody has read yet");
     assert_eq!(node.ask(0, &alter(&[(0, 3)])).await.error_code, E::NonEmptyGroup.code());
     assert_eq!(node.ask(0, &delete("t")).await.error_code, E::NonEmptyGroup.code());
-    assert_eq!(node.ask(1, &still(-1)).await.error_code, 0);
-    assert!(beaten.member_epoch > 0);
+    assert_eq!(node.ask(1, &unchanged(-1)).await.error_code, 0);
+    assert!(response.member_epoch > 0);
 
     let altered = node.ask(0, &alter(&[(0, 0), (7, 3)])).await;
     let codes: Vec<i16> = altered.responses[0].partitions.iter().map(|one| one.error_code).collect();
@@ -196,5 +196,5 @@ async fn a_share_group_has_options_of_its_own() {
     let described = node.ask(4, &DescribeConfigsRequest::default().with_resources(vec![resource])).await;
     let shown = &described.results[0].configs[0];
     assert_eq!((shown.value.as_deref(), shown.config_source), (Some("by_duration:PT1H"), 8));
-    assert_eq!(node.ask(1, &joins("m")).await.heartbeat_interval_ms, 9_000);
+    assert_eq!(node.ask(1, &join_heartbeat("m")).await.heartbeat_interval_ms, 9_000);
 }

@@ -1,7 +1,7 @@
 //! Tests of the data path of share groups (KIP-932): acquisition, locks, delivery counts and recovery.
 
 use crate::node::{Node, batch, fill};
-use crate::sharing::{ACCEPT, GROUP, Member, REJECT, RELEASE, counted, given, key, sharing};
+use crate::sharing::{ACCEPT, GROUP, Member, REJECT, RELEASE, delivery_counts, acquired_records, key, share_node};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -27,7 +27,7 @@ use std::time::Duration;
 const LOCK: Duration = Duration::from_secs(30);
 
 async fn node() -> Node {
-    sharing(&Arc::new(SimDisk::new()), &[], &[]).await
+    share_node(&Arc::new(SimDisk::new()), &[], &[]).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -36,14 +36,14 @@ async fn a_record_is_acquired_by_one_member_until_acknowledged() {
     node.produce("t", batch(&["a", "b", "c"])).await;
     let (mut one, mut other) = (Member::new("one", 1), Member::new("other", 2));
     let taken = one.take(&node).await;
-    assert_eq!(counted(&taken), [(0, 1), (1, 1), (2, 1)]);
+    assert_eq!(delivery_counts(&taken), [(0, 1), (1, 1), (2, 1)]);
     assert_eq!(taken[2].2, "c");
     assert_eq!(other.take(&node).await, [], "they are taken");
-    assert_eq!(other.say(&node, 0, 0, &[ACCEPT]).await, E::InvalidRecordState.code());
-    assert_eq!(one.say(&node, 0, 2, &[ACCEPT, RELEASE, ACCEPT]).await, 0);
-    assert_eq!(counted(&other.take(&node).await), [(1, 2)], "it was released");
-    assert_eq!(one.say(&node, 1, 1, &[ACCEPT]).await, E::InvalidRecordState.code());
-    assert_eq!(other.say(&node, 1, 1, &[ACCEPT]).await, 0);
+    assert_eq!(other.acknowledge(&node, 0, 0, &[ACCEPT]).await, E::InvalidRecordState.code());
+    assert_eq!(one.acknowledge(&node, 0, 2, &[ACCEPT, RELEASE, ACCEPT]).await, 0);
+    assert_eq!(delivery_counts(&other.take(&node).await), [(1, 2)], "it was released");
+    assert_eq!(one.acknowledge(&node, 1, 1, &[ACCEPT]).await, E::InvalidRecordState.code());
+    assert_eq!(other.acknowledge(&node, 1, 1, &[ACCEPT]).await, 0);
     assert_eq!(node.coordinator.share_summary(&key(&node)).unwrap().state_epoch, 1);
     assert_eq!(one.take(&node).await, []);
 }
@@ -56,48 +56,48 @@ async fn two_members_share_one_partition() {
     }
     let (mut one, mut other) = (Member::new("one", 1), Member::new("other", 2));
     let few = one.request(&node, 0).with_max_records(2);
-    assert_eq!(counted(&given(&one.ask(&node, &few).await)), [(0, 1), (1, 1)]);
-    assert_eq!(counted(&other.take(&node).await), [(2, 1), (3, 1)]);
+    assert_eq!(delivery_counts(&acquired_records(&one.ask(&node, &few).await)), [(0, 1), (1, 1)]);
+    assert_eq!(delivery_counts(&other.take(&node).await), [(2, 1), (3, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_for_nothing_is_told_of_no_partition() {
+async fn fetch_of_zero_records_returns_no_partitions() {
     let node = node().await;
     node.produce("t", batch(&["a"])).await;
     let mut one = Member::new("one", 1);
-    for asked in [one.request(&node, 0).with_max_records(0), one.request(&node, 0).with_max_bytes(0)] {
-        assert_eq!(one.ask(&node, &asked).await.responses, []);
+    for request in [one.request(&node, 0).with_max_records(0), one.request(&node, 0).with_max_bytes(0)] {
+        assert_eq!(one.ask(&node, &request).await.responses, []);
     }
-    assert_eq!(counted(&one.take(&node).await), [(0, 1)]);
+    assert_eq!(delivery_counts(&one.take(&node).await), [(0, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_is_not_there_is_told_of_whatever_is_asked() {
+async fn unknown_partition_is_always_reported() {
     let node = node().await;
     node.produce("t", batch(&["a"])).await;
     let mut one = Member::new("one", 1);
     let missing = E::UnknownTopicOrPartition.code();
-    let of = |index: i32, said: &[i8]| {
-        let said = said.iter().map(|kind| AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]));
-        ShareFetchPartition::default().with_partition_index(index).with_acknowledgement_batches(said.collect())
+    let of = |index: i32, acks: &[i8]| {
+        let acks = acks.iter().map(|kind| AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]));
+        ShareFetchPartition::default().with_partition_index(index).with_acknowledgement_batches(acks.collect())
     };
     let topic =
         |partitions| vec![ShareFetchTopic::default().with_topic_id(node.topic_id("t")).with_partitions(partitions)];
-    let told = |response: &ShareFetchResponse| -> BTreeSet<(i32, i16, i16)> {
+    let reported = |response: &ShareFetchResponse| -> BTreeSet<(i32, i16, i16)> {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         assert!(partitions.clone().all(|one| one.records.is_some()), "they may be none, and are there");
         partitions.map(|one| (one.partition_index, one.error_code, one.acknowledge_error_code)).collect()
     };
     let nothing = one.request(&node, 0).with_max_records(0).with_topics(topic(vec![of(0, &[]), of(7, &[])]));
-    assert_eq!(told(&one.ask(&node, &nothing).await), [(7, missing, 0)].into());
+    assert_eq!(reported(&one.ask(&node, &nothing).await), [(7, missing, 0)].into());
     let takes = one.request(&node, 0);
-    assert_eq!(told(&one.ask(&node, &takes).await), [(0, 0, 0), (7, missing, 0)].into());
+    assert_eq!(reported(&one.ask(&node, &takes).await), [(0, 0, 0), (7, missing, 0)].into());
     // If the request acknowledges a record of an existing partition, the response contains every listed partition.
     let says = one.request(&node, 0).with_topics(topic(vec![of(0, &[ACCEPT]), of(7, &[])]));
-    assert_eq!(told(&one.ask(&node, &says).await), [(0, 0, 0), (7, missing, missing)].into());
+    assert_eq!(reported(&one.ask(&node, &says).await), [(0, 0, 0), (7, missing, missing)].into());
     let deaf = one.request(&node, 0).with_topics(topic(vec![of(0, &[]), of(7, &[ACCEPT])]));
     assert_eq!(
-        told(&one.ask(&node, &deaf).await),
+        reported(&one.ask(&node, &deaf).await),
         [(7, missing, missing)].into(),
         "nothing is said of a record that is there"
     );
@@ -108,11 +108,11 @@ async fn a_partition_that_is_not_there_is_told_of_whatever_is_asked() {
     let mut adds = topic(vec![of(7, &[RELEASE])]);
     adds.push(ShareFetchTopic::default().with_topic_id(new.topic.0).with_partitions(vec![of(0, &[])]));
     let adds = one.request(&node, 0).with_topics(adds);
-    assert_eq!(told(&one.ask(&node, &adds).await), [(0, 0, 0), (7, missing, missing)].into());
+    assert_eq!(reported(&one.ask(&node, &adds).await), [(0, 0, 0), (7, missing, missing)].into());
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_enough_is_not_told_of_a_partition_that_has_to_be_opened_first() {
+async fn satisfied_fetch_omits_unopened_partitions() {
     let node = node().await;
     for value in ["a", "b"] {
         node.produce("t", batch(&[value])).await;
@@ -121,7 +121,7 @@ async fn who_has_enough_is_not_told_of_a_partition_that_has_to_be_opened_first()
     node.topic("u", 1, &[]).await;
     let (mut opens, mut one) = (Member::new("opens", 1), Member::new("one", 2));
     let first = opens.request(&node, 0).with_max_records(1);
-    assert_eq!(counted(&given(&opens.ask(&node, &first).await)), [(0, 1)]);
+    assert_eq!(delivery_counts(&acquired_records(&opens.ask(&node, &first).await)), [(0, 1)]);
     let mut ask = async |min_bytes: i32| {
         one.epoch = 0;
         let mut request = one.request(&node, 0).with_min_bytes(min_bytes);
@@ -129,11 +129,11 @@ async fn who_has_enough_is_not_told_of_a_partition_that_has_to_be_opened_first()
         let closed = ShareFetchTopic::default().with_topic_id(node.topic_id("u")).with_partitions(partitions);
         request.topics.insert(0, closed);
         let response = one.ask(&node, &request).await;
-        let told = response.responses.iter().map(|topic| {
+        let reported = response.responses.iter().map(|topic| {
             let partition = &topic.partitions[0];
             (topic.topic_id == node.topic_id("u"), partition.error_code, partition.acquired_records.len())
         });
-        told.collect::<BTreeSet<_>>()
+        reported.collect::<BTreeSet<_>>()
     };
     assert_eq!(ask(1).await, [(false, 0, 1)].into());
     assert_eq!(ask(1).await, [(false, 0, 0), (true, E::UnknownServerError.code(), 0)].into(), "there is nothing more");
@@ -141,50 +141,50 @@ async fn who_has_enough_is_not_told_of_a_partition_that_has_to_be_opened_first()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_ends_gives_the_record_to_another() {
+async fn expired_lock_redelivers_the_record() {
     let node = node().await;
     node.produce("t", batch(&["a"])).await;
     let (mut slow, mut other) = (Member::new("slow", 1), Member::new("other", 2));
-    assert_eq!(counted(&slow.take(&node).await), [(0, 1)]);
+    assert_eq!(delivery_counts(&slow.take(&node).await), [(0, 1)]);
     let begun = node.runtime.clock.elapsed();
-    assert_eq!(counted(&other.take_within(&node, 60_000).await), [(0, 2)], "woken by the end of the lock");
+    assert_eq!(delivery_counts(&other.take_within(&node, 60_000).await), [(0, 2)], "woken by the end of the lock");
     let waited = node.runtime.clock.elapsed() - begun;
     assert!(waited >= LOCK && waited < LOCK + Duration::from_secs(1), "{waited:?}");
-    assert_eq!(slow.say(&node, 0, 0, &[ACCEPT]).await, E::InvalidRecordState.code(), "too late");
+    assert_eq!(slow.acknowledge(&node, 0, 0, &[ACCEPT]).await, E::InvalidRecordState.code(), "too late");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_member_has_is_given_back_when_its_session_ends() {
+async fn closing_a_session_releases_its_records() {
     let node = node().await;
     node.produce("t", batch(&["a", "b"])).await;
     let (mut one, mut two, mut three) = (Member::new("one", 1), Member::new("two", 2), Member::new("three", 3));
     assert_eq!(one.take(&node).await.len(), 2);
     one.leave(&node).await;
-    assert_eq!(counted(&two.take(&node).await), [(0, 2), (1, 2)], "as Kafka counts");
-    two.vanish(&node);
-    assert_eq!(counted(&three.take_within(&node, 1_000).await), [(0, 3), (1, 3)]);
+    assert_eq!(delivery_counts(&two.take(&node).await), [(0, 2), (1, 2)], "as Kafka counts");
+    two.disconnect(&node);
+    assert_eq!(delivery_counts(&three.take_within(&node, 1_000).await), [(0, 3), (1, 3)]);
     let gone = two.request(&node, 0);
     assert_eq!(two.ask(&node, &gone).await.error_code, E::ShareSessionNotFound.code());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_waits_for_records_and_acknowledges_on_its_way() {
+async fn fetch_acknowledges_and_waits_for_records() {
     let node = node().await;
     node.produce("t", batch(&["a"])).await;
     let (mut one, mut other) = (Member::new("one", 1), Member::new("other", 2));
     assert_eq!(one.take(&node).await.len(), 1);
     let acknowledges = one.request(&node, 500);
-    let said = AcknowledgementBatch::default().with_acknowledge_types(vec![RELEASE]);
+    let acks = AcknowledgementBatch::default().with_acknowledge_types(vec![RELEASE]);
     let partition = kafka_protocol::messages::share_fetch_request::FetchPartition::default()
-        .with_acknowledgement_batches(vec![said]);
+        .with_acknowledgement_batches(vec![acks]);
     let topic = kafka_protocol::messages::share_fetch_request::FetchTopic::default()
         .with_topic_id(node.topic_id("t"))
         .with_partitions(vec![partition]);
     let waits = other.request(&node, 5_000);
     let acknowledges = acknowledges.with_topics(vec![topic]);
     let (first, second) = tokio::join!(other.ask(&node, &waits), one.ask(&node, &acknowledges));
-    let mut got = counted(&given(&first));
-    got.extend(counted(&given(&second)));
+    let mut got = delivery_counts(&acquired_records(&first));
+    got.extend(delivery_counts(&acquired_records(&second)));
     assert_eq!(got, [(0, 2)], "one of them has it again");
     let late = async {
         node.runtime.clock.sleep(Duration::from_secs(1)).await;
@@ -192,14 +192,14 @@ async fn a_fetch_waits_for_records_and_acknowledges_on_its_way() {
     };
     let waits = other.request(&node, 5_000);
     let ((), response) = tokio::join!(late, other.ask(&node, &waits));
-    assert_eq!(counted(&given(&response)), [(1, 1)]);
+    assert_eq!(delivery_counts(&acquired_records(&response)), [(1, 1)]);
     let begun = node.runtime.clock.elapsed();
     assert_eq!(other.take_within(&node, 700).await, []);
     assert_eq!(node.runtime.clock.elapsed() - begun, Duration::from_millis(700));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_nobody_uses_is_let_go_and_goes_on_where_it_was() {
+async fn idle_partition_is_closed_and_resumes() {
     let node = node().await;
     let open = |node: &Node| node.metrics.gauge(&SHARE_PARTITIONS, &[]).value();
     let (mut one, mut two, mut three) = (Member::new("one", 1), Member::new("two", 2), Member::new("three", 3));
@@ -211,34 +211,34 @@ async fn a_partition_that_nobody_uses_is_let_go_and_goes_on_where_it_was() {
     assert_eq!(open(&node), 1, "where it begins is not stored: it stays");
     node.produce("t", batch(&["a", "b", "c"])).await;
     assert_eq!(two.take(&node).await.len(), 3);
-    assert_eq!(two.say(&node, 0, 2, &[ACCEPT, RELEASE, ACCEPT]).await, 0);
+    assert_eq!(two.acknowledge(&node, 0, 2, &[ACCEPT, RELEASE, ACCEPT]).await, 0);
     node.runtime.clock.sleep(Duration::from_secs(1_000)).await;
     assert_eq!(open(&node), 1, "a member has a session");
-    two.vanish(&node);
+    two.disconnect(&node);
     node.runtime.clock.sleep(Duration::from_secs(100)).await;
     assert_eq!(open(&node), 0);
-    assert_eq!(counted(&three.take(&node).await), [(1, 2)], "as if it had not been away");
+    assert_eq!(delivery_counts(&three.take(&node).await), [(1, 2)], "as if it had not been away");
     node.runtime.clock.sleep(Duration::from_secs(1)).await;
     assert_eq!(open(&node), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_survives_a_kill() {
+async fn acknowledgements_survive_a_kill() {
     let disk = Arc::new(SimDisk::new());
-    let node = sharing(&disk, &[], &[("flush.messages", "1")]).await;
+    let node = share_node(&disk, &[], &[("flush.messages", "1")]).await;
     node.produce("t", batch(&["a", "b", "c", "d"])).await;
     let mut one = Member::new("one", 1);
     assert_eq!(one.take(&node).await.len(), 4);
-    assert_eq!(one.say(&node, 1, 2, &[ACCEPT, RELEASE]).await, 0);
+    assert_eq!(one.acknowledge(&node, 1, 2, &[ACCEPT, RELEASE]).await, 0);
     node.runtime.tasks.stop();
     drop(node);
     let disk = Arc::new(disk.after_power_cut(|_| 0));
     let node = Node::on(4, disk, &[]).await;
     let mut other = Member::new("other", 2);
-    assert_eq!(counted(&other.take(&node).await), [(0, 1), (2, 2), (3, 1)]);
-    assert_eq!(other.say(&node, 0, 0, &[ACCEPT]).await, 0);
+    assert_eq!(delivery_counts(&other.take(&node).await), [(0, 1), (2, 2), (3, 1)]);
+    assert_eq!(other.acknowledge(&node, 0, 0, &[ACCEPT]).await, 0);
     assert_eq!(node.coordinator.share_summary(&key(&node)).unwrap().start, 0, "as it was when that was decided");
-    assert_eq!(other.say(&node, 2, 2, &[ACCEPT]).await, 0);
+    assert_eq!(other.acknowledge(&node, 2, 2, &[ACCEPT]).await, 0);
     assert_eq!(node.coordinator.share_summary(&key(&node)).unwrap().start, 2);
 }
 
@@ -248,8 +248,8 @@ async fn delivery_attempts_are_limited() {
     node.produce("t", batch(&["poison"])).await;
     let mut one = Member::new("one", 1);
     for count in 1..=5 {
-        assert_eq!(counted(&one.take(&node).await), [(0, count)]);
-        assert_eq!(one.say(&node, 0, 0, &[RELEASE]).await, 0);
+        assert_eq!(delivery_counts(&one.take(&node).await), [(0, count)]);
+        assert_eq!(one.acknowledge(&node, 0, 0, &[RELEASE]).await, 0);
     }
     assert_eq!(one.take(&node).await, []);
 }
@@ -268,7 +268,7 @@ async fn set(node: &Node, options: &[(&str, &str)]) {
 }
 
 /// Returns value and headers of the dead letters.
-async fn letters(node: &Node, topic: &str) -> Vec<(Option<String>, Vec<String>)> {
+async fn dead_letters(node: &Node, topic: &str) -> Vec<(Option<String>, Vec<String>)> {
     let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
     let topic = FetchTopic::default().with_topic_id(node.topic_id(topic)).with_partitions(vec![partition]);
     let request = FetchRequest::default().with_max_bytes(1 << 20).with_session_epoch(-1).with_topics(vec![topic]);
@@ -294,7 +294,7 @@ async fn archived_records_go_to_the_dead_letter_topic_first() {
     node.produce("t", batch(&["a", "b", "c"])).await;
     let mut one = Member::new("one", 1);
     assert_eq!(one.take(&node).await.len(), 3);
-    assert_eq!(one.say(&node, 0, 2, &[ACCEPT, REJECT, RELEASE]).await, 0);
+    assert_eq!(one.acknowledge(&node, 0, 2, &[ACCEPT, REJECT, RELEASE]).await, 0);
     let headers = |offset: &str, count: &str, why: &str| {
         [&["t", "0", offset, GROUP, count], [why].as_slice()]
             .concat()
@@ -303,18 +303,18 @@ async fn archived_records_go_to_the_dead_letter_topic_first() {
             .collect::<Vec<_>>()
     };
     let rejected = (Some("b".to_owned()), headers("1", "1", "Offset rejected by client."));
-    assert_eq!(letters(&node, "dlq.t").await, std::slice::from_ref(&rejected));
+    assert_eq!(dead_letters(&node, "dlq.t").await, std::slice::from_ref(&rejected));
     for count in 2..=5 {
-        assert_eq!(counted(&one.take(&node).await), [(2, count)]);
-        assert_eq!(one.say(&node, 2, 2, &[RELEASE]).await, 0);
+        assert_eq!(delivery_counts(&one.take(&node).await), [(2, count)]);
+        assert_eq!(one.acknowledge(&node, 2, 2, &[RELEASE]).await, 0);
     }
     let often = (Some("c".to_owned()), headers("2", "5", "Offset delivery count exceeded the threshold."));
-    assert_eq!(letters(&node, "dlq.t").await, [rejected, often]);
+    assert_eq!(dead_letters(&node, "dlq.t").await, [rejected, often]);
     set(&node, &[("errors.deadletterqueue.copy.record.enable", "false")]).await;
     node.produce("t", batch(&["d"])).await;
     assert_eq!(one.take(&node).await.len(), 1);
-    assert_eq!(one.say(&node, 3, 3, &[REJECT]).await, 0);
-    assert_eq!(letters(&node, "dlq.t").await[2].0, None, "only where it was");
+    assert_eq!(one.acknowledge(&node, 3, 3, &[REJECT]).await, 0);
+    assert_eq!(dead_letters(&node, "dlq.t").await[2].0, None, "only where it was");
 }
 
 #[tokio::test(start_paused = true)]
@@ -332,21 +332,21 @@ async fn a_rejected_dead_letter_is_written_without_its_record() {
         set(&node, &[named, ("errors.deadletterqueue.copy.record.enable", copies)]).await;
         node.produce("t", batch(&["a", &large, "b", "c"])).await;
         assert_eq!(one.take(&node).await.len(), 4);
-        assert_eq!(one.say(&node, next, next + 3, &[REJECT]).await, 0, "{topic}: it is answered");
+        assert_eq!(one.acknowledge(&node, next, next + 3, &[REJECT]).await, 0, "{topic}: it is answered");
         next += 4;
         let stored = node.coordinator.share_summary(&key(&node)).unwrap();
         assert_eq!(stored.start + i64::from(stored.complete), next, "and done with");
     }
-    let small = letters(&node, "dlq.small").await;
+    let small = dead_letters(&node, "dlq.small").await;
     let values: Vec<Option<&str>> = small.iter().map(|(value, _)| value.as_deref()).collect();
     assert_eq!(values, [Some("a"), None, Some("b"), Some("c")]);
-    let places: Vec<[&str; 3]> = small.iter().map(|(_, said)| [&*said[0], &*said[1], &*said[2]]).collect();
+    let places: Vec<[&str; 3]> = small.iter().map(|(_, acks)| [&*acks[0], &*acks[1], &*acks[2]]).collect();
     assert_eq!(places, [["t", "0", "0"], ["t", "0", "1"], ["t", "0", "2"], ["t", "0", "3"]]);
-    assert_eq!((letters(&node, "dlq.tiny").await, letters(&node, "dlq.keyed").await), (Vec::new(), Vec::new()));
+    assert_eq!((dead_letters(&node, "dlq.tiny").await, dead_letters(&node, "dlq.keyed").await), (Vec::new(), Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_that_may_not_be_used_gets_no_dead_letters() {
+async fn disallowed_topic_gets_no_dead_letters() {
     let node = node().await;
     node.topic("dlq.t", 1, &[]).await;
     node.topic("orders", 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
@@ -356,28 +356,28 @@ async fn a_topic_that_may_not_be_used_gets_no_dead_letters() {
         node.produce("t", batch(&["a"])).await;
         assert_eq!(one.take(&node).await.len(), 1);
         let offset = i64::try_from(round).unwrap();
-        assert_eq!(one.say(&node, offset, offset, &[REJECT]).await, 0, "the group goes on");
+        assert_eq!(one.acknowledge(&node, offset, offset, &[REJECT]).await, 0, "the group goes on");
     }
-    assert_eq!((letters(&node, "dlq.t").await, letters(&node, "orders").await), (Vec::new(), Vec::new()));
+    assert_eq!((dead_letters(&node, "dlq.t").await, dead_letters(&node, "orders").await), (Vec::new(), Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_log_has_not_any_more_is_nobodys() {
+async fn deleted_records_are_not_delivered() {
     let node = node().await;
     node.produce("t", batch(&["a", "b"])).await;
     node.produce("t", batch(&["c"])).await;
     let mut one = Member::new("one", 1);
     let few = one.request(&node, 0).with_max_records(1);
-    assert_eq!(given(&one.ask(&node, &few).await).len(), 2);
+    assert_eq!(acquired_records(&one.ask(&node, &few).await).len(), 2);
     let handle = node.partitions.named("t", millstream_types::PartitionIndex(0)).unwrap().unwrap();
     handle.delete_records(millstream_types::Offset(2)).await.unwrap();
-    assert_eq!(counted(&one.take(&node).await), [(2, 1)]);
-    assert_eq!(one.say(&node, 0, 1, &[ACCEPT]).await, 0, "it is below the start");
-    assert_eq!(one.say(&node, 2, 2, &[ACCEPT]).await, 0);
+    assert_eq!(delivery_counts(&one.take(&node).await), [(2, 1)]);
+    assert_eq!(one.acknowledge(&node, 0, 1, &[ACCEPT]).await, 0, "it is below the start");
+    assert_eq!(one.acknowledge(&node, 2, 2, &[ACCEPT]).await, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_that_reads_committed_records_is_not_given_others() {
+async fn read_committed_group_gets_only_committed_records() {
     let node = node().await;
     set(&node, &[("share.isolation.level", "read_committed")]).await;
     let transactional = |producer: i64, values: &[&str]| {
@@ -387,8 +387,8 @@ async fn a_group_that_reads_committed_records_is_not_given_others() {
     let append = async |records: bytes::Bytes| {
         let batches = split(records).unwrap();
         let (producer, epoch) = (batches[0].producer_id(), batches[0].producer_epoch());
-        let asked = millstream_txn::Unverified { producer, epoch, first_sequence: 0, bumps: false };
-        let guard = handle.verify(&asked).unwrap();
+        let request = millstream_txn::Unverified { producer, epoch, first_sequence: 0, bumps: false };
+        let guard = handle.verify(&request).unwrap();
         let options = millstream_partition::AppendOptions::new(millstream_partition::Origin::Coordinator);
         let options = millstream_partition::AppendOptions { guard, ..options };
         handle.append(batches, options).await.unwrap();
@@ -422,7 +422,7 @@ async fn a_member_without_a_name_or_session_is_refused() {
     let groupless = one.request(&node, 0).with_group_id(None);
     assert_eq!(one.ask(&node, &groupless).await.error_code, E::InvalidRequest.code());
     let stranger = Member::new("stranger", 2);
-    let response = node.ask_on(&stranger.connection, 1, &stranger.speak(3)).await;
+    let response = node.ask_on(&stranger.connection, 1, &stranger.acknowledge_request(3)).await;
     assert_eq!(response.error_code, E::ShareSessionNotFound.code());
     let mut unknown = Member::new("unknown", 3);
     let request = unknown.request(&node, 0);
@@ -433,7 +433,7 @@ async fn a_member_without_a_name_or_session_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn states_are_told_by_kafkas_codes() {
+async fn share_state_errors_have_kafka_codes() {
     let node = node().await;
     node.produce("t", batch(&["a"])).await;
     Member::new("one", 1).take(&node).await;
@@ -443,8 +443,8 @@ async fn states_are_told_by_kafkas_codes() {
         let topics = topics.with_partitions(partitions.into_iter().map(partition).collect());
         let request = ReadShareGroupStateRequest::default().with_group_id(StrBytes::from_static_str(group));
         let response = node.ask(0, &request.with_topics(vec![topics])).await;
-        let told = response.results.into_iter().flat_map(|result| result.partitions);
-        told.map(|partition| (partition.partition, partition.error_code)).collect::<Vec<_>>()
+        let reported = response.results.into_iter().flat_map(|result| result.partitions);
+        reported.map(|partition| (partition.partition, partition.error_code)).collect::<Vec<_>>()
     };
     let (known, none) = (node.topic_id("t"), uuid::Uuid::nil());
     let invalid = E::InvalidRequest.code();

@@ -61,7 +61,7 @@ impl Member {
     /// Acquires records, and waits for at most `max_wait_ms`.
     pub async fn take_within(&mut self, node: &Node, max_wait_ms: i32) -> Vec<AcquiredRecord> {
         let request = self.request(node, max_wait_ms);
-        given(&self.ask(node, &request).await)
+        acquired_records(&self.ask(node, &request).await)
     }
 
     /// Acquires the records that are available now.
@@ -70,21 +70,21 @@ impl Member {
     }
 
     /// Acknowledges records; returns the partition's error code.
-    pub async fn say(&mut self, node: &Node, first: i64, last: i64, kinds: &[i8]) -> i16 {
+    pub async fn acknowledge(&mut self, node: &Node, first: i64, last: i64, kinds: &[i8]) -> i16 {
         let batch = AcknowledgementBatch::default()
             .with_first_offset(first)
             .with_last_offset(last)
             .with_acknowledge_types(kinds.to_vec());
         let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
         let topic = AcknowledgeTopic::default().with_topic_id(node.topic_id("t")).with_partitions(vec![partition]);
-        let request = self.speak(self.epoch).with_topics(vec![topic]);
+        let request = self.acknowledge_request(self.epoch).with_topics(vec![topic]);
         self.epoch += 1;
         let response = node.ask_on(&self.connection, 1, &request).await;
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         response.responses[0].partitions[0].error_code
     }
 
-    pub fn speak(&self, epoch: i32) -> ShareAcknowledgeRequest {
+    pub fn acknowledge_request(&self, epoch: i32) -> ShareAcknowledgeRequest {
         ShareAcknowledgeRequest::default()
             .with_group_id(Some(GroupId(GROUP.into())))
             .with_member_id(Some(StrBytes::from_static_str(self.id)))
@@ -93,23 +93,23 @@ impl Member {
 
     /// Closes the session.
     pub async fn leave(&self, node: &Node) {
-        let response = node.ask_on(&self.connection, 1, &self.speak(-1)).await;
+        let response = node.ask_on(&self.connection, 1, &self.acknowledge_request(-1)).await;
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     }
 
     /// Closes the connection.
-    pub fn vanish(&self, node: &Node) {
+    pub fn disconnect(&self, node: &Node) {
         node.service.closed(&self.connection);
     }
 }
 
 /// Returns the acquired records of a response.
-pub fn given(response: &ShareFetchResponse) -> Vec<AcquiredRecord> {
+pub fn acquired_records(response: &ShareFetchResponse) -> Vec<AcquiredRecord> {
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
-    response.responses.iter().flat_map(|topic| &topic.partitions).flat_map(given_of).collect()
+    response.responses.iter().flat_map(|topic| &topic.partitions).flat_map(acquired_records_of).collect()
 }
 
-fn given_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
+fn acquired_records_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
     assert_eq!(partition.error_code, 0, "{:?}", partition.error_message);
     assert_eq!(partition.acknowledge_error_code, 0, "{:?}", partition.acknowledge_error_message);
     let mut records = Vec::new();
@@ -131,8 +131,8 @@ fn given_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
 }
 
 /// Returns offsets and delivery counts of records.
-pub fn counted(given: &[AcquiredRecord]) -> Vec<(i64, i16)> {
-    given.iter().map(|(offset, count, _)| (*offset, *count)).collect()
+pub fn delivery_counts(acquired: &[AcquiredRecord]) -> Vec<(i64, i16)> {
+    acquired.iter().map(|(offset, count, _)| (*offset, *count)).collect()
 }
 
 /// Returns the group's key for partition 0 of "t".
@@ -141,7 +141,7 @@ pub fn key(node: &Node) -> ShareKey {
 }
 
 /// Starts a node with topic "t", which the group reads from the beginning.
-pub async fn sharing(disk: &Arc<SimDisk>, options: &[(&str, &str)], topic: &[(&str, &str)]) -> Node {
+pub async fn share_node(disk: &Arc<SimDisk>, options: &[(&str, &str)], topic: &[(&str, &str)]) -> Node {
     let node = Node::on(3, disk.clone(), options).await;
     node.topic("t", 1, topic).await;
     node.coordinator.wait_for_share(&key(&node)).await.unwrap();

@@ -23,12 +23,12 @@ use millstream_record::{Batch, Limits};
 use millstream_runtime::{Random, Runtime, SeededRandom, SimClock, SimDisk};
 use millstream_task::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
-use model::{Commits, Lane, Topics};
+use model::{Commits, ModelProducer, Topics};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tasks::{INPUT, LINES, MADE};
+use tasks::{INPUT, LINES, OUTPUT};
 
 const PARTITIONS: i32 = 3;
 /// Number of crashes per seed.
@@ -42,7 +42,7 @@ const DURABLE: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
 ];
 /// Maximum number of polls, 50 ms of virtual time apart, until the tasks must have finished their work.
-const LOOKS: u32 = 2_000;
+const POLLS_MAX: u32 = 2_000;
 
 /// FNV-1a hash of all observations.
 struct Trace(u64);
@@ -57,7 +57,7 @@ impl Trace {
 
 /// Kind of crash that ends a run of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum Crash {
     /// The process was killed. The page cache survives.
     Kill,
     /// The power failed: unsynced data may be lost, and the machine gets a new boot id.
@@ -68,29 +68,29 @@ enum End {
 enum Done {
     Produced { index: usize, code: i16, base: i64 },
     Committed { offset: i64, code: i16 },
-    Made { name: String, code: i16 },
+    Created { name: String, code: i16 },
 }
 
 struct Simulation {
     seed: u64,
     disk: Arc<SimDisk>,
-    draw: SeededRandom,
+    random: SeededRandom,
     trace: Trace,
-    lanes: Vec<Lane>,
+    producers: Vec<ModelProducer>,
     commits: Commits,
     topics: Topics,
     /// Highest line that was ever read back.
     line: Option<u64>,
-    lives: u64,
+    runs: u64,
     boots: u64,
-    last: Option<End>,
+    last: Option<Crash>,
     clock_ahead_ms: i64,
-    ends: Ends,
+    ends: TransactionCounts,
 }
 
 /// Outcomes of the function's transactions in each output partition.
 #[derive(Debug, Default, Clone, Copy)]
-struct Ends {
+struct TransactionCounts {
     committed: u64,
     aborted: u64,
 }
@@ -100,35 +100,35 @@ impl Simulation {
         Self {
             seed,
             disk: Arc::new(SimDisk::slow()),
-            draw: SeededRandom::new(seed),
+            random: SeededRandom::new(seed),
             trace: Trace(0xCBF2_9CE4_8422_2325),
-            lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
+            producers: (0..PARTITIONS).map(|_| ModelProducer::default()).collect(),
             commits: Commits::default(),
             topics: Topics::default(),
             line: None,
-            lives: 0,
+            runs: 0,
             boots: 0,
             last: None,
             clock_ahead_ms: 0,
-            ends: Ends::default(),
+            ends: TransactionCounts::default(),
         }
     }
 
     fn context(&self) -> String {
-        format!("seed {} life {} after {:?}", self.seed, self.lives, self.last)
+        format!("seed {} life {} after {:?}", self.seed, self.runs, self.last)
     }
 
     async fn start(&mut self) -> Node {
         let clock = SimClock::new();
         clock.jump(self.clock_ahead_ms);
-        let machine = Runtime::simulated(self.seed.wrapping_mul(100) + self.lives, self.disk.clone());
+        let machine = Runtime::simulated(self.seed.wrapping_mul(100) + self.runs, self.disk.clone());
         let node =
             Node::over(Runtime { clock: Arc::new(clock), ..machine }, &format!("boot-{}", self.boots), &[]).await;
-        if self.lives == 0 {
-            for (topic, partitions) in [(INPUT, PARTITIONS), (MADE, PARTITIONS), (LINES, 1)] {
+        if self.runs == 0 {
+            for (topic, partitions) in [(INPUT, PARTITIONS), (OUTPUT, PARTITIONS), (LINES, 1)] {
                 node.topic(topic, partitions, &DURABLE).await;
             }
-            node.own_topic(SOURCE_POSITIONS_TOPIC).await;
+            node.reserved_topic(SOURCE_POSITIONS_TOPIC).await;
             // The coordinators' changes to the metadata must be complete before other changes start. If several tasks
             // wait for the same notification, the order in which they wake is random.
             node.coordinator.partition_of("any").await.unwrap();
@@ -141,30 +141,30 @@ impl Simulation {
     }
 
     /// Runs the node once: checks it against the model, then sends requests until it crashes with some in flight.
-    async fn live(&mut self) {
+    async fn run_until_crash(&mut self) {
         let node = self.start().await;
         self.check(&node).await;
         let _host = tasks::start(&node).await;
         let mut running: FuturesUnordered<LocalBoxFuture<'_, Done>> = FuturesUnordered::new();
         // Requests that the previous run left without a response are sent again first.
-        for index in (0..self.lanes.len()).filter(|index| self.lanes[*index].pending.is_some()) {
-            running.push(send(&node, index, &self.lanes[index]));
+        for index in (0..self.producers.len()).filter(|index| self.producers[*index].pending.is_some()) {
+            running.push(send(&node, index, &self.producers[index]));
         }
-        for step in 0..self.draw.below(STEPS_MAX) {
+        for step in 0..self.random.below(STEPS_MAX) {
             self.begin(&node, step, &mut running);
-            for _ in 0..self.draw.below(3) {
+            for _ in 0..self.random.below(3) {
                 if let Some(done) = running.next().await {
                     self.note(done);
                 }
             }
-            if self.draw.below(3) == 0 {
-                tokio::time::sleep(Duration::from_millis(self.draw.below(120))).await;
+            if self.random.below(3) == 0 {
+                tokio::time::sleep(Duration::from_millis(self.random.below(120))).await;
             }
         }
     }
 
     fn begin<'a>(&mut self, node: &'a Node, step: u64, running: &mut FuturesUnordered<LocalBoxFuture<'a, Done>>) {
-        match self.draw.below(8) {
+        match self.random.below(8) {
             0 if !self.commits.waiting => {
                 self.commits.waiting = true;
                 let offset = self.commits.tried.last().map_or(1, |last| last + 1);
@@ -172,17 +172,17 @@ impl Simulation {
                 running.push(Box::pin(commit(node, offset)));
             }
             1 => {
-                let name = format!("made-{}-{step}", self.lives);
+                let name = format!("made-{}-{step}", self.runs);
                 self.topics.tried.insert(name.clone());
-                running.push(Box::pin(make(node, name)));
+                running.push(Box::pin(create_topic(node, name)));
             }
             _ => {
-                let index = usize::try_from(self.draw.below(self.lanes.len() as u64)).unwrap();
-                if self.lanes[index].pending.is_none() {
-                    let long = |draw: &SeededRandom| "x".repeat(usize::try_from(draw.below(400)).unwrap());
-                    let value = |n: u64| format!("{}-{step}-{n}-{}", self.lives, long(&self.draw));
-                    self.lanes[index].pending = Some((0..=self.draw.below(3)).map(value).collect());
-                    running.push(send(node, index, &self.lanes[index]));
+                let index = usize::try_from(self.random.below(self.producers.len() as u64)).unwrap();
+                if self.producers[index].pending.is_none() {
+                    let long = |random: &SeededRandom| "x".repeat(usize::try_from(random.below(400)).unwrap());
+                    let value = |n: u64| format!("{}-{step}-{n}-{}", self.runs, long(&self.random));
+                    self.producers[index].pending = Some((0..=self.random.below(3)).map(value).collect());
+                    running.push(send(node, index, &self.producers[index]));
                 }
             }
         }
@@ -193,7 +193,7 @@ impl Simulation {
             Done::Produced { index, code, base } => {
                 assert_eq!(code, 0, "{}", self.context());
                 self.trace.note(&base.to_be_bytes());
-                self.lanes[index].answered(base);
+                self.producers[index].answered(base);
             }
             Done::Committed { offset, code } => {
                 self.commits.waiting = false;
@@ -202,7 +202,7 @@ impl Simulation {
                     self.commits.acked = Some(offset);
                 }
             }
-            Done::Made { name, code } => {
+            Done::Created { name, code } => {
                 assert_eq!(code, 0, "{}: {name}", self.context());
                 self.topics.made.insert(name);
             }
@@ -214,8 +214,8 @@ impl Simulation {
         for index in 0..PARTITIONS {
             let log = self.read(node, INPUT, index).await;
             let context = format!("{} partition {index}", self.context());
-            self.lanes[usize::try_from(index).unwrap()].check(&log, &context);
-            let made = self.read(node, MADE, index).await;
+            self.producers[usize::try_from(index).unwrap()].check(&log, &context);
+            let made = self.read(node, OUTPUT, index).await;
             let expected: Vec<String> = log.iter().map(|value| format!("marked {value}")).collect();
             assert!(expected.starts_with(&made), "{context}: {made:?} came of {expected:?}");
         }
@@ -254,9 +254,9 @@ impl Simulation {
     }
 
     /// Counts commits and aborts of the function's transactions.
-    async fn count_ends(&mut self, node: &Node) {
+    async fn count_transactions(&mut self, node: &Node) {
         for index in 0..PARTITIONS {
-            let handle = partition(node, MADE, index).await;
+            let handle = partition(node, OUTPUT, index).await;
             let mut from = Offset::ZERO;
             while from < handle.bounds().log_end {
                 let request = ReadRequest { isolation: Isolation::LogEnd, ..ReadRequest::new(from, 1 << 20) };
@@ -283,23 +283,23 @@ impl Simulation {
     }
 
     /// Runs the node a last time without crashes, until the tasks have caught up.
-    async fn rest(&mut self) {
+    async fn drain(&mut self) {
         let node = self.start().await;
         self.check(&node).await;
         let host = tasks::start(&node).await;
-        for index in 0..self.lanes.len() {
-            if self.lanes[index].pending.is_some() {
-                let done = send(&node, index, &self.lanes[index]).await;
+        for index in 0..self.producers.len() {
+            if self.producers[index].pending.is_some() {
+                let done = send(&node, index, &self.producers[index]).await;
                 self.note(done);
             }
         }
-        let marked = |lane: &Lane| lane.acked.iter().map(|value| format!("marked {value}")).collect();
-        let all: Vec<Vec<String>> = self.lanes.iter().map(marked).collect();
+        let marked = |producer: &ModelProducer| producer.acked.iter().map(|value| format!("marked {value}")).collect();
+        let all: Vec<Vec<String>> = self.producers.iter().map(marked).collect();
         let lines_before = self.line;
         for look in 0.. {
             let mut made = Vec::new();
             for index in 0..PARTITIONS {
-                made.push(self.read(&node, MADE, index).await);
+                made.push(self.read(&node, OUTPUT, index).await);
             }
             for (made, all) in made.iter().zip(&all) {
                 assert!(all.starts_with(made), "{}: {made:?} came of {all:?}", self.context());
@@ -308,26 +308,26 @@ impl Simulation {
             if made == all && lines.last().copied() > lines_before {
                 break;
             }
-            assert!(look < LOOKS, "{}: {made:?}, not {all:?}; {:?}", self.context(), host.status());
+            assert!(look < POLLS_MAX, "{}: {made:?}, not {all:?}; {:?}", self.context(), host.status());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         assert!(host.stop().await);
-        self.count_ends(&node).await;
+        self.count_transactions(&node).await;
     }
 
     /// Crashes the node. Its tasks are already gone, each at the point where it waited.
     fn crash(&mut self) {
-        let draw = &self.draw;
-        let end = if draw.below(4) == 0 { End::Kill } else { End::PowerCut };
-        if end == End::PowerCut {
-            self.disk.crash(|most| draw.below(most + 1));
+        let random = &self.random;
+        let end = if random.below(4) == 0 { Crash::Kill } else { Crash::PowerCut };
+        if end == Crash::PowerCut {
+            self.disk.crash(|most| random.below(most + 1));
             self.boots += 1;
         }
-        let ahead = [0, 0, 3_600_000, -3_600_000, 1, -1_000][usize::try_from(draw.below(6)).unwrap()];
+        let ahead = [0, 0, 3_600_000, -3_600_000, 1, -1_000][usize::try_from(random.below(6)).unwrap()];
         self.clock_ahead_ms += ahead;
         self.last = Some(end);
         self.commits.waiting = false;
-        self.lives += 1;
+        self.runs += 1;
         for (path, len) in self.disk.files() {
             self.trace.note(path.to_string_lossy().as_bytes());
             self.trace.note(&len.to_be_bytes());
@@ -335,11 +335,11 @@ impl Simulation {
     }
 }
 
-fn send<'a>(node: &'a Node, index: usize, lane: &Lane) -> LocalBoxFuture<'a, Done> {
-    let values = lane.pending.as_ref().unwrap();
+fn send<'a>(node: &'a Node, index: usize, producer: &ModelProducer) -> LocalBoxFuture<'a, Done> {
+    let values = producer.pending.as_ref().unwrap();
     let texts: Vec<&str> = values.iter().map(String::as_str).collect();
     let (partition, producer) = (i32::try_from(index).unwrap(), i64::try_from(index).unwrap() + 1);
-    let request = produce(INPUT, partition, Some(sequenced(producer, lane.sequence(), &texts)), -1);
+    let request = produce(INPUT, partition, Some(sequenced(producer, producer.sequence(), &texts)), -1);
     Box::pin(async move {
         let response = node.ask(9, &request).await;
         let base = response.responses[0].partition_responses[0].base_offset;
@@ -381,7 +381,7 @@ async fn commit(node: &Node, offset: i64) -> Done {
 async fn committed(node: &Node) -> i64 {
     let topic = OffsetFetchRequestTopic::default().with_name(topic_name(INPUT)).with_partition_indexes(vec![0]);
     let request = OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![topic]));
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS_MAX {
         let response = node.ask(5, &request).await;
         if response.error_code == 0 {
             return response.topics[0].partitions[0].committed_offset;
@@ -391,27 +391,27 @@ async fn committed(node: &Node) -> i64 {
     panic!("the group was never loaded");
 }
 
-async fn make(node: &Node, name: String) -> Done {
+async fn create_topic(node: &Node, name: String) -> Done {
     let topic =
         CreatableTopic::default().with_name(topic_name(&name)).with_num_partitions(1).with_replication_factor(1);
     let response = node.ask(7, &CreateTopicsRequest::default().with_topics(vec![topic])).await;
-    Done::Made { code: response.topics[0].error_code, name }
+    Done::Created { code: response.topics[0].error_code, name }
 }
 
 /// Runs `live` in a runtime of its own. When it returns, all its tasks end at the point where they wait.
-fn life(live: impl AsyncFnOnce()) {
+fn in_own_runtime(live: impl AsyncFnOnce()) {
     let process = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     process.block_on(live());
 }
 
-fn world(seed: u64) -> (u64, Ends) {
-    let mut world = Simulation::new(seed);
+fn simulate(seed: u64) -> (u64, TransactionCounts) {
+    let mut simulation = Simulation::new(seed);
     for _ in 0..CRASHES {
-        life(async || world.live().await);
-        world.crash();
+        in_own_runtime(async || simulation.run_until_crash().await);
+        simulation.crash();
     }
-    life(async || world.rest().await);
-    (world.trace.0, world.ends)
+    in_own_runtime(async || simulation.drain().await);
+    (simulation.trace.0, simulation.ends)
 }
 
 /// Returns the seeds. `MILLSTREAM_SEEDS` sets their number; 250 seeds are a thousand crashes.
@@ -420,7 +420,7 @@ fn seeds() -> u64 {
 }
 
 #[test]
-fn what_was_acknowledged_survives_every_crash_and_what_came_of_it_is_there_once() {
+fn acknowledged_writes_and_outputs_survive_crashes_exactly_once() {
     let (next, seeds) = (AtomicU64::new(0), seeds());
     let (committed, aborted) = (AtomicU64::new(0), AtomicU64::new(0));
     std::thread::scope(|scope| {
@@ -431,7 +431,7 @@ fn what_was_acknowledged_survives_every_crash_and_what_came_of_it_is_there_once(
                     if seed >= seeds {
                         return;
                     }
-                    let (_, ends) = world(seed);
+                    let (_, ends) = simulate(seed);
                     committed.fetch_add(ends.committed, Ordering::Relaxed);
                     aborted.fetch_add(ends.aborted, Ordering::Relaxed);
                 }
@@ -450,15 +450,15 @@ fn what_was_acknowledged_survives_every_crash_and_what_came_of_it_is_there_once(
 /// Each of these seeds once found a bug: a batch survived a kill without being synced, and a later power failure lost
 /// it. By then, a retry of the batch had been acknowledged, or a function had read the batch and synced its output.
 #[test]
-fn seeds_that_found_something_are_clean() {
+fn regression_seeds_pass() {
     for seed in [439, 838, 2033] {
-        world(seed);
+        simulate(seed);
     }
 }
 
 #[test]
-fn a_seed_leaves_the_same_trace_again() {
+fn simulation_is_deterministic() {
     for seed in 0..3 {
-        assert_eq!(world(seed).0, world(seed).0, "seed {seed}");
+        assert_eq!(simulate(seed).0, simulate(seed).0, "seed {seed}");
     }
 }

@@ -27,7 +27,7 @@ async fn page(node: &Node, topics: &[&str], limit: i32, from: Option<(&str, i32)
 /// Topics with the returned partitions, and the cursor for the next page.
 type TopicPage = (Vec<(String, Vec<i32>)>, Option<(String, i32)>);
 
-fn told(page: &DescribeTopicPartitionsResponse) -> TopicPage {
+fn summary(page: &DescribeTopicPartitionsResponse) -> TopicPage {
     let topics = page.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
         (topic.name.as_ref().unwrap().to_string(), partitions.collect())
@@ -54,17 +54,17 @@ async fn topics_are_described_a_page_at_a_time() {
     let node = Node::start().await;
     node.topic("a", 3, &[]).await;
     node.topic("b", 1, &[]).await;
-    let first = told(&page(&node, &[], 2, None).await);
+    let first = summary(&page(&node, &[], 2, None).await);
     assert_eq!(first, (vec![(name("a"), vec![0, 1])], Some((name("a"), 2))));
-    let second = told(&page(&node, &[], 2, Some(("a", 2))).await);
+    let second = summary(&page(&node, &[], 2, Some(("a", 2))).await);
     assert_eq!(second, (vec![(name("a"), vec![2]), (name("b"), vec![0])], None));
-    let exact = told(&page(&node, &[], 3, None).await);
+    let exact = summary(&page(&node, &[], 3, None).await);
     assert_eq!(exact, (vec![(name("a"), vec![0, 1, 2])], Some((name("b"), 0))), "a page may end with a topic");
-    assert_eq!(told(&page(&node, &["b", "a"], -1, None).await).0, [(name("a"), vec![0])], "at least one is told");
+    assert_eq!(summary(&page(&node, &["b", "a"], -1, None).await).0, [(name("a"), vec![0])], "at least one is told");
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_that_can_not_be_described_say_why() {
+async fn undescribable_topics_have_error_codes() {
     let node = Node::start().await;
     node.topic("a", 1, &[]).await;
     let codes = |page: DescribeTopicPartitionsResponse| -> Vec<i16> {
@@ -82,14 +82,14 @@ async fn topics_that_can_not_be_described_say_why() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaders_that_stand_where_they_should_need_no_election() {
+async fn preferred_leaders_need_no_election() {
     let node = Node::start().await;
     node.topic("a", 1, &[]).await;
-    let asked = |name: &str, partitions: &[i32]| {
+    let requested = |name: &str, partitions: &[i32]| {
         TopicPartitions::default().with_topic(topic_name(name)).with_partitions(partitions.to_vec())
     };
     let request =
-        ElectLeadersRequest::default().with_topic_partitions(Some(vec![asked("a", &[0, 9]), asked("nope", &[0])]));
+        ElectLeadersRequest::default().with_topic_partitions(Some(vec![requested("a", &[0, 9]), requested("nope", &[0])]));
     let answer = node.ask(2, &request).await;
     let codes = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     let unknown = ResponseError::UnknownTopicOrPartition.code();
@@ -102,14 +102,14 @@ async fn leaders_that_stand_where_they_should_need_no_election() {
     let strange = node
         .ask(
             2,
-            &ElectLeadersRequest::default().with_election_type(7).with_topic_partitions(Some(vec![asked("a", &[0])])),
+            &ElectLeadersRequest::default().with_election_type(7).with_topic_partitions(Some(vec![requested("a", &[0])])),
         )
         .await;
     assert_eq!(strange.error_code, ResponseError::InvalidRequest.code());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_can_be_given_only_to_brokers_there_are() {
+async fn reassignment_needs_existing_brokers() {
     let node = Node::start().await;
     node.topic("a", 1, &[]).await;
     let refused = ResponseError::InvalidReplicaAssignment;
@@ -150,7 +150,7 @@ async fn the_quorum_is_this_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn features_stay_at_the_levels_this_version_works_at() {
+async fn feature_levels_cannot_change() {
     let node = Node::start().await;
     let table = [
         ("metadata.version", 30, 1, 0),
@@ -170,7 +170,7 @@ async fn features_stay_at_the_levels_this_version_works_at() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_runs_or_is_unknown_is_not_forgotten() {
+async fn running_or_unknown_broker_cannot_be_unregistered() {
     let node = Node::start().await;
     for (broker, code) in [(7, ResponseError::BrokerIdNotRegistered), (1, ResponseError::InvalidRequest)] {
         let answer = node.ask(0, &UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker))).await;

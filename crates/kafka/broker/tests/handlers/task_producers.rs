@@ -35,7 +35,7 @@ fn at(partition: TopicPartition, offset: i64) -> CommittedOffset {
 }
 
 /// Returns when a group's committed offset is `offset`. A commit completes before the group's partition has applied it.
-async fn is_at(log: &LogTopics, input: TopicPartition, offset: i64) {
+async fn wait_for_offset(log: &LogTopics, input: TopicPartition, offset: i64) {
     for _ in 0..2_000 {
         if log.committed("g", &[input]).await.unwrap() == [Some(Offset(offset))] {
             return;
@@ -46,7 +46,7 @@ async fn is_at(log: &LogTopics, input: TopicPartition, offset: i64) {
 }
 
 /// Returns when no transaction is open in a partition.
-async fn settled(handle: &PartitionHandle) {
+async fn wait_for_markers(handle: &PartitionHandle) {
     for _ in 0..2_000 {
         let bounds = handle.bounds();
         if bounds.last_stable == bounds.log_end {
@@ -59,7 +59,7 @@ async fn settled(handle: &PartitionHandle) {
 
 async fn committed_values(node: &Node, topic: &str) -> Vec<String> {
     let handle = node.partitions.ready(partition(node, topic), TIMEOUT).await.unwrap();
-    settled(&handle).await;
+    wait_for_markers(&handle).await;
     let (batches, _) = handle.read_committed(Offset::ZERO, 1 << 20).await.unwrap();
     let mut values = Vec::new();
     for batch in batches.iter().filter(|batch| !batch.is_control()) {
@@ -70,7 +70,7 @@ async fn committed_values(node: &Node, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_and_offsets_of_one_transaction_after_another_are_there_together() {
+async fn consecutive_transactions_commit_records_and_offsets() {
     let node = Node::start().await;
     for topic in ["in", "one", "two"] {
         node.topic(topic, 1, &[]).await;
@@ -87,7 +87,7 @@ async fn records_and_offsets_of_one_transaction_after_another_are_there_together
     }
     assert_eq!(committed_values(&node, "one").await, ["1", "1", "2", "2", "3", "3", "4", "4", "5", "5"]);
     assert_eq!(committed_values(&node, "two").await, ["1", "2", "3", "4", "5"]);
-    is_at(&log, input, 5).await;
+    wait_for_offset(&log, input, 5).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,11 +107,11 @@ async fn a_new_producer_aborts_and_fences_the_old_one() {
     second.append(output, &one("new")).await.unwrap();
     second.commit("g", &[at(input, 2)]).await.unwrap();
     assert_eq!(committed_values(&node, "out").await, ["committed", "new"]);
-    is_at(&log, input, 2).await;
+    wait_for_offset(&log, input, 2).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abort_undoes_what_is_open_and_an_id_that_nobody_has_is_left_alone() {
+async fn abort_discards_the_open_transaction_and_ignores_unknown_ids() {
     let node = Node::start().await;
     node.topic("out", 1, &[]).await;
     let (log, output) = (log(&node), partition(&node, "out"));
@@ -127,7 +127,7 @@ async fn an_abort_undoes_what_is_open_and_an_id_that_nobody_has_is_left_alone() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_a_topic_refuses_leave_the_transaction_whole() {
+async fn refused_records_keep_the_transaction_open() {
     let node = Node::start().await;
     node.topic("in", 1, &[]).await;
     node.topic("out", 1, &[("max.message.bytes", "200")]).await;
@@ -142,7 +142,7 @@ async fn records_that_a_topic_refuses_leave_the_transaction_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_may_append_to_one_partition_at_once() {
+async fn concurrent_appends_to_one_partition_succeed() {
     let node = Node::start().await;
     node.topic("in", 1, &[]).await;
     node.topic("out", 1, &[]).await;

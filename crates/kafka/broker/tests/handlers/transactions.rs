@@ -78,17 +78,17 @@ impl Node {
             let again =
                 [E::ConcurrentTransactions.code(), E::CoordinatorLoadInProgress.code(), E::NotCoordinator.code()];
             if !again.contains(&given.error_code) {
-                let me = ProducerIdentity { id: given.producer_id.0, epoch: given.producer_epoch };
-                return if given.error_code == 0 { Ok(me) } else { Err(given.error_code) };
+                let producer = ProducerIdentity { id: given.producer_id.0, epoch: given.producer_epoch };
+                return if given.error_code == 0 { Ok(producer) } else { Err(given.error_code) };
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     /// Produces one transactional record to partition `partition` of "t".
-    async fn write(&self, me: ProducerIdentity, version: i16, (partition, sequence): (i32, i32), value: &str) -> i16 {
+    async fn write(&self, producer: ProducerIdentity, version: i16, (partition, sequence): (i32, i32), value: &str) -> i16 {
         let builder = BatchBuilder::new(Codec::None)
-            .producer(ProducerId(me.id), ProducerEpoch(me.epoch), sequence)
+            .producer(ProducerId(producer.id), ProducerEpoch(producer.epoch), sequence)
             .transactional();
         let mut request = produce("t", partition, Some(fill(builder, &[value])), -1);
         request.transactional_id = Some(id());
@@ -96,11 +96,11 @@ impl Node {
         response.responses[0].partition_responses[0].error_code
     }
 
-    async fn end(&self, me: ProducerIdentity, version: i16, committed: bool) -> Result<ProducerIdentity, i16> {
+    async fn end(&self, producer: ProducerIdentity, version: i16, committed: bool) -> Result<ProducerIdentity, i16> {
         let request = EndTxnRequest::default()
             .with_transactional_id(id())
-            .with_producer_id(WireProducer(me.id))
-            .with_producer_epoch(me.epoch)
+            .with_producer_id(WireProducer(producer.id))
+            .with_producer_epoch(producer.epoch)
             .with_committed(committed);
         loop {
             let ended = self.ask(version, &request).await;
@@ -108,7 +108,7 @@ impl Node {
                 0 if version >= 5 => {
                     return Ok(ProducerIdentity { id: ended.producer_id.0, epoch: ended.producer_epoch });
                 }
-                0 => return Ok(me),
+                0 => return Ok(producer),
                 code if code == E::ConcurrentTransactions.code() => {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
@@ -117,18 +117,18 @@ impl Node {
         }
     }
 
-    async fn commit_offset(&self, me: ProducerIdentity, version: i16, offset: i64) -> i16 {
-        self.commit_offset_of(id(), me, version, offset).await
+    async fn commit_offset(&self, producer: ProducerIdentity, version: i16, offset: i64) -> i16 {
+        self.commit_offset_of(id(), producer, version, offset).await
     }
 
-    async fn commit_offset_of(&self, id: TransactionalId, me: ProducerIdentity, version: i16, offset: i64) -> i16 {
+    async fn commit_offset_of(&self, id: TransactionalId, producer: ProducerIdentity, version: i16, offset: i64) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(id)
             .with_group_id(GroupId(GROUP.into()))
-            .with_producer_id(WireProducer(me.id))
-            .with_producer_epoch(me.epoch)
+            .with_producer_id(WireProducer(producer.id))
+            .with_producer_epoch(producer.epoch)
             .with_generation_id(-1)
             .with_topics(vec![topic]);
         self.ask(version, &request).await.topics[0].partitions[0].error_code
@@ -182,7 +182,7 @@ impl Node {
     }
 
     /// Waits until every partition has its marker.
-    async fn settled(&self) {
+    async fn wait_for_markers(&self) {
         let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]);
         let settle = async {
             while self.ask(0, &request).await.transaction_states[0].transaction_state.starts_with("Prepare") {
@@ -194,23 +194,23 @@ impl Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_and_offsets_of_a_transaction_count_together_or_not_at_all() {
+async fn records_and_offsets_commit_atomically() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
     node.topic("t", 2, &[]).await;
-    let mut me = node.init(None).await.unwrap();
+    let mut producer = node.init(None).await.unwrap();
     for (round, commits) in [(0, true), (1, false), (2, true)] {
         let value = format!("r{round}");
-        assert_eq!(node.write(me, PRODUCE_BUMPING, (0, 0), &value).await, 0);
-        assert_eq!(node.write(me, PRODUCE_BUMPING, (1, 0), &value).await, 0);
-        assert_eq!(node.write(me, PRODUCE_BUMPING, (1, 0), &value).await, 0, "a retry of the same");
-        assert_eq!(node.commit_offset(me, 5, 10 + round).await, 0);
+        assert_eq!(node.write(producer, PRODUCE_BUMPING, (0, 0), &value).await, 0);
+        assert_eq!(node.write(producer, PRODUCE_BUMPING, (1, 0), &value).await, 0);
+        assert_eq!(node.write(producer, PRODUCE_BUMPING, (1, 0), &value).await, 0, "a retry of the same");
+        assert_eq!(node.commit_offset(producer, 5, 10 + round).await, 0);
         assert_eq!(node.offset().await, (-1, E::UnstableOffsetCommit.code()));
-        let next = node.end(me, 5, commits).await.unwrap();
-        assert_eq!(node.end(me, 5, commits).await, Ok(next), "the same request again");
-        assert_eq!((next.id, next.epoch), (me.id, me.epoch + 1));
-        assert_ne!(node.write(me, PRODUCE_BUMPING, (0, 1), "late").await, 0, "a late record must be rejected");
-        node.settled().await;
-        me = next;
+        let next = node.end(producer, 5, commits).await.unwrap();
+        assert_eq!(node.end(producer, 5, commits).await, Ok(next), "the same request again");
+        assert_eq!((next.id, next.epoch), (producer.id, producer.epoch + 1));
+        assert_ne!(node.write(producer, PRODUCE_BUMPING, (0, 1), "late").await, 0, "a late record must be rejected");
+        node.wait_for_markers().await;
+        producer = next;
     }
     for partition in [0, 1] {
         assert_eq!(node.committed(partition).await, ["r0", "r2"]);
@@ -222,18 +222,18 @@ async fn records_and_offsets_of_a_transaction_count_together_or_not_at_all() {
 async fn older_clients_add_partitions_and_offsets_themselves() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
     node.topic("t", 2, &[]).await;
-    let me = node.init(None).await.unwrap();
-    assert_eq!(node.write(me, PRODUCE_CLASSIC, (0, 0), "x").await, E::TransactionAbortable.code(), "not added");
-    assert_eq!(node.write(me, 9, (0, 0), "x").await, E::InvalidTxnState.code(), "error code for old clients");
-    let me = node.init(Some(me)).await.unwrap();
+    let producer = node.init(None).await.unwrap();
+    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, E::TransactionAbortable.code(), "not added");
+    assert_eq!(node.write(producer, 9, (0, 0), "x").await, E::InvalidTxnState.code(), "error code for old clients");
+    let producer = node.init(Some(producer)).await.unwrap();
     let add = |topics: &[(&str, i32)]| {
         let topics = topics.iter().map(|(name, partition)| {
             AddPartitionsToTxnTopic::default().with_name(topic_name(name)).with_partitions(vec![*partition])
         });
         AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id())
-            .with_v3_and_below_producer_id(WireProducer(me.id))
-            .with_v3_and_below_producer_epoch(me.epoch)
+            .with_v3_and_below_producer_id(WireProducer(producer.id))
+            .with_v3_and_below_producer_epoch(producer.epoch)
             .with_v3_and_below_topics(topics.collect())
     };
     let refused = node.ask(3, &add(&[("t", 0), ("nope", 0)])).await.results_by_topic_v3_and_below;
@@ -241,28 +241,28 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     assert_eq!(codes, [E::OperationNotAttempted.code(), E::UnknownTopicOrPartition.code()]);
     let added = node.ask(3, &add(&[("t", 0)])).await.results_by_topic_v3_and_below;
     assert_eq!(added[0].results_by_partition[0].partition_error_code, 0);
-    assert_eq!(node.write(me, PRODUCE_CLASSIC, (0, 0), "x").await, 0);
-    assert_eq!(node.write(me, PRODUCE_CLASSIC, (1, 0), "x").await, E::TransactionAbortable.code());
+    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, 0);
+    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (1, 0), "x").await, E::TransactionAbortable.code());
     let offsets = AddOffsetsToTxnRequest::default()
         .with_transactional_id(id())
-        .with_producer_id(WireProducer(me.id))
-        .with_producer_epoch(me.epoch)
+        .with_producer_id(WireProducer(producer.id))
+        .with_producer_epoch(producer.epoch)
         .with_group_id(GroupId(GROUP.into()));
-    assert_eq!(node.commit_offset(me, 4, 7).await, E::TransactionAbortable.code(), "the group was not added");
-    assert_eq!(node.commit_offset(me, 3, 7).await, E::InvalidTxnState.code(), "error code for old clients");
+    assert_eq!(node.commit_offset(producer, 4, 7).await, E::TransactionAbortable.code(), "the group was not added");
+    assert_eq!(node.commit_offset(producer, 3, 7).await, E::InvalidTxnState.code(), "error code for old clients");
     let nobody = TransactionalId::default;
-    assert_eq!(node.commit_offset_of(nobody(), me, 3, 6).await, E::InvalidRequest.code(), "no transactional id");
+    assert_eq!(node.commit_offset_of(nobody(), producer, 3, 6).await, E::InvalidRequest.code(), "no transactional id");
     assert_eq!(node.ask(3, &offsets).await.error_code, 0);
-    assert_eq!(node.commit_offset(me, 3, 6).await, 0);
-    assert_eq!(node.commit_offset_of(nobody(), me, 3, 7).await, 0, "the transaction is already verified");
-    assert_eq!(node.end(me, 4, true).await, Ok(me), "the epoch stays");
-    node.settled().await;
+    assert_eq!(node.commit_offset(producer, 3, 6).await, 0);
+    assert_eq!(node.commit_offset_of(nobody(), producer, 3, 7).await, 0, "the transaction is already verified");
+    assert_eq!(node.end(producer, 4, true).await, Ok(producer), "the epoch stays");
+    node.wait_for_markers().await;
     assert_eq!((node.committed(0).await, node.offset().await), (vec!["x".to_owned()], (7, 0)));
     let (old, strange) =
-        (ProducerIdentity { epoch: me.epoch - 1, ..me }, TransactionalId(StrBytes::from_static_str("another")));
+        (ProducerIdentity { epoch: producer.epoch - 1, ..producer }, TransactionalId(StrBytes::from_static_str("another")));
     let code = node.commit_offset_of(strange.clone(), old, 3, 8).await;
     assert_eq!(code, E::InvalidProducerEpoch.code(), "the epoch is checked before the transactional id");
-    assert_eq!(node.commit_offset_of(strange, me, 3, 8).await, E::InvalidProducerIdMapping.code());
+    assert_eq!(node.commit_offset_of(strange, producer, 3, 8).await, E::InvalidProducerIdMapping.code());
 }
 
 #[tokio::test(start_paused = true)]
@@ -277,7 +277,7 @@ async fn a_new_instance_fences_the_old_one() {
     assert_eq!(node.end(old, 1, true).await, Err(E::InvalidProducerEpoch.code()), "error code for old clients");
     assert_eq!(node.write(new, PRODUCE_BUMPING, (0, 0), "new").await, 0);
     node.end(new, 5, true).await.unwrap();
-    node.settled().await;
+    node.wait_for_markers().await;
     assert_eq!(node.committed(0).await, ["new"]);
 }
 
@@ -286,22 +286,22 @@ async fn a_transaction_survives_a_kill_at_any_step() {
     let disk = Arc::new(SimDisk::new());
     let mut node = Node::ready(&disk).await;
     node.topic("t", 1, &[]).await;
-    let mut me = node.init(None).await.unwrap();
+    let mut producer = node.init(None).await.unwrap();
     let mut expected = Vec::new();
     for round in 0..6 {
         let commits = round % 2 == 0;
         let value = format!("r{round}");
-        assert_eq!(node.write(me, PRODUCE_BUMPING, (0, 0), &value).await, 0);
-        assert_eq!(node.commit_offset(me, 5, round).await, 0);
+        assert_eq!(node.write(producer, PRODUCE_BUMPING, (0, 0), &value).await, 0);
+        assert_eq!(node.commit_offset(producer, 5, round).await, 0);
         if round % 3 == 1 {
             node = restarted(node, &disk).await;
         }
-        me = node.end(me, 5, commits).await.unwrap();
+        producer = node.end(producer, 5, commits).await.unwrap();
         if round % 3 == 2 {
             // The decision is stored. The markers may or may not be.
             node = restarted(node, &disk).await;
         }
-        node.settled().await;
+        node.wait_for_markers().await;
         expected.extend(commits.then_some(value));
         assert_eq!(node.committed(0).await, expected, "round {round}");
         let last = if commits { round } else { round - 1 };
@@ -310,11 +310,11 @@ async fn a_transaction_survives_a_kill_at_any_step() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_committed_or_deleted_after_a_transactions_offset_counts_after_a_kill_too() {
+async fn later_offset_change_wins_over_a_transaction_after_a_kill() {
     let disk = Arc::new(SimDisk::new());
     let mut node = Node::ready(&disk).await;
     node.topic("t", 1, &[]).await;
-    let mut me = node.init(None).await.unwrap();
+    let mut producer = node.init(None).await.unwrap();
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(9);
     let topic = OffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
     let commit = OffsetCommitRequest::default()
@@ -325,14 +325,14 @@ async fn what_is_committed_or_deleted_after_a_transactions_offset_counts_after_a
     let topic = OffsetDeleteRequestTopic::default().with_name(topic_name("t")).with_partitions(partitions);
     let delete = OffsetDeleteRequest::default().with_group_id(GroupId(GROUP.into())).with_topics(vec![topic]);
     for expected in [9, -1] {
-        assert_eq!(node.commit_offset(me, 5, 5).await, 0);
+        assert_eq!(node.commit_offset(producer, 5, 5).await, 0);
         if expected == 9 {
             assert_eq!(node.ask(8, &commit).await.topics[0].partitions[0].error_code, 0);
         } else {
             assert_eq!(node.ask(0, &delete).await.topics[0].partitions[0].error_code, 0);
         }
-        me = node.end(me, 5, true).await.unwrap();
-        node.settled().await;
+        producer = node.end(producer, 5, true).await.unwrap();
+        node.wait_for_markers().await;
         assert_eq!(node.offset().await, (expected, 0));
         node = restarted(node, &disk).await;
         assert_eq!(node.offset().await, (expected, 0), "after a kill");
@@ -357,14 +357,14 @@ async fn restarted(node: Node, disk: &Arc<SimDisk>) -> Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn administrators_see_transactions_and_end_one_that_hangs() {
+async fn administrators_list_transactions_and_abort_a_hanging_one() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
     node.topic("t", 1, &[]).await;
-    let me = node.init(None).await.unwrap();
-    node.write(me, PRODUCE_BUMPING, (0, 0), "hangs").await;
+    let producer = node.init(None).await.unwrap();
+    node.write(producer, PRODUCE_BUMPING, (0, 0), "hangs").await;
     let described = node.ask(0, &DescribeTransactionsRequest::default().with_transactional_ids(vec![id()])).await;
     let state = &described.transaction_states[0];
-    assert_eq!((state.error_code, state.transaction_state.as_str(), state.producer_epoch), (0, "Ongoing", me.epoch));
+    assert_eq!((state.error_code, state.transaction_state.as_str(), state.producer_epoch), (0, "Ongoing", producer.epoch));
     assert_eq!((state.topics[0].topic.as_str(), &state.topics[0].partitions), ("t", &vec![0]));
     let list = |states: &[&str], pattern: Option<&str>| {
         ListTransactionsRequest::default()
@@ -383,16 +383,16 @@ async fn administrators_see_transactions_and_end_one_that_hangs() {
         assert_eq!((listed.error_code, listed.transaction_states.len()), (0, count), "{states:?} {pattern:?}");
     }
     assert_eq!(node.ask(2, &list(&[], Some("["))).await.error_code, E::InvalidRegularExpression.code());
-    let asked =
+    let request =
         describe_producers_request::TopicRequest::default().with_name(topic_name("t")).with_partition_indexes(vec![0]);
-    let producers = node.ask(0, &DescribeProducersRequest::default().with_topics(vec![asked])).await;
+    let producers = node.ask(0, &DescribeProducersRequest::default().with_topics(vec![request])).await;
     let producer = &producers.topics[0].partitions[0].active_producers[0];
-    assert_eq!((producer.producer_id.0, producer.current_txn_start_offset), (me.id, 0));
+    assert_eq!((producer.producer_id.0, producer.current_txn_start_offset), (producer.id, 0));
     // The operator's tool ends the transaction in this partition only.
     let topic = WritableTxnMarkerTopic::default().with_name(topic_name("t")).with_partition_indexes(vec![0, 9]);
     let marker = WritableTxnMarker::default()
-        .with_producer_id(WireProducer(me.id))
-        .with_producer_epoch(me.epoch)
+        .with_producer_id(WireProducer(producer.id))
+        .with_producer_epoch(producer.epoch)
         .with_coordinator_epoch(0)
         .with_topics(vec![topic]);
     let written = node.ask(1, &WriteTxnMarkersRequest::default().with_markers(vec![marker])).await;
@@ -408,13 +408,13 @@ async fn administrators_see_transactions_and_end_one_that_hangs() {
 async fn brokers_verify_and_add_for_several_transactions_at_once() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
     node.topic("t", 2, &[]).await;
-    let me = node.init(None).await.unwrap();
+    let producer = node.init(None).await.unwrap();
     let ask = |verify_only: bool, partitions: Vec<i32>| {
         let topic = AddPartitionsToTxnTopic::default().with_name(topic_name("t")).with_partitions(partitions);
         let transaction = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(id())
-            .with_producer_id(WireProducer(me.id))
-            .with_producer_epoch(me.epoch)
+            .with_producer_id(WireProducer(producer.id))
+            .with_producer_epoch(producer.epoch)
             .with_verify_only(verify_only)
             .with_topics(vec![topic]);
         AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])

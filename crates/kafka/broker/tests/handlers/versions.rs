@@ -495,7 +495,7 @@ async fn raw(node: &Node, key: i16, version: i16, rest: &[u8]) -> Answer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_served_closes_the_connection_but_for_api_versions() {
+async fn unsupported_requests_close_the_connection_except_api_versions() {
     let node = Node::start().await;
     assert!(matches!(raw(&node, 999, 0, &[]).await, Answer::Close(_)));
     assert!(matches!(raw(&node, ApiKey::Metadata as i16, 99, &[]).await, Answer::Close(_)));

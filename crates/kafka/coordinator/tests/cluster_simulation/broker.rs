@@ -43,10 +43,10 @@ pub async fn run(cluster: Arc<Cluster>, host: Arc<Host>) {
     process.register().await;
     let broker = Arc::new(Box::pin(process.open()).await);
     host.tasks.spawn_until_stopped("elections", broker.clone().elect_coordinators());
-    cluster.machines[host.place].lock().broker = Some(broker);
-    let heartbeat = Heartbeat { broker: broker_id(host.place), epoch: process.broker_epoch(), want_fence: false };
+    cluster.machines[host.host_index].lock().broker = Some(broker);
+    let heartbeat = Heartbeat { broker: broker_id(host.host_index), epoch: process.broker_epoch(), want_fence: false };
     loop {
-        if cluster.network.carry(&host, &cluster.controller.host).await {
+        if cluster.network.deliver(&host, &cluster.controller.host).await {
             cluster.controller.heartbeat(&host, heartbeat);
         }
         host.sleep(HEARTBEAT_INTERVAL).await;
@@ -58,7 +58,7 @@ impl Process {
         let mut log = self.cluster.controller.log.subscribe();
         loop {
             let (commits, image) = log.borrow_and_update().clone();
-            if !self.cluster.network.carry(&self.cluster.controller.host, &self.host).await {
+            if !self.cluster.network.deliver(&self.cluster.controller.host, &self.host).await {
                 self.host.sleep(RETRY_PAUSE).await;
                 continue;
             }
@@ -69,18 +69,18 @@ impl Process {
     }
 
     async fn register(&self) {
-        let machine = &self.cluster.machines[self.host.place];
+        let machine = &self.cluster.machines[self.host.host_index];
         let request = Register {
-            broker: broker_id(self.host.place),
+            broker: broker_id(self.host.host_index),
             incarnation: Uuid::from_u128(self.cluster.random.next_u128()),
-            directory: DirectoryId(Uuid::from_u128(100 + self.host.place as u128)),
+            directory: DirectoryId(Uuid::from_u128(100 + self.host.host_index as u128)),
             listeners: vec![Listener { name: "PLAINTEXT".into(), host: "simulated".into(), port: 9092 }],
             rack: None,
             predecessor_alive: false,
             lost_writes: machine.lock().lost_writes,
         };
         // Unlike other requests, a registration does not outlive its process.
-        while !self.cluster.network.carry(&self.host, &self.cluster.controller.host).await {
+        while !self.cluster.network.deliver(&self.host, &self.cluster.controller.host).await {
             self.host.sleep(RETRY_PAUSE).await;
         }
         self.epoch.set(self.cluster.controller.decide(&request).unwrap().0).unwrap();
@@ -89,7 +89,7 @@ impl Process {
     }
 
     async fn open(self: &Arc<Self>) -> Broker {
-        let (host, machine) = (self.host.clone(), &self.cluster.machines[self.host.place]);
+        let (host, machine) = (self.host.clone(), &self.cluster.machines[self.host.host_index]);
         let simulated = Runtime::simulated(self.cluster.random.next_u64(), machine.lock().disk.clone());
         let runtime = Runtime { clock: host.clone(), tasks: host.tasks.clone(), ..simulated };
         let (boot, metrics) = (machine.lock().boots.to_string(), Metrics::new());
@@ -102,7 +102,7 @@ impl Process {
             cluster: Some(ClusterPorts { controller: self.clone(), leaders: self.clone() }),
         };
         let (replica_lag_max, checkpoint_interval) = (Duration::from_secs(2), Duration::from_secs(12));
-        let config = Config { replica_lag_max, checkpoint_interval, ..Config::new(broker_id(host.place)) };
+        let config = Config { replica_lag_max, checkpoint_interval, ..Config::new(broker_id(host.host_index)) };
         let partitions = Partitions::start(config, folders, deps).await.unwrap();
         let ports = coordinator::Ports {
             controller: Arc::new(self.cluster.producer_ids.clone()),
@@ -130,7 +130,7 @@ impl Controller for Process {
         &self,
         changes: Vec<IsrChange>,
     ) -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String> {
-        self.ask(AlterIsr { broker: broker_id(self.host.place), broker_epoch: self.broker_epoch(), changes }).await
+        self.ask(AlterIsr { broker: broker_id(self.host.host_index), broker_epoch: self.broker_epoch(), changes }).await
     }
 
     async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {

@@ -52,7 +52,7 @@ pub async fn run(cluster: &Cluster, history: &History) {
 
 impl Client<'_> {
     /// Pauses, and returns whether there is time for another request.
-    async fn goes_on(&self, pause_max_ms: u64) -> bool {
+    async fn pause_and_continue(&self, pause_max_ms: u64) -> bool {
         tokio::time::sleep(Duration::from_millis(self.random.below(pause_max_ms))).await;
         self.host.elapsed() < DURATION
     }
@@ -85,7 +85,7 @@ impl Client<'_> {
 
     async fn produce(mut self, index: usize) {
         let mut sequence = 0;
-        while self.goes_on(1_400).await {
+        while self.pause_and_continue(1_400).await {
             let value = format!("record {sequence}");
             let builder = BatchBuilder::new(Codec::None).producer(ProducerId(1 << 40), ProducerEpoch::FIRST, sequence);
             let batch = self.batch(builder, &value);
@@ -98,7 +98,7 @@ impl Client<'_> {
 
     async fn consume(mut self, index: usize) {
         let mut from = Offset::ZERO;
-        while self.goes_on(2_000).await {
+        while self.pause_and_continue(2_000).await {
             let fetch = |broker: Arc<Broker>, epoch| async move {
                 let replica = broker.partitions.get(DATA[index]).map_err(text)?;
                 replica.check_leads(epoch).map_err(text)?;
@@ -116,7 +116,7 @@ impl Client<'_> {
     /// Commits each offset to a different partition, because a delayed commit may overwrite a newer commit, as in Kafka.
     async fn commit_offsets(mut self) {
         let mut partition = 0;
-        while self.goes_on(4_000).await {
+        while self.pause_and_continue(4_000).await {
             let offset = Offset(partition.into());
             let commit = |broker: Arc<Broker>, _| async move {
                 let (leader_epoch, metadata, topic_id) = (LeaderEpoch::NONE, String::new(), TopicId::ZERO);
@@ -132,7 +132,7 @@ impl Client<'_> {
 
     async fn transact(mut self) {
         let mut identity = self.init().await;
-        while self.goes_on(2_000).await {
+        while self.pause_and_continue(2_000).await {
             identity = match self.transaction(identity).await {
                 Some(next) => next,
                 None => self.init().await,

@@ -29,14 +29,14 @@ pub const OFFSETS: TopicPartition = partition(2, 0);
 pub const TRANSACTIONS: TopicPartition = partition(3, 0);
 const ALL: [TopicPartition; 4] = [DATA[0], DATA[1], OFFSETS, TRANSACTIONS];
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const fn partition(topic: u128, index: i32) -> TopicPartition {
     TopicPartition::new(TopicId(Uuid::from_u128(0x7000 + topic)), PartitionIndex(index))
 }
 
-pub fn broker_id(place: usize) -> BrokerId {
-    BrokerId(i32::try_from(place).unwrap())
+pub fn broker_id(host_index: usize) -> BrokerId {
+    BrokerId(i32::try_from(host_index).unwrap())
 }
 
 #[derive(Default)]
@@ -71,9 +71,9 @@ impl Cluster {
             std::array::from_fn(|_| Mutex::new(Machine { disk: Arc::new(SimDisk::slow()), ..Machine::default() }));
         let (producer_ids, min_isr, faults) = (MemoryController::new(1, 10), 1 + seed % 2, Mutex::default());
         let cluster = Arc::new(Self { random, network, controller, producer_ids, machines, min_isr, faults });
-        (0..BROKERS).for_each(|place| cluster.run(place));
-        while !(0..BROKERS).all(|place| cluster.controller.image().is_alive(broker_id(place))) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+        (0..BROKERS).for_each(|host_index| cluster.run(host_index));
+        while !(0..BROKERS).all(|host_index| cluster.controller.image().is_alive(broker_id(host_index))) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         cluster.create(TOPIC, DATA[0].topic, 2);
         for (name, id) in [(OFFSETS_TOPIC, OFFSETS), (TRANSACTIONS_TOPIC, TRANSACTIONS)] {
@@ -91,18 +91,18 @@ impl Cluster {
     }
 
     /// Starts the process of a machine, or resumes a frozen process.
-    pub fn run(self: &Arc<Self>, place: usize) {
+    pub fn run(self: &Arc<Self>, host_index: usize) {
         let start = || {
-            let host = self.network.host(place);
+            let host = self.network.host(host_index);
             host.tasks.spawn_until_stopped("broker", broker::run(self.clone(), host.clone()));
             host
         };
-        self.machines[place].lock().process.get_or_insert_with(start).state.send_replace(State::Running);
+        self.machines[host_index].lock().process.get_or_insert_with(start).state.send_replace(State::Running);
     }
 
     /// Ends a process without closing anything.
-    pub fn kill(&self, place: usize) {
-        let mut machine = self.machines[place].lock();
+    pub fn kill(&self, host_index: usize) {
+        let mut machine = self.machines[host_index].lock();
         machine.broker = None;
         if let Some(host) = machine.process.take() {
             host.state.send_replace(State::Dead);
@@ -111,8 +111,8 @@ impl Cluster {
     }
 
     pub fn broker(&self, id: BrokerId) -> Result<Arc<Broker>, String> {
-        let place = usize::try_from(id.0).map_err(|_| "there is no leader")?;
-        Ok(self.machines[place].lock().broker.clone().ok_or("the connection was refused")?)
+        let host_index = usize::try_from(id.0).map_err(|_| "there is no leader")?;
+        Ok(self.machines[host_index].lock().broker.clone().ok_or("the connection was refused")?)
     }
 
     pub fn state(&self, id: TopicPartition) -> Partition {
@@ -132,13 +132,13 @@ impl Cluster {
                 && self.broker(broker).is_ok_and(|broker| broker.host.is(State::Running))
                 && self.replica(broker, id).is_ok_and(|replica| is_current(replica.bounds()))
         };
-        (0..BROKERS).all(|place| ALL.into_iter().all(|id| is_good(broker_id(place), id)))
+        (0..BROKERS).all(|host_index| ALL.into_iter().all(|id| is_good(broker_id(host_index), id)))
     }
 
     /// Waits until every record is on all replicas, and readers of committed records reach the log ends.
     pub async fn wait_until_settled(&self) {
         while !self.is_healthy(|bounds| bounds.last_stable == bounds.log_end) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -174,8 +174,8 @@ impl Cluster {
         let mut lines = vec![format!("min.insync.replicas={}, faults: {:?}", self.min_isr, self.faults.lock())];
         for id in ALL {
             lines.push(format!("{id}: {:?}", self.state(id)));
-            let bounds = |place| self.replica(broker_id(place), id).map(|replica| replica.bounds());
-            lines.extend((0..BROKERS).map(|place| format!("  {:?}", bounds(place))));
+            let bounds = |host_index| self.replica(broker_id(host_index), id).map(|replica| replica.bounds());
+            lines.extend((0..BROKERS).map(|host_index| format!("  {:?}", bounds(host_index))));
         }
         lines.join("\n")
     }

@@ -18,7 +18,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 struct Session {
     host: Arc<Host>,
     fence: Fence,
-    heard: Duration,
+    last_heartbeat: Duration,
 }
 
 pub struct Controller {
@@ -56,7 +56,7 @@ impl Controller {
             let fence = Fence { broker: heartbeat.broker, epoch: heartbeat.epoch };
             self.sessions
                 .lock()
-                .insert(fence.broker, Session { host: from.clone(), fence, heard: self.host.elapsed() });
+                .insert(fence.broker, Session { host: from.clone(), fence, last_heartbeat: self.host.elapsed() });
         }
     }
 
@@ -65,7 +65,7 @@ impl Controller {
             self.host.sleep(HEARTBEAT_INTERVAL).await;
             let now = self.host.elapsed();
             for session in self.sessions.lock().values() {
-                if session.host.is(State::Dead) || now > session.heard + SESSION_TIMEOUT {
+                if session.host.is(State::Dead) || now > session.last_heartbeat + SESSION_TIMEOUT {
                     // Fails if the broker has registered again.
                     let _ = self.decide(&session.fence);
                 }

@@ -26,9 +26,9 @@ pub async fn inject(cluster: &Arc<Cluster>) {
         for _ in 0..=faults.random.below(4) {
             // Half of the faults hit the broker that leads.
             let home = usize::try_from(cluster.controller.image().home().0).unwrap();
-            let place = if faults.draw(2) == 0 { home } else { faults.draw(BROKERS) };
-            let kind = faults.begin(place).await;
-            cluster.faults.lock().push((cluster.network.clock.elapsed(), kind, place));
+            let host_index = if faults.draw(2) == 0 { home } else { faults.draw(BROKERS) };
+            let kind = faults.begin(host_index).await;
+            cluster.faults.lock().push((cluster.network.clock.elapsed(), kind, host_index));
             faults.pause([300, 4_000][faults.draw(2)]).await;
         }
         faults.heal();
@@ -44,22 +44,22 @@ impl Faults<'_> {
         sleep(Duration::from_millis(1 + self.random.below(max_ms))).await;
     }
 
-    async fn begin(&self, place: usize) -> &'static str {
+    async fn begin(&self, host_index: usize) -> &'static str {
         let cluster = self.cluster;
         match self.draw(16) {
-            0..3 if self.has_spare_copies().await => self.lose_records(place).await,
+            0..3 if self.has_spare_copies().await => self.lose_records(host_index).await,
             0..4 => {
-                cluster.kill(place);
+                cluster.kill(host_index);
                 "kill"
             }
             4 => {
-                cluster.kill(place);
+                cluster.kill(host_index);
                 self.pause(100).await;
-                cluster.run(place);
+                cluster.run(host_index);
                 "quick restart"
             }
             5 | 6 => {
-                if let Some(host) = &cluster.machines[place].lock().process {
+                if let Some(host) = &cluster.machines[host_index].lock().process {
                     host.state.send_replace(State::Frozen);
                 }
                 "freeze"
@@ -69,23 +69,23 @@ impl Faults<'_> {
                 "no controller"
             }
             8 | 9 => {
-                cluster.machines[place].lock().disk.set_fault_in(Path::new(FAULTY_LOG), Some(Fault::WriteError));
+                cluster.machines[host_index].lock().disk.set_fault_in(Path::new(FAULTY_LOG), Some(Fault::WriteError));
                 "write errors"
             }
-            _ => self.disturb(&mut cluster.network.links.lock(), place),
+            _ => self.disturb(&mut cluster.network.links.lock(), host_index),
         }
     }
 
-    fn disturb(&self, links: &mut Links, place: usize) -> &'static str {
-        let other = (place + 1 + self.draw(CLIENTS)) % (CLIENTS + 1);
+    fn disturb(&self, links: &mut Links, host_index: usize) -> &'static str {
+        let other = (host_index + 1 + self.draw(CLIENTS)) % (CLIENTS + 1);
         match self.draw(3) {
             0 => {
-                links.cut.insert([(place, other), (other, place)][self.draw(2)]);
+                links.cut.insert([(host_index, other), (other, host_index)][self.draw(2)]);
                 "one-way cut"
             }
             1 => {
                 // Clients still reach the broker, which may believe that it is still the leader.
-                links.cut.extend((0..CLIENTS).flat_map(|other| [(place, other), (other, place)]));
+                links.cut.extend((0..CLIENTS).flat_map(|other| [(host_index, other), (other, host_index)]));
                 "isolation"
             }
             _ => {
@@ -104,18 +104,18 @@ impl Faults<'_> {
     }
 
     /// Kills one broker or all brokers, and removes records from one disk.
-    async fn lose_records(&self, place: usize) -> &'static str {
+    async fn lose_records(&self, host_index: usize) -> &'static str {
         let kills_all = self.draw(2) == 0;
-        (0..BROKERS).filter(|other| kills_all || *other == place).for_each(|other| self.cluster.kill(other));
+        (0..BROKERS).filter(|other| kills_all || *other == host_index).for_each(|other| self.cluster.kill(other));
         self.pause(1).await;
-        let disk = self.cluster.machines[place].lock().disk.clone();
+        let disk = self.cluster.machines[host_index].lock().disk.clone();
         // With `min.insync.replicas=1`, a power failure of the last in-sync replica may lose records.
         if self.cluster.min_isr == 1 || self.draw(3) == 0 {
             disk.remove_dir_all(Path::new("data/t-0")).await.unwrap();
             return "deleted folder";
         }
         disk.crash(|most| self.random.below(most + 1));
-        let mut machine = self.cluster.machines[place].lock();
+        let mut machine = self.cluster.machines[host_index].lock();
         machine.boots += 1;
         machine.lost_writes = true;
         "power failure"
@@ -125,6 +125,6 @@ impl Faults<'_> {
         *self.cluster.network.links.lock() = Links::default();
         self.cluster.controller.host.state.send_replace(State::Running);
         self.cluster.machines.iter().for_each(|machine| machine.lock().disk.set_fault_in(Path::new(FAULTY_LOG), None));
-        (0..BROKERS).for_each(|place| self.cluster.run(place));
+        (0..BROKERS).for_each(|host_index| self.cluster.run(host_index));
     }
 }

@@ -22,7 +22,7 @@ pub enum State {
 
 /// A process. Only timers and messages wake its tasks, so holding back both freezes the process.
 pub struct Host {
-    pub place: usize,
+    pub host_index: usize,
     pub tasks: Tasks,
     pub state: watch::Sender<State>,
     clock: Arc<SimClock>,
@@ -76,13 +76,13 @@ impl Network {
         Arc::new(Self { links: Mutex::default(), clock: Arc::default(), seed })
     }
 
-    pub fn host(&self, place: usize) -> Arc<Host> {
+    pub fn host(&self, host_index: usize) -> Arc<Host> {
         let state = watch::Sender::new(State::Running);
-        Arc::new(Host { place, tasks: Tasks::new(), state, clock: self.clock.clone() })
+        Arc::new(Host { host_index, tasks: Tasks::new(), state, clock: self.clock.clone() })
     }
 
     /// Carries one message. Returns whether it has arrived.
-    pub async fn carry(&self, from: &Host, to: &Host) -> bool {
+    pub async fn deliver(&self, from: &Host, to: &Host) -> bool {
         from.running().await;
         let Some(delay_ms) = self.delay_ms(from, to) else { return false };
         if delay_ms > 0 {
@@ -95,10 +95,10 @@ impl Network {
     fn delay_ms(&self, from: &Host, to: &Host) -> Option<u64> {
         let links = self.links.lock();
         // The draws do not depend on the order in which tasks run within one millisecond.
-        let link = (from.place * 8 + to.place) as u64;
+        let link = (from.host_index * 8 + to.host_index) as u64;
         let random = SeededRandom::new(self.seed ^ (self.clock.now().0.unsigned_abs() * 64 + link));
         match random.below(100) {
-            _ if links.cut.contains(&(from.place, to.place)) => None,
+            _ if links.cut.contains(&(from.host_index, to.host_index)) => None,
             draw if draw < links.disturbed_percent => None,
             draw if draw < 2 * links.disturbed_percent => Some(random.below(4_000)),
             ..50 => Some(random.below(120)),
@@ -115,9 +115,9 @@ impl Network {
         let (network, caller, callee, (answer, answered)) =
             (self.clone(), from.clone(), to.clone(), oneshot::channel());
         let serve = Box::pin(async move {
-            if network.carry(&caller, &callee).await {
+            if network.deliver(&caller, &callee).await {
                 let result = request.await;
-                if network.carry(&callee, &caller).await {
+                if network.deliver(&callee, &caller).await {
                     return drop(answer.send(result));
                 }
             }

@@ -77,7 +77,7 @@ impl Session {
     }
 
     async fn read(&self, position: FetchPosition) -> Result<ReplicaRecords, ReplicaRefused> {
-        let (broker, broker_epoch) = (broker_id(self.follower.place), self.broker_epoch);
+        let (broker, broker_epoch) = (broker_id(self.follower.host_index), self.broker_epoch);
         let fetch = FollowerFetch { broker, broker_epoch, position, max_bytes: PARTITION_BYTES, at_least_one: true };
         let replica = self.leader.partitions.get(position.partition).map_err(refusal)?;
         replica.observe(&self.changes);
@@ -87,7 +87,7 @@ impl Session {
             }
             FollowerRead::Records(read) => Ok(ReplicaRecords {
                 records: match read.records.first() {
-                    Some(chunk) => chunk.read().await.map_err(|error| cut_off(&error))?,
+                    Some(chunk) => chunk.read().await.map_err(|error| truncated_range(&error))?,
                     None => bytes::Bytes::new(),
                 },
                 high_watermark: read.bounds.high_watermark,
@@ -103,7 +103,7 @@ fn is_urgent(fetched: &ReplicaFetched) -> bool {
 }
 
 /// A former leader can truncate its log while a range is being sent. The real broker then closes the connection.
-fn cut_off(error: &std::io::Error) -> ReplicaRefused {
+fn truncated_range(error: &std::io::Error) -> ReplicaRefused {
     assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof, "{error}");
     ReplicaRefused::Other(error.to_string())
 }

@@ -59,14 +59,14 @@ impl Consumer {
         self.update_member(&update, reported, context)?;
         let interval_ms = context.config.consumer.heartbeat_ms(context.cluster.overrides_of(&self.id));
         let current = self.stored.current(&update.id);
-        let is_told = request.epoch == JOIN_EPOCH
+        let sends_assignment = request.epoch == JOIN_EPOCH
             || request.is_full()
             || assignment_differs(&update.previous_assignment.assigned, &current.assigned);
         Ok(HeartbeatResponse {
             member: update.id.to_string(),
             epoch: current.epoch,
             interval_ms,
-            assignment: is_told.then(|| without_epochs(&current.assigned)),
+            assignment: sends_assignment.then(|| without_epochs(&current.assigned)),
         })
     }
 

@@ -72,12 +72,12 @@ impl Consumer {
             (without_epochs(&update.previous_assignment.assigned), without_epochs(&current.assigned));
         // A member with the previous epoch has missed the last response and its assignment.
         let is_behind = request.epoch != update.previous_assignment.epoch;
-        let is_told = joins || request.topics.is_some() || is_behind || previous_assignment != has;
+        let sends_assignment = joins || request.topics.is_some() || is_behind || previous_assignment != has;
         Ok(HeartbeatResponse {
             member: update.id.to_string(),
             epoch: current.epoch,
             interval_ms: context.config.share.heartbeat_ms(context.cluster.overrides_of(&self.id)),
-            assignment: is_told.then_some(has),
+            assignment: sends_assignment.then_some(has),
         })
     }
 

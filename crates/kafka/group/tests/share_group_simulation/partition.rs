@@ -50,27 +50,27 @@ impl Records {
 /// Stored state, reconstructed from the records of the state topic.
 pub struct Durable {
     start: i64,
-    fates: BTreeMap<i64, (Delivery, i16)>,
+    states: BTreeMap<i64, (Delivery, i16)>,
 }
 
 impl Durable {
-    pub fn fate(&self, offset: i64) -> Option<Delivery> {
-        self.fates.get(&offset).map(|(delivery, _)| *delivery)
+    pub fn delivery(&self, offset: i64) -> Option<Delivery> {
+        self.states.get(&offset).map(|(delivery, _)| *delivery)
     }
 
-    fn is_over(&self, offset: i64) -> bool {
-        self.fate(offset).is_some_and(Delivery::is_final)
+    fn is_final(&self, offset: i64) -> bool {
+        self.delivery(offset).is_some_and(Delivery::is_final)
     }
 
     fn take(&mut self, change: &StateChange, records: &Records) {
         match change {
             StateChange::Snapshot(_, Some(state)) if state.leader_epoch == 0 => {
-                assert!(self.fates.is_empty(), "the state of a partition that is in use begins anew");
+                assert!(self.states.is_empty(), "the state of a partition that is in use begins anew");
                 self.start = state.start;
             }
             StateChange::Snapshot(_, Some(state)) => {
                 let stated: Vec<i64> = state.batches.iter().flat_map(|batch| batch.first..=batch.last).collect();
-                let missing = self.fates.range(state.start..).find(|(offset, _)| stated.binary_search(offset).is_err());
+                let missing = self.states.range(state.start..).find(|(offset, _)| stated.binary_search(offset).is_err());
                 assert_eq!(missing, None, "a snapshot leaves out what is known");
                 self.update(state.start, &state.batches, records);
             }
@@ -83,7 +83,7 @@ impl Durable {
         for batch in batches {
             for offset in batch.first..=batch.last {
                 assert!(batch.count <= DELIVERIES_MAX, "{offset} was delivered {} times", batch.count);
-                let before = self.fates.insert(offset, (batch.delivery, batch.count));
+                let before = self.states.insert(offset, (batch.delivery, batch.count));
                 let is_kept = before.is_none_or(|(delivery, _)| !delivery.is_final() || delivery == batch.delivery);
                 assert!(is_kept, "{offset} was {before:?} and is {:?}", batch.delivery);
             }
@@ -93,7 +93,7 @@ impl Durable {
         }
         assert!(start >= self.start, "the start goes back from {} to {start}", self.start);
         for offset in self.start.max(records.start)..start {
-            assert!(self.is_over(offset) || !records.has(offset), "the start passes {offset}, which is nobody's yet");
+            assert!(self.is_final(offset) || !records.has(offset), "the start passes {offset}, which is nobody's yet");
         }
         self.start = start;
     }
@@ -121,21 +121,21 @@ pub struct Open {
 }
 
 /// A share partition: see the module documentation.
-pub struct Shared {
+pub struct PartitionModel {
     pub key: ShareKey,
     pub records: Records,
     pub durable: Durable,
     pub leader_epoch: i32,
     pub open: Option<Open>,
     /// Offsets with a record in the dead-letter queue.
-    pub letters: BTreeSet<i64>,
+    pub dead_letters: BTreeSet<i64>,
 }
 
-impl Shared {
+impl PartitionModel {
     pub const fn new(key: ShareKey) -> Self {
         let records = Records { start: 0, end: 0, batches: Vec::new(), aborted: Vec::new() };
-        let durable = Durable { start: UNKNOWN, fates: BTreeMap::new() };
-        Self { key, records, durable, leader_epoch: 1, open: None, letters: BTreeSet::new() }
+        let durable = Durable { start: UNKNOWN, states: BTreeMap::new() };
+        Self { key, records, durable, leader_epoch: 1, open: None, dead_letters: BTreeSet::new() }
     }
 
     pub fn stored(&mut self, change: &StateChange) {
@@ -150,7 +150,7 @@ impl Shared {
         let mut counts = BTreeMap::new();
         for batch in partition.in_flight() {
             for offset in batch.first..=batch.last {
-                let known = self.durable.fates.get(&offset).copied().unwrap_or((Delivery::Available, 0));
+                let known = self.durable.states.get(&offset).copied().unwrap_or((Delivery::Available, 0));
                 assert_eq!((batch.delivery, batch.count), known, "{offset} as it was read");
                 counts.insert(offset, batch.count);
             }
@@ -162,7 +162,7 @@ impl Shared {
 
     /// Delivers records to a member. Checks that no other member has them, that they are not finished, and that the
     /// delivery limit is not exceeded.
-    pub fn acquire(&mut self, wish: &AcquireRequest, now_ms: u64) -> Vec<Acquired> {
+    pub fn acquire(&mut self, request: &AcquireRequest, now_ms: u64) -> Vec<Acquired> {
         let Some(open) = &mut self.open else { return Vec::new() };
         open.partition.update_log_start(self.records.start);
         open.holders.retain(|offset, _| *offset >= self.records.start);
@@ -173,42 +173,42 @@ impl Shared {
         let read: Vec<Range<i64>> =
             self.records.batches.iter().filter(|batch| batch.end > from).take(4).cloned().collect();
         let aborted = &self.records.aborted;
-        let given = open.partition.acquire(wish, &Read { from, batches: &read, aborted }, now_ms);
+        let given = open.partition.acquire(request, &Read { from, batches: &read, aborted }, now_ms);
         let mut total = 0;
         for one in &given {
             for offset in one.first..=one.last {
                 total += 1;
-                let holder = Holder { member: wish.member.to_string(), until: now_ms + LOCK_MS, ticket: None };
+                let holder = Holder { member: request.member.to_string(), until: now_ms + LOCK_MS, ticket: None };
                 let before = open.holders.insert(offset, holder);
-                assert!(before.is_none(), "{offset} is {before:?}'s and given to {}", wish.member);
-                assert!(!self.durable.is_over(offset), "{offset} is redelivered after it was acknowledged");
+                assert!(before.is_none(), "{offset} is {before:?}'s and given to {}", request.member);
+                assert!(!self.durable.is_final(offset), "{offset} is redelivered after it was acknowledged");
                 assert!(!aborted.iter().any(|batch| batch.contains(&offset)), "{offset} was aborted");
                 let count = open.counts.entry(offset).or_default();
                 *count += 1;
                 assert!(*count == one.count && one.count <= DELIVERIES_MAX, "{offset}: {count}, told {}", one.count);
             }
         }
-        assert!(!wish.is_limit_strict || total <= wish.records_max, "{total} records for {wish:?}");
+        assert!(!request.is_limit_strict || total <= request.records_max, "{total} records for {request:?}");
         given
     }
 
     /// Handles an acknowledgement. It takes effect only if the member holds all of the records. Like Kafka, this skips
     /// offsets that the leader has never seen: they were compacted away after a previous leader delivered them.
-    pub fn acknowledge(&mut self, member: &str, said: (i64, i64, Vec<i8>), now_ms: u64) -> bool {
+    pub fn acknowledge(&mut self, member: &str, acks: (i64, i64, Vec<i8>), now_ms: u64) -> bool {
         let Some(open) = &mut self.open else { return false };
-        let ((first, last), kinds) = ((said.0, said.1), said.2.clone());
-        let meant = first.max(open.partition.start())..=last;
+        let ((first, last), kinds) = ((acks.0, acks.1), acks.2.clone());
+        let selected = first.max(open.partition.start())..=last;
         let has = |holder: &Holder| holder.member == member && holder.ticket.is_none();
         let was_seen = |offset: &i64| open.counts.contains_key(offset);
-        let is_known = meant.is_empty() || was_seen(&last);
+        let is_known = selected.is_empty() || was_seen(&last);
         let has_all =
-            is_known && meant.clone().filter(was_seen).all(|offset| open.holders.get(&offset).is_some_and(has));
-        let parsed = Acknowledgement::parse(&[said], true).unwrap();
+            is_known && selected.clone().filter(was_seen).all(|offset| open.holders.get(&offset).is_some_and(has));
+        let parsed = Acknowledgement::parse(&[acks], true).unwrap();
         let decided = open.partition.acknowledge(member, &parsed, now_ms);
         assert_eq!(decided.is_ok(), has_all, "{member} says {kinds:?} of {first} to {last}: {decided:?}");
         let Ok(write) = decided else { return false };
         let ticket = write.as_ref().map(|write| write.ticket.0);
-        for offset in meant {
+        for offset in selected {
             let index = usize::try_from(offset - first).unwrap();
             let Some(holder) = open.holders.get_mut(&offset) else { continue };
             if *kinds.get(index).unwrap_or(&kinds[0]) == 4 {
@@ -242,7 +242,7 @@ impl Shared {
             open.partition.written(write.ticket, is_stored, now_ms);
             for batch in write.batches.iter().filter(|_| is_stored) {
                 for offset in (batch.first..=batch.last).filter(|offset| *offset >= self.durable.start) {
-                    let known = self.durable.fates.get(&offset);
+                    let known = self.durable.states.get(&offset);
                     assert_eq!(known, Some(&(batch.delivery, batch.count)), "{offset} was answered as stored");
                 }
             }
@@ -256,11 +256,11 @@ impl Shared {
     }
 
     /// Writes records that are given up to the dead-letter queue.
-    pub fn bury(&mut self, write: &StateWrite) {
+    pub fn write_dead_letters(&mut self, write: &StateWrite) {
         for one in &write.dead_letters {
             for offset in one.first..=one.last {
-                assert!(!self.durable.is_over(offset), "{offset} is given up, and was done with");
-                self.letters.insert(offset);
+                assert!(!self.durable.is_final(offset), "{offset} is given up, and was done with");
+                self.dead_letters.insert(offset);
             }
         }
     }
@@ -268,10 +268,10 @@ impl Shared {
     /// Checks that every record was either processed or written to the dead-letter queue.
     pub fn check_nothing_is_lost(&self) {
         for offset in (self.records.start..self.records.end).filter(|offset| self.records.has(*offset)) {
-            match self.durable.fate(offset) {
+            match self.durable.delivery(offset) {
                 Some(Delivery::Acknowledged) => {}
                 Some(Delivery::Archived) => {
-                    assert!(self.letters.contains(&offset), "{offset} has no dead-letter record")
+                    assert!(self.dead_letters.contains(&offset), "{offset} has no dead-letter record")
                 }
                 other => panic!("{offset} of {} is {other:?} in the end", self.key),
             }
@@ -280,17 +280,17 @@ impl Shared {
 }
 
 impl Open {
-    fn settle(&mut self, write: Option<StateWrite>, is_meant: impl Fn(&Holder) -> bool) -> usize {
+    fn settle(&mut self, write: Option<StateWrite>, is_selected: impl Fn(&Holder) -> bool) -> usize {
         let ticket = write.as_ref().map(|write| write.ticket.0);
-        let meant = self.holders.values_mut().filter(|holder| holder.ticket.is_none() && is_meant(holder));
-        let count = meant.map(|holder| holder.ticket = ticket).count();
+        let selected = self.holders.values_mut().filter(|holder| holder.ticket.is_none() && is_selected(holder));
+        let count = selected.map(|holder| holder.ticket = ticket).count();
         assert_eq!(count > 0, ticket.is_some(), "who has records loses them, and nobody else");
         self.queue.extend(write);
         count
     }
 
     /// Combines `writes` into one.
-    pub fn together(&self, writes: &[StateWrite]) -> Option<WriteState> {
+    pub fn merge_writes(&self, writes: &[StateWrite]) -> Option<WriteState> {
         let last = writes.last()?;
         Some(WriteState {
             state_epoch: self.state_epoch,

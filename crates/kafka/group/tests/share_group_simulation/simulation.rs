@@ -3,7 +3,7 @@
 use crate::harness::{GROUP, Harness};
 use crate::rng::Rng;
 use crate::share_group_simulation::coordinator::ShareCoordinator;
-use crate::share_group_simulation::partition::{LOCK_MS, Shared};
+use crate::share_group_simulation::partition::{LOCK_MS, PartitionModel};
 use crate::share_group_simulation::state::{Job, Opening, Writing};
 use millstream_group::share::AcquireRequest;
 use millstream_group::{
@@ -40,7 +40,7 @@ macro_rules! seen {
 seen! {
     heartbeats: 100, lost: 10, late: 5, fenced: 5, pruned: 5, died: 10, left: 5, reassigned: 20,
     acquired: 100, again: 20, accepted: 50, released: 20, rejected: 20, renewed: 10, gaps: 1, refused: 10, expired: 10,
-    letters: 10, group_crashes: 10, state_crashes: 10, leader_changes: 20, fenced_leaders: 1, failed_writes: 20,
+    dead_letters: 10, group_crashes: 10, state_crashes: 10, leader_changes: 20, fenced_leaders: 1, failed_writes: 20,
     prunes: 1, compacted: 5, cut: 5, limited: 20,
 }
 
@@ -51,8 +51,8 @@ struct Client {
     epoch: i32,
     assigned: Partitions,
     /// Set if the member joins or if a response was lost. The next heartbeat then contains all fields.
-    says_all: bool,
-    asked: Option<Waiter>,
+    sends_full_heartbeat: bool,
+    pending_heartbeat: Option<Waiter>,
     loses_answer: bool,
     /// Acquired records that are not acknowledged yet.
     held: BTreeMap<PartitionKey, BTreeSet<i64>>,
@@ -62,14 +62,14 @@ struct Client {
 /// State of the simulation.
 pub struct Simulation {
     pub harness: Harness,
-    pub keeper: ShareCoordinator,
+    pub coordinator: ShareCoordinator,
     pub rng: Rng,
     clients: Vec<Client>,
     names: usize,
     /// Delayed heartbeats. The responses to them are ignored.
     late: Vec<ShareHeartbeatRequest>,
-    pub shared: BTreeMap<PartitionKey, Shared>,
-    pub errands: Vec<Job>,
+    pub shared: BTreeMap<PartitionKey, PartitionModel>,
+    pub jobs: Vec<Job>,
     pub openings: BTreeMap<PartitionKey, Opening>,
     pub writings: BTreeMap<PartitionKey, Writing>,
     /// Pending writes of former leaders.
@@ -86,30 +86,30 @@ impl Simulation {
         let mut harness = Harness::new(Config { share, ..Config::default() });
         harness.writes_at_once = false;
         for name in TOPICS {
-            harness.test_cluster.make(name, i32::try_from(1 + rng.below(3)).unwrap());
+            harness.test_cluster.create_topic(name, i32::try_from(1 + rng.below(3)).unwrap());
         }
-        let keeper = ShareCoordinator::new(harness.now());
-        let mut world = Self {
+        let coordinator = ShareCoordinator::new(harness.now());
+        let mut simulation = Self {
             harness,
-            keeper,
+            coordinator,
             rng,
             clients: Vec::new(),
             names: 0,
             late: Vec::new(),
             shared: BTreeMap::new(),
-            errands: Vec::new(),
+            jobs: Vec::new(),
             openings: BTreeMap::new(),
             writings: BTreeMap::new(),
             stale: Vec::new(),
             stale_asked: Vec::new(),
             seen: Coverage::default(),
         };
-        for _ in 0..2 + world.rng.below(4) {
-            let client = world.born();
-            world.clients.push(client);
+        for _ in 0..2 + simulation.rng.below(4) {
+            let client = simulation.new_client();
+            simulation.clients.push(client);
         }
-        world.make_partitions();
-        world
+        simulation.make_partitions();
+        simulation
     }
 
     fn pick(&mut self, count: usize) -> usize {
@@ -117,7 +117,7 @@ impl Simulation {
     }
 
     /// Starts a new process.
-    fn born(&mut self) -> Client {
+    fn new_client(&mut self) -> Client {
         self.names += 1;
         let names = if self.rng.below(4) == 0 { &TOPICS[..1] } else { &TOPICS[..] };
         Client {
@@ -125,8 +125,8 @@ impl Simulation {
             topics: names.iter().map(|name| (*name).to_owned()).collect(),
             epoch: 0,
             assigned: Partitions::new(),
-            says_all: true,
-            asked: None,
+            sends_full_heartbeat: true,
+            pending_heartbeat: None,
             loses_answer: false,
             held: BTreeMap::new(),
             is_alive: true,
@@ -153,7 +153,7 @@ impl Simulation {
             71..=74 if !self.late.is_empty() => {
                 let index = self.pick(self.late.len());
                 let request = self.late.remove(index);
-                self.harness.share_beat_later(request);
+                self.harness.begin_share_heartbeat(request);
             }
             75 => self.send_stale(),
             76..=85 => self.settle_group(Ok(())),
@@ -175,19 +175,19 @@ impl Simulation {
     }
 
     pub fn settle_states(&mut self, outcome: Result<(), WriteError>) {
-        self.seen.failed_writes += usize::from(outcome.is_err() && !self.keeper.held.is_empty());
-        for change in self.keeper.settle(outcome) {
+        self.seen.failed_writes += usize::from(outcome.is_err() && !self.coordinator.held.is_empty());
+        for change in self.coordinator.settle(outcome) {
             let key = change.key().unwrap();
             self.shared.get_mut(&(key.topic, key.partition)).unwrap().stored(&change);
         }
-        self.seen.prunes += std::mem::take(&mut self.keeper.prunes);
+        self.seen.prunes += std::mem::take(&mut self.coordinator.prunes);
     }
 
     fn advance(&mut self, ms: u64) {
         let before = self.members();
         self.harness.advance(ms);
         self.seen.pruned += before.saturating_sub(self.members());
-        self.keeper.tick(self.harness.now());
+        self.coordinator.tick(self.harness.now());
         for shared in self.shared.values_mut() {
             self.seen.expired += shared.expire(self.harness.now_ms);
         }
@@ -198,10 +198,10 @@ impl Simulation {
     }
 
     fn change_logs(&mut self) {
-        let places: Vec<PartitionKey> = self.shared.keys().copied().collect();
-        let place = places[self.pick(places.len())];
+        let partition_keys: Vec<PartitionKey> = self.shared.keys().copied().collect();
+        let partition_key = partition_keys[self.pick(partition_keys.len())];
         let (what, count, is_aborted) = (self.rng.below(20), self.rng.below(12), self.rng.below(8) == 0);
-        let records = &mut self.shared.get_mut(&place).unwrap().records;
+        let records = &mut self.shared.get_mut(&partition_key).unwrap().records;
         match what {
             0 => {
                 let name = TOPICS[self.pick(TOPICS.len())];
@@ -228,7 +228,7 @@ impl Simulation {
     fn act(&mut self, index: usize) {
         if !self.clients[index].is_alive {
             if self.rng.below(15) == 0 {
-                self.clients[index] = self.born();
+                self.clients[index] = self.new_client();
             }
             return;
         }
@@ -237,10 +237,10 @@ impl Simulation {
             1 => self.die(index, true),
             2 => {
                 // The member's request times out, and the member opens a new connection.
-                self.clients[index].asked = None;
-                self.clients[index].says_all = true;
+                self.clients[index].pending_heartbeat = None;
+                self.clients[index].sends_full_heartbeat = true;
             }
-            3..=24 => self.beat(index),
+            3..=24 => self.heartbeat(index),
             25..=49 => self.fetch(index),
             _ => self.acknowledge(index),
         }
@@ -251,7 +251,7 @@ impl Simulation {
         if leaves && self.clients[index].epoch > 0 {
             self.seen.left += 1;
             let request = ShareHeartbeatRequest { epoch: -1, topics: None, ..self.request(index) };
-            self.harness.share_beat_later(request);
+            self.harness.begin_share_heartbeat(request);
         }
         self.seen.died += usize::from(!leaves);
         if leaves || self.rng.below(2) == 0 {
@@ -267,15 +267,15 @@ impl Simulation {
             group: GROUP.into(),
             member: client.id.clone(),
             epoch: client.epoch,
-            topics: client.says_all.then(|| client.topics.clone()),
+            topics: client.sends_full_heartbeat.then(|| client.topics.clone()),
             client_id: "c".into(),
             client_host: "/h".into(),
             ..ShareHeartbeatRequest::default()
         }
     }
 
-    fn beat(&mut self, index: usize) {
-        if self.clients[index].asked.is_some() {
+    fn heartbeat(&mut self, index: usize) {
+        if self.clients[index].pending_heartbeat.is_some() {
             return;
         }
         self.seen.heartbeats += 1;
@@ -284,46 +284,46 @@ impl Simulation {
             0 => {
                 // The request is lost.
                 self.seen.lost += 1;
-                self.clients[index].says_all = true;
+                self.clients[index].sends_full_heartbeat = true;
                 return;
             }
             1 => {
                 // The request arrives after the member has sent another one.
                 self.seen.late += 1;
                 self.late.push(request);
-                self.clients[index].says_all = true;
+                self.clients[index].sends_full_heartbeat = true;
                 return;
             }
-            2..=3 => drop(self.harness.share_beat_later(request.clone())),
+            2..=3 => drop(self.harness.begin_share_heartbeat(request.clone())),
             _ => {}
         }
-        self.clients[index].asked = Some(self.harness.share_beat_later(request));
+        self.clients[index].pending_heartbeat = Some(self.harness.begin_share_heartbeat(request));
         self.clients[index].loses_answer = self.rng.below(12) == 0;
     }
 
     pub fn collect_heartbeats(&mut self) {
         for index in 0..self.clients.len() {
-            let answered = self.clients[index].asked.filter(|waiter| !self.harness.is_waiting(*waiter));
+            let answered = self.clients[index].pending_heartbeat.filter(|waiter| !self.harness.is_waiting(*waiter));
             let Some(waiter) = answered else { continue };
-            let answer = self.harness.beaten(waiter);
-            self.clients[index].asked = None;
+            let answer = self.harness.heartbeat_response(waiter);
+            self.clients[index].pending_heartbeat = None;
             if self.clients[index].loses_answer {
                 self.seen.lost += 1;
-                self.clients[index].says_all = true;
+                self.clients[index].sends_full_heartbeat = true;
             } else {
-                self.learn(index, answer);
+                self.on_response(index, answer);
             }
         }
     }
 
-    fn learn(&mut self, index: usize, answer: Result<HeartbeatResponse, Error>) {
+    fn on_response(&mut self, index: usize, answer: Result<HeartbeatResponse, Error>) {
         let client = &mut self.clients[index];
         match answer {
-            Ok(beaten) => {
-                assert!(beaten.epoch >= client.epoch, "{}'s epoch goes back from {}", client.id, client.epoch);
-                client.epoch = beaten.epoch;
-                client.says_all = false;
-                if let Some(assigned) = beaten.assignment {
+            Ok(response) => {
+                assert!(response.epoch >= client.epoch, "{}'s epoch goes back from {}", client.id, client.epoch);
+                client.epoch = response.epoch;
+                client.sends_full_heartbeat = false;
+                if let Some(assigned) = response.assignment {
                     self.seen.reassigned += usize::from(assigned != client.assigned);
                     client.assigned = assigned;
                 }
@@ -332,44 +332,44 @@ impl Simulation {
                 self.seen.fenced += 1;
                 client.epoch = 0;
                 client.assigned.clear();
-                client.says_all = true;
+                client.sends_full_heartbeat = true;
             }
-            Err(_) => client.says_all = true,
+            Err(_) => client.sends_full_heartbeat = true,
         }
     }
 
-    fn places_of(&self, index: usize) -> Vec<PartitionKey> {
+    fn partitions_of_client(&self, index: usize) -> Vec<PartitionKey> {
         let assigned = self.clients[index].assigned.iter();
         assigned.flat_map(|(topic, of)| of.iter().map(|partition| (*topic, *partition))).collect()
     }
 
     fn fetch(&mut self, index: usize) {
-        let places = self.places_of(index);
-        if places.is_empty() {
+        let partition_keys = self.partitions_of_client(index);
+        if partition_keys.is_empty() {
             return;
         }
-        let place = places[self.pick(places.len())];
-        let wish = AcquireRequest {
+        let partition_key = partition_keys[self.pick(partition_keys.len())];
+        let request = AcquireRequest {
             member: Arc::from(self.clients[index].id.as_str()),
             records_max: 1 + i64::try_from(self.rng.below(15)).unwrap(),
             is_limit_strict: self.rng.below(2) == 0,
             batch_records: 1 + i64::try_from(self.rng.below(9)).unwrap(),
         };
         let is_lost = self.rng.below(15) == 0;
-        self.take(index, place, &wish, is_lost);
+        self.take(index, partition_key, &request, is_lost);
     }
 
     /// Fetches records. Returns whether there were any.
-    fn take(&mut self, index: usize, place: PartitionKey, wish: &AcquireRequest, is_lost: bool) -> bool {
-        self.open(place);
-        let given = self.shared.get_mut(&place).unwrap().acquire(wish, self.harness.now_ms);
-        self.seen.limited += usize::from(wish.is_limit_strict && !given.is_empty());
+    fn take(&mut self, index: usize, partition_key: PartitionKey, request: &AcquireRequest, is_lost: bool) -> bool {
+        self.open(partition_key);
+        let given = self.shared.get_mut(&partition_key).unwrap().acquire(request, self.harness.now_ms);
+        self.seen.limited += usize::from(request.is_limit_strict && !given.is_empty());
         for one in &given {
             self.seen.acquired += 1;
             self.seen.again += usize::from(one.count > 1);
             // If the response is lost, its records stay acquired until their locks expire.
             if !is_lost {
-                self.clients[index].held.entry(place).or_default().extend(one.first..=one.last);
+                self.clients[index].held.entry(partition_key).or_default().extend(one.first..=one.last);
             }
         }
         !given.is_empty()
@@ -377,22 +377,22 @@ impl Simulation {
 
     /// Acknowledges some adjacent records that the member believes it holds.
     fn acknowledge(&mut self, index: usize) {
-        let places: Vec<PartitionKey> = self.clients[index].held.keys().copied().collect();
-        if places.is_empty() {
+        let partition_keys: Vec<PartitionKey> = self.clients[index].held.keys().copied().collect();
+        if partition_keys.is_empty() {
             return;
         }
-        let place = places[self.pick(places.len())];
-        let held: Vec<i64> = self.clients[index].held[&place].iter().copied().collect();
+        let partition_key = partition_keys[self.pick(partition_keys.len())];
+        let held: Vec<i64> = self.clients[index].held[&partition_key].iter().copied().collect();
         let at = self.pick(held.len());
         let longest = held[at..].windows(2).take_while(|pair| pair[0] + 1 == pair[1]).count();
         let length = self.pick(longest + 1);
         let (first, last) = (held[at], held[at + length]);
         let one_for_all = [1, 1, 1, 2, 3, 4][self.pick(6)];
         let differ = self.rng.below(3) == 0;
-        let records = &self.shared[&place].records;
+        let records = &self.shared[&partition_key].records;
         let is_whole = (first..=last).all(|offset| records.has(offset));
         let kinds: Vec<i8> = if differ || !is_whole {
-            let kinds = (first..=last).map(|offset| match self.shared[&place].records.has(offset) {
+            let kinds = (first..=last).map(|offset| match self.shared[&partition_key].records.has(offset) {
                 true => [1, 1, 2, 3, 4][usize::try_from(self.rng.below(5)).unwrap()],
                 // The record was compacted away.
                 false => 0,
@@ -401,23 +401,23 @@ impl Simulation {
         } else {
             vec![one_for_all]
         };
-        self.say(index, place, (first, last, kinds));
+        self.send_acknowledgement(index, partition_key, (first, last, kinds));
     }
 
-    fn say(&mut self, index: usize, place: PartitionKey, said: (i64, i64, Vec<i8>)) {
-        let (first, last, kinds) = said.clone();
+    fn send_acknowledgement(&mut self, index: usize, partition_key: PartitionKey, acks: (i64, i64, Vec<i8>)) {
+        let (first, last, kinds) = acks.clone();
         if self.rng.below(20) == 0 {
             // The request is lost, but the member believes that it arrived.
             return;
         }
         let id = self.clients[index].id.clone();
-        let shared = self.shared.get_mut(&place).unwrap();
-        let is_taken = shared.acknowledge(&id, said.clone(), self.harness.now_ms);
+        let shared = self.shared.get_mut(&partition_key).unwrap();
+        let is_taken = shared.acknowledge(&id, acks.clone(), self.harness.now_ms);
         if self.rng.below(12) == 0 {
             // The request is duplicated.
-            shared.acknowledge(&id, said, self.harness.now_ms);
+            shared.acknowledge(&id, acks, self.harness.now_ms);
         }
-        let held = self.clients[index].held.get_mut(&place).unwrap();
+        let held = self.clients[index].held.get_mut(&partition_key).unwrap();
         for (at, offset) in (first..=last).enumerate() {
             let kind = *kinds.get(at).unwrap_or(&kinds[0]);
             if !is_taken || kind != 4 {
@@ -435,30 +435,30 @@ impl Simulation {
         }
         self.seen.refused += usize::from(!is_taken);
         if held.is_empty() {
-            self.clients[index].held.remove(&place);
+            self.clients[index].held.remove(&partition_key);
         }
     }
 
     /// All connections of the node are closed.
     pub fn disconnect(&mut self) {
         for client in &mut self.clients {
-            client.says_all |= client.asked.take().is_some();
+            client.sends_full_heartbeat |= client.pending_heartbeat.take().is_some();
         }
     }
 
     /// Stops all faults. All live members must get their partitions, and they accept all records.
-    pub fn calm_down(&mut self) {
+    pub fn stop_faults(&mut self) {
         self.late.clear();
         for round in 0..40 {
             // A delayed heartbeat may have consumed an assignment that the member never received. Like Kafka, the
             // coordinator does not repeat it, so the member sends a full heartbeat.
-            self.clients.iter_mut().for_each(|client| client.says_all |= round < 2);
+            self.clients.iter_mut().for_each(|client| client.sends_full_heartbeat |= round < 2);
             for index in 0..self.clients.len() {
                 if self.clients[index].is_alive {
-                    self.clients[index].asked = None;
+                    self.clients[index].pending_heartbeat = None;
                     self.clients[index].loses_answer = false;
                     let request = self.request(index);
-                    self.clients[index].asked = Some(self.harness.share_beat_later(request));
+                    self.clients[index].pending_heartbeat = Some(self.harness.begin_share_heartbeat(request));
                     self.settle_all();
                     self.accept_all(index);
                 }
@@ -471,7 +471,7 @@ impl Simulation {
 
     fn settle_all(&mut self) {
         self.collect();
-        while !self.harness.held.is_empty() || !self.keeper.held.is_empty() {
+        while !self.harness.held.is_empty() || !self.coordinator.held.is_empty() {
             self.settle_group(Ok(()));
             self.settle_states(Ok(()));
             self.collect();
@@ -480,17 +480,17 @@ impl Simulation {
 
     fn accept_all(&mut self, index: usize) {
         let member: Arc<str> = Arc::from(self.clients[index].id.as_str());
-        for place in self.places_of(index) {
-            let wish =
+        for partition_key in self.partitions_of_client(index) {
+            let request =
                 AcquireRequest { member: member.clone(), records_max: 500, is_limit_strict: false, batch_records: 1 };
-            self.open(place);
+            self.open(partition_key);
             self.settle_all();
-            while self.take(index, place, &wish, false) {}
+            while self.take(index, partition_key, &request, false) {}
         }
-        for (place, held) in std::mem::take(&mut self.clients[index].held) {
+        for (partition_key, held) in std::mem::take(&mut self.clients[index].held) {
             for offset in held {
-                let kind = i8::from(self.shared[&place].records.has(offset));
-                self.shared.get_mut(&place).unwrap().acknowledge(
+                let kind = i8::from(self.shared[&partition_key].records.has(offset));
+                self.shared.get_mut(&partition_key).unwrap().acknowledge(
                     &member,
                     (offset, offset, vec![kind]),
                     self.harness.now_ms,
@@ -525,6 +525,6 @@ impl Simulation {
         assert_eq!(read.keys().copied().collect::<BTreeSet<PartitionKey>>(), wanted, "every partition is read");
         let longest = u64::try_from(40 * 4_000).unwrap();
         assert!(longest > LOCK_MS, "locks of the dead have ended");
-        read.keys().for_each(|place| self.shared[place].check_nothing_is_lost());
+        read.keys().for_each(|partition_key| self.shared[partition_key].check_nothing_is_lost());
     }
 }

@@ -87,7 +87,7 @@ async fn a_file_out_of_the_page_cache_arrives_as_stored() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_gets_all_of_it_and_holds_up_no_other() {
+async fn slow_reader_does_not_block_others() {
     let folder = tempfile::tempdir().unwrap();
     let content = pattern(24 << 20);
     let file = file(&RealDisk::new(), folder.path(), &content).await;
@@ -128,7 +128,7 @@ async fn a_stalled_reader_is_disconnected() {
 }
 
 #[tokio::test]
-async fn a_file_cut_under_a_send_closes_the_connection() {
+async fn file_truncated_during_a_send_closes_the_connection() {
     let folder = tempfile::tempdir().unwrap();
     let content = pattern(64 << 20);
     let file = file(&RealDisk::new(), folder.path(), &content).await;

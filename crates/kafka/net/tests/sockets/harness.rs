@@ -17,29 +17,29 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub struct State {
     pub started: Notify,
-    pub go_on: Notify,
+    pub proceed: Notify,
     closed: AtomicUsize,
     /// Principal of the last frame.
     pub principal: Mutex<String>,
 }
 
-type Answering = dyn Fn(Arc<State>, Bytes) -> BoxFuture<'static, Answer> + Send + Sync;
+type AnswerFn = dyn Fn(Arc<State>, Bytes) -> BoxFuture<'static, Answer> + Send + Sync;
 
 struct Closure {
     state: Arc<State>,
-    answer: Box<Answering>,
+    answer: Box<AnswerFn>,
 }
 
 /// Prefix of frames that may overlap.
 pub const OVERLAPS: &[u8] = b"overlaps";
 /// Prefix of a frame that authenticates its peer.
-pub const LETS_IN: &[u8] = b"let me in";
+pub const AUTHENTICATES: &[u8] = b"let me in";
 
 #[async_trait::async_trait]
 impl Handler for Closure {
     async fn handle(&self, connection: &ConnectionContext, frame: Frame) -> Answer {
         *self.state.principal.lock().unwrap() = connection.principal.to_string();
-        if frame.bytes.starts_with(LETS_IN) {
+        if frame.bytes.starts_with(AUTHENTICATES) {
             connection.authentication.done();
         }
         (self.answer)(self.state.clone(), frame.bytes).await

@@ -15,7 +15,7 @@ fn request(number: u32, len: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn requests_that_come_together_are_answered_whole_and_in_order_and_the_last_ones_too() {
+async fn coalesced_requests_are_all_answered_in_order() {
     let budget = Budget::new(64 << 20);
     let of_node = budget.clone();
     let node = Node::start_with(

@@ -20,11 +20,11 @@ async fn limited(limits: ConnectionLimits) -> Node {
 }
 
 async fn is_served(client: &mut TcpStream) -> bool {
-    client.write_all(&frame(b"hello")).await.is_ok() && read_frame(client).await.is_ok_and(|told| told == b"hello")
+    client.write_all(&frame(b"hello")).await.is_ok() && read_frame(client).await.is_ok_and(|response| response == b"hello")
 }
 
 #[tokio::test]
-async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to_close() {
+async fn connections_over_the_limit_wait() {
     let quota = ConnectionQuota::new(ConnectionLimits::default()).of_listener(2, u32::MAX);
     let of_listener = Node::start_with(|config| config.quota = quota, |_, content| Box::pin(async { echo(content) }));
     let of_node = limited(ConnectionLimits { max: 2, ..ConnectionLimits::default() });
@@ -42,7 +42,7 @@ async fn connections_over_the_limit_of_a_listener_or_of_the_node_wait_for_one_to
 }
 
 #[tokio::test]
-async fn a_listener_that_may_have_more_connections_takes_those_that_wait() {
+async fn raising_the_limit_admits_waiting_connections() {
     let quota = ConnectionQuota::new(ConnectionLimits::default()).of_listener(1, u32::MAX);
     let of_listener = quota.clone();
     let node =
@@ -80,7 +80,7 @@ async fn a_connection_over_the_limit_of_its_address_is_closed_and_the_others_sta
 }
 
 #[tokio::test]
-async fn a_connection_that_its_address_has_no_quota_for_is_closed_late() {
+async fn throttled_connection_is_closed_after_a_delay() {
     let address_rates = AddressRates { default: Some(0.4), ..AddressRates::default() };
     let node = limited(ConnectionLimits { address_rates, ..ConnectionLimits::default() }).await;
     // The burst is ten seconds' worth of connections.
@@ -97,7 +97,7 @@ async fn a_connection_that_its_address_has_no_quota_for_is_closed_late() {
 }
 
 #[tokio::test]
-async fn new_connections_come_at_their_rate() {
+async fn connection_rate_is_enforced() {
     let node = limited(ConnectionLimits { rate: 5, ..ConnectionLimits::default() }).await;
     let begun = tokio::time::Instant::now();
     let mut clients = Vec::new();
@@ -119,7 +119,7 @@ async fn large_frames_wait_for_memory_and_small_ones_pass_them() {
             Box::pin(async move {
                 if content.len() > 5 {
                     node.started.notify_one();
-                    node.go_on.notified().await;
+                    node.proceed.notified().await;
                 }
                 echo(content.slice(..5.min(content.len())))
             })
@@ -143,10 +143,10 @@ async fn large_frames_wait_for_memory_and_small_ones_pass_them() {
         node.state.started.notified().await;
         assert!(is_served(&mut node.connect().await).await, "a small frame has its place");
         for _ in 0..3 {
-            node.state.go_on.notify_one();
+            node.state.proceed.notify_one();
             node.state.started.notified().await;
         }
-        node.state.go_on.notify_one();
+        node.state.proceed.notify_one();
     };
     let (answers, ()) =
         tokio::time::timeout(Duration::from_secs(20), async { tokio::join!(answers, small) }).await.unwrap();
@@ -167,7 +167,7 @@ async fn silent(node: &Node, count: usize, bytes: usize) -> Vec<TcpStream> {
 }
 
 #[tokio::test]
-async fn a_thousand_peers_that_send_half_a_frame_keep_nobody_waiting() {
+async fn partial_frames_do_not_block_other_peers() {
     const BYTES: usize = 64 << 20;
     let budget = Budget::new(BYTES);
     let of_node = budget.clone();
@@ -224,7 +224,7 @@ async fn a_stalled_frame_is_dropped_and_unblocks_waiters() {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_read_holds_nobody_else_back() {
+async fn peer_that_does_not_read_blocks_no_others() {
     let answer: Bytes = vec![7; 8 << 20].into();
     let head = Bytes::from(i32::try_from(answer.len()).unwrap().to_be_bytes().to_vec());
     let node = Node::start(move |_, content| {

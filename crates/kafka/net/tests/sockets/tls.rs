@@ -1,7 +1,7 @@
 //! Tests TLS: complete responses, client certificates, changing files, and peers without TLS.
 
 use crate::echo;
-use crate::harness::{LETS_IN, Node, frame, read_frame, until};
+use crate::harness::{AUTHENTICATES, Node, frame, read_frame, until};
 use bytes::Bytes;
 use millstream_net::{Answer, ClientAuth, Error, Part, Tls, TlsFiles};
 use millstream_runtime::{FileRange, OpenMode, Runtime};
@@ -96,30 +96,30 @@ impl Secure {
     }
 
     /// Returns the server certificate of a new connection.
-    async fn shown(&self) -> Vec<u8> {
+    async fn server_certificate(&self) -> Vec<u8> {
         let client = self.connect(None).await.unwrap();
         client.get_ref().1.peer_certificates().unwrap()[0].to_vec()
     }
 }
 
-async fn asks(client: &mut TlsStream<TcpStream>, content: &[u8]) -> io::Result<Vec<u8>> {
+async fn round_trip(client: &mut TlsStream<TcpStream>, content: &[u8]) -> io::Result<Vec<u8>> {
     client.write_all(&frame(content)).await?;
     read_frame(client).await
 }
 
 #[tokio::test]
-async fn frames_and_answers_of_every_size_come_whole() {
+async fn frames_of_every_size_round_trip() {
     let secure = Secure::start(ClientAuth::None, echo).await;
     let mut client = secure.connect(None).await.unwrap();
     for len in [0, 1, 100, 16_000, 70_000, 3 << 20] {
         let content: Vec<u8> = (0..len).map(|at: usize| (at * 31) as u8).collect();
-        assert!(asks(&mut client, &content).await.unwrap() == content, "{len} bytes");
+        assert!(round_trip(&mut client, &content).await.unwrap() == content, "{len} bytes");
     }
     assert_eq!(*secure.node.state.principal.lock().unwrap(), "User:ANONYMOUS");
 }
 
 #[tokio::test]
-async fn ranges_of_files_come_between_bytes_as_they_are_in_the_file() {
+async fn file_ranges_are_sent_unchanged() {
     const LEN: usize = 1 << 20;
     let content: Bytes = (0..LEN).map(|at| (at / 3) as u8).collect::<Vec<u8>>().into();
     let (folder, disk) = (tempfile::tempdir().unwrap(), Runtime::real().disk);
@@ -137,33 +137,33 @@ async fn ranges_of_files_come_between_bytes_as_they_are_in_the_file() {
     let secure = Secure::start(ClientAuth::None, move |_| Answer::Reply(answer.clone())).await;
     let mut client = secure.connect(None).await.unwrap();
     for _ in 0..3 {
-        assert!(asks(&mut client, b"all of it").await.unwrap() == expected);
+        assert!(round_trip(&mut client, b"all of it").await.unwrap() == expected);
     }
 }
 
 #[tokio::test]
-async fn a_clients_certificate_says_who_it_is() {
+async fn client_certificate_sets_the_principal() {
     let secure = Secure::start(ClientAuth::Required, echo).await;
     let own = secure.authority.sign("a client");
-    assert_eq!(asks(&mut secure.connect(Some(&own)).await.unwrap(), b"hello").await.unwrap(), b"hello");
+    assert_eq!(round_trip(&mut secure.connect(Some(&own)).await.unwrap(), b"hello").await.unwrap(), b"hello");
     assert_eq!(*secure.node.state.principal.lock().unwrap(), "User:CN=a client,O=Millstream");
     let strange = Authority::new().sign("a stranger");
     for own in [None, Some(strange.as_str())] {
         // In TLS 1.3 a client learns of its rejection only after its handshake is complete.
         let refused = match secure.connect(own).await {
-            Ok(mut client) => asks(&mut client, b"hello").await.err(),
+            Ok(mut client) => round_trip(&mut client, b"hello").await.err(),
             Err(error) => Some(error),
         };
         assert!(refused.is_some(), "{own:?}");
     }
     until(|| secure.node.metric("connectionclose_total{listener=\"TEST\",reason=\"tls\"}") == Some(2)).await;
     let optional = Secure::start(ClientAuth::Requested, echo).await;
-    assert_eq!(asks(&mut optional.connect(None).await.unwrap(), b"hello").await.unwrap(), b"hello");
+    assert_eq!(round_trip(&mut optional.connect(None).await.unwrap(), b"hello").await.unwrap(), b"hello");
     assert_eq!(*optional.node.state.principal.lock().unwrap(), "User:ANONYMOUS");
 }
 
 #[tokio::test]
-async fn peers_that_speak_something_else_are_closed_and_others_are_not() {
+async fn only_non_tls_peers_are_closed() {
     let secure = Secure::start(ClientAuth::None, echo).await;
     let mut good = secure.connect(None).await.unwrap();
     for what in [&frame(b"plain")[..], b"GET / HTTP/1.1\r\n\r\n", &[0xff; 600]] {
@@ -177,7 +177,7 @@ async fn peers_that_speak_something_else_are_closed_and_others_are_not() {
     let mut silent = secure.node.connect().await;
     silent.write_all(&[0x16]).await.unwrap();
     drop(silent);
-    assert_eq!(asks(&mut good, b"fine").await.unwrap(), b"fine");
+    assert_eq!(round_trip(&mut good, b"fine").await.unwrap(), b"fine");
 }
 
 #[tokio::test]
@@ -197,25 +197,25 @@ async fn a_tls_client_at_a_plain_listener_is_closed_and_others_are_not() {
 async fn certificates_that_change_are_used_and_broken_ones_are_not() {
     let secure = Secure::start(ClientAuth::None, echo).await;
     let mut before = secure.connect(None).await.unwrap();
-    let first = secure.shown().await;
+    let first = secure.server_certificate().await;
     let path = secure.folder.path().join("server.pem");
     for broken in ["", "-----BEGIN CERTIFICATE-----\nnonsense", &secure.authority.pem] {
         fs::write(&path, broken).unwrap();
         // A handshake takes longer than the interval.
         for _ in 0..20 {
-            assert_eq!(secure.shown().await, first, "the last good one stays");
+            assert_eq!(secure.server_certificate().await, first, "the last good one stays");
         }
     }
     fs::write(&path, secure.authority.sign("second")).unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
-    while secure.shown().await == first {
+    while secure.server_certificate().await == first {
         assert!(tokio::time::Instant::now() < deadline, "the new one is used within 20 s");
     }
-    assert_eq!(asks(&mut before, b"still here").await.unwrap(), b"still here");
+    assert_eq!(round_trip(&mut before, b"still here").await.unwrap(), b"still here");
 }
 
 #[tokio::test]
-async fn a_listener_moves_to_other_files_and_stays_with_its_own_where_those_are_broken() {
+async fn listener_switches_only_to_valid_files() {
     let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
     let files = files(folder.path(), ClientAuth::None);
     fs::write(&files.keystore, authority.sign("first")).unwrap();
@@ -224,25 +224,25 @@ async fn a_listener_moves_to_other_files_and_stays_with_its_own_where_those_are_
     let (config, answer) = (tls.clone(), |_, content| Box::pin(async { echo(content) }) as _);
     let node = Node::start_with(|listener| listener.tls = Some(config), answer).await;
     let secure = Secure { node, folder, authority };
-    let first = secure.shown().await;
+    let first = secure.server_certificate().await;
     let other = TlsFiles { keystore: secure.folder.path().join("other.pem"), ..files.clone() };
     assert!(tls.check(&other).await.unwrap_err().to_string().contains("other.pem: it can't be read"));
     tls.set_files(other.clone());
     for _ in 0..20 {
-        assert_eq!(secure.shown().await, first);
+        assert_eq!(secure.server_certificate().await, first);
     }
     fs::write(&other.keystore, secure.authority.sign("second")).unwrap();
     tls.check(&other).await.unwrap();
     tls.set_files(files.clone());
     tls.set_files(other);
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
-    while secure.shown().await == first {
+    while secure.server_certificate().await == first {
         assert!(tokio::time::Instant::now() < deadline, "the new one is used within 20 s");
     }
 }
 
 #[tokio::test]
-async fn files_that_can_not_be_used_are_named_with_what_is_expected() {
+async fn invalid_files_are_named_in_the_error() {
     let (folder, authority, runtime) = (tempfile::tempdir().unwrap(), Authority::new(), Runtime::real());
     let path = folder.path().join("server.pem");
     let good = authority.sign("good");
@@ -288,8 +288,8 @@ async fn unauthenticated_peers_have_a_small_frame_limit() {
     )
     .await;
     let mut client = node.connect().await;
-    client.write_all(&[frame(LETS_IN), frame(&[7; 5_000])].concat()).await.unwrap();
-    assert_eq!(read_frame(&mut client).await.unwrap(), LETS_IN);
+    client.write_all(&[frame(AUTHENTICATES), frame(&[7; 5_000])].concat()).await.unwrap();
+    assert_eq!(read_frame(&mut client).await.unwrap(), AUTHENTICATES);
     assert_eq!(read_frame(&mut client).await.unwrap(), [7; 5_000]);
     let mut unknown = node.connect().await;
     unknown.write_all(&frame(&[7; 101])).await.unwrap();

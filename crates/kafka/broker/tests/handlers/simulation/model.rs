@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 /// Producer of one partition: idempotent, with one batch in flight at a time.
 #[derive(Default)]
-pub struct Lane {
+pub struct ModelProducer {
     /// Acknowledged values. The index of each value is its offset.
     pub acked: Vec<String>,
     /// Batch in flight. After a crash it is sent again with the same sequence number.
     pub pending: Option<Vec<String>>,
 }
 
-impl Lane {
+impl ModelProducer {
     /// Sequence number of the batch in flight, or of the next one.
     pub fn sequence(&self) -> i32 {
         i32::try_from(self.acked.len()).unwrap()

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Input topic and output topic of the function, and output topic of the connector.
 pub const INPUT: &str = "simulated";
-pub const MADE: &str = "made";
+pub const OUTPUT: &str = "made";
 pub const LINES: &str = "lines";
 
 const BETWEEN_LINES: Duration = Duration::from_millis(40);
@@ -66,7 +66,7 @@ impl Kind for Marks {
     async fn plan(&self, _: &Deployment) -> Result<Plan, Error> {
         Ok(Plan {
             inputs: vec![INPUT.into()],
-            outputs: vec![MADE.into()],
+            outputs: vec![OUTPUT.into()],
             policy: ErrorPolicy::Fail,
             dead_letter_topic: None,
             guarantee: Guarantee::ExactlyOnce,
