@@ -4,6 +4,7 @@
 
 mod batches;
 mod connectors;
+mod cross_site;
 mod events;
 mod folders;
 mod frames;
@@ -11,7 +12,6 @@ mod guests;
 mod harness;
 mod hostile;
 mod offsets;
-mod pages;
 mod settings;
 mod shapes;
 mod sql;

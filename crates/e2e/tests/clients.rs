@@ -64,7 +64,17 @@ fn grouped(record: &mut Record) {
 }
 
 fn create(node: &Node, topic: &str) {
-    node.ok(&["topic", "create", topic, "--partitions", "3", "--config", "retention.ms=-1", "--config", LARGE_MESSAGES_CONFIG]);
+    node.ok(&[
+        "topic",
+        "create",
+        topic,
+        "--partitions",
+        "3",
+        "--config",
+        "retention.ms=-1",
+        "--config",
+        LARGE_MESSAGES_CONFIG,
+    ]);
 }
 
 /// Returns the codecs of a topic's batches in the node's log, as Kafka's codec ids.
@@ -161,8 +171,9 @@ fn all_clients_interoperate_with_every_codec() {
         listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["records"].as_u64().unwrap()).collect();
     assert_eq!(sizes, vec![each as u64; topics.len()], "no record is there twice");
     let requested: Vec<(&str, usize)> = topics.iter().map(|(_, topic)| (topic.as_str(), each)).collect();
-    let wrong =
-        for_every_family(|reader| differences(reader, &topics, &written, &reader.consume_each(&node.kafka, &requested)));
+    let wrong = for_every_family(|reader| {
+        differences(reader, &topics, &written, &reader.consume_each(&node.kafka, &requested))
+    });
     let wrong: Vec<String> = wrong.into_iter().flatten().collect();
     assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), topics.len() * Family::ALL.len(), wrong.join("\n"));
 }

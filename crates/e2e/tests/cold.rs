@@ -244,7 +244,10 @@ fn reading_one_cold_record_fetches_at_most_8_mib() {
         assert_eq!(answer[0]["_key"], fourth.to_string());
     });
     println!("SQL: one record moved {topic} bytes of the topic, {wire} on the wire");
-    assert!(topic > 0 && topic <= wire && wire <= FETCHED_BYTES_MAX, "SQL moved {topic} bytes of the topic, {wire} on the wire");
+    assert!(
+        topic > 0 && topic <= wire && wire <= FETCHED_BYTES_MAX,
+        "SQL moved {topic} bytes of the topic, {wire} on the wire"
+    );
 }
 
 #[test]

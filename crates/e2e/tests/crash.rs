@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use driver::{Driver, Sent};
 use evidence::Kill;
 use millstream_e2e::{Family, Node, Record, Tap, eventually, run_script};
-use phases::{GROUPED, GROUPED_RECORDS, PHASES, Phase, Acknowledged};
+use phases::{Acknowledged, GROUPED, GROUPED_RECORDS, PHASES, Phase};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -109,7 +109,13 @@ fn set_sync_per_append(node: &Node, is_wanted: bool) {
 }
 
 /// Runs one phase and kills the node in it. The node is running again when this returns.
-fn kill(node: &mut Node, tap: &Tap, (round, phase): (u64, Phase), rng: &mut Rng, acknowledged: &mut Acknowledged) -> Kill {
+fn kill(
+    node: &mut Node,
+    tap: &Tap,
+    (round, phase): (u64, Phase),
+    rng: &mut Rng,
+    acknowledged: &mut Acknowledged,
+) -> Kill {
     std::thread::sleep(rng.millis(150));
     let in_flight = phases::begin(phase, round, node, &tap.address);
     // Compiling a function and joining a group take a while, so a longer delay is needed to reach the later steps.

@@ -83,5 +83,9 @@ fn assert_explained(printed: &[Value]) {
     let totals = totals.last().expect("it ends with what it asked");
     assert!(totals["versions"].as_u64().unwrap() >= VERSIONS_MIN, "{totals}");
     let output = differences.iter().take(20).map(|line| line.to_string()).collect::<Vec<_>>().join("\n");
-    assert!(differences.is_empty(), "{} differences that no row of the document explains:\n{output}", differences.len());
+    assert!(
+        differences.is_empty(),
+        "{} differences that no row of the document explains:\n{output}",
+        differences.len()
+    );
 }

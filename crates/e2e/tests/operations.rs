@@ -234,7 +234,8 @@ fn has_unread_bytes(line: &str, address: &str) -> bool {
 
 /// Returns the data folders as reported by Kafka's own tool: whether each has an error, and its number of partitions.
 fn folders_by_kafkas_tool(node: &Node) -> BTreeMap<String, (bool, usize)> {
-    let output = kafka_tool("org.apache.kafka.tools.LogDirsCommand", &["--bootstrap-server", &node.kafka, "--describe"]);
+    let output =
+        kafka_tool("org.apache.kafka.tools.LogDirsCommand", &["--bootstrap-server", &node.kafka, "--describe"]);
     let output: Value = serde_json::from_str(output.lines().last().unwrap()).unwrap();
     let folders = output["brokers"][0]["logDirs"].as_array().unwrap();
     let one = |folder: &Value| {

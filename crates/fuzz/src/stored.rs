@@ -39,9 +39,16 @@ pub fn run(bytes: &[u8]) {
     for value in [None, Some(value)] {
         match u8::try_from(kind).unwrap_or(GROUPS) {
             GROUPS => round_trip(key, value, |key, value| Change::decode(key, value, AT).ok(), Change::encode),
-            SHARES => round_trip(key, value, |key, value| StateChange::decode(key, value, AT).ok(), StateChange::encode),
+            SHARES => {
+                round_trip(key, value, |key, value| StateChange::decode(key, value, AT).ok(), StateChange::encode)
+            }
             TRANSACTIONS => {
-                round_trip(key, value, |key, value| TransactionChange::decode(key, value).ok(), TransactionChange::encode);
+                round_trip(
+                    key,
+                    value,
+                    |key, value| TransactionChange::decode(key, value).ok(),
+                    TransactionChange::encode,
+                );
             }
             _ => marker(key, value.unwrap_or_default()),
         }

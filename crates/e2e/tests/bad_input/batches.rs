@@ -1,6 +1,8 @@
 //! Malicious batches: wrong CRCs, impossible counts, deltas and lengths, unknown codecs, and decompression bombs.
 
-use crate::bad_input::harness::{Connection, api, fails_with, produce, produced, assert_refused, resident_bytes, rows, assert_contains};
+use crate::bad_input::harness::{
+    Connection, api, assert_contains, assert_refused, fails_with, produce, produced, resident_bytes, rows,
+};
 use millstream_e2e::{Bystander, Node};
 use millstream_record::{BatchBuilder, Codec, crc32c};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};

@@ -1,6 +1,6 @@
 //! Files with malformed lines, files in the wrong format, and topics that are deleted while a deployment uses them.
 
-use crate::bad_input::harness::{TIMEOUT, deployment, fails_with, file, post, rows, assert_contains};
+use crate::bad_input::harness::{TIMEOUT, assert_contains, deployment, fails_with, file, post, rows};
 use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! Invalid CloudEvents, buses and rules.
 
-use crate::bad_input::harness::{deployment, file, post, assert_refused, assert_contains};
+use crate::bad_input::harness::{assert_contains, assert_refused, deployment, file, post};
 use millstream_e2e::{Bystander, Node};
 
 const ONE: &str = "application/cloudevents+json";
@@ -80,7 +80,12 @@ fn invalid_cloud_event_is_refused_with_the_attribute() {
     assert_eq!(status, 404, "{answer}");
     assert_contains(&answer, &["bus \\\"none\\\" does not exist", "millstream bus create none"]);
     let broken = file(&node, "broken.json", "{\"specversion\":");
-    assert_refused(&node, &["bus", "put", "shop", &broken], 2, &["broken.json is not a CloudEvent in JSON", "column 15"]);
+    assert_refused(
+        &node,
+        &["bus", "put", "shop", &broken],
+        2,
+        &["broken.json is not a CloudEvent in JSON", "column 15"],
+    );
     // None of the invalid events is on the bus, which still accepts valid ones.
     assert_eq!(node.ok(&["topic", "consume", "bus.shop"]), "");
     assert_eq!(post(&node, "/v1/buses/shop/events", &[("content-type", ONE)], event).0, 202);

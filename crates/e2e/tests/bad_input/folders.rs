@@ -1,6 +1,6 @@
 //! Data folders of another version or node, damaged, or in use. Also occupied ports and a full disk.
 
-use crate::bad_input::harness::{TIMEOUT, post, assert_refused, rows, assert_contains};
+use crate::bad_input::harness::{TIMEOUT, assert_contains, assert_refused, post, rows};
 use millstream_e2e::{Bystander, Node, binary, eventually, run_script};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -28,7 +28,13 @@ fn a_folder_or_port_in_use_is_reported_and_its_owner_keeps_running() {
     let folder = tempfile::tempdir().unwrap();
     let data = node.data();
     let name = data.to_str().unwrap();
-    assert_serve_fails(&data, ANY, ANY, 1, &[name, "in use by another process", "stop that process, or choose another folder"]);
+    assert_serve_fails(
+        &data,
+        ANY,
+        ANY,
+        1,
+        &[name, "in use by another process", "stop that process, or choose another folder"],
+    );
     bystander.wait_for_progress();
     let taken = ["another process uses the port", "choose another port"];
     assert_serve_fails(folder.path(), &node.kafka, ANY, 1, &[&taken[..], &["can't listen on", &node.kafka]].concat());

@@ -1,7 +1,9 @@
 //! Invalid components, components that import forbidden interfaces, and guests that loop, use too much memory, trap or
 //! return invalid results.
 
-use crate::bad_input::harness::{deployment, fails_with, file, post, assert_refused, resident_bytes, rows, assert_contains};
+use crate::bad_input::harness::{
+    assert_contains, assert_refused, deployment, fails_with, file, post, resident_bytes, rows,
+};
 use millstream_e2e::{Bystander, Node, eventually};
 use std::path::Path;
 use std::time::Duration;

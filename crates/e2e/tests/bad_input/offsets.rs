@@ -1,6 +1,6 @@
 //! Offsets out of range, for fetching, listing, deleting and resetting. Also unknown partitions and topics.
 
-use crate::bad_input::harness::{Answer, Body, Connection, TIMEOUT, api, fails_with, records, assert_refused};
+use crate::bad_input::harness::{Answer, Body, Connection, TIMEOUT, api, assert_refused, fails_with, records};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 
 // Kafka error codes.
@@ -124,7 +124,12 @@ fn an_offset_out_of_range_is_reported_with_the_valid_range() {
     assert_eq!(node.ok(&consume("1")).lines().count(), 1);
     assert_eq!(node.ok(&consume("2")).lines().count(), 0);
     assert_refused(&node, &consume("500"), 1, &["offset 500", "\"short\"", "0 to 2"]);
-    assert_refused(&node, &consume("yesterday"), 1, &["\"yesterday\"", "expected earliest, latest, an offset, or a time"]);
+    assert_refused(
+        &node,
+        &consume("yesterday"),
+        1,
+        &["\"yesterday\"", "expected earliest, latest, an offset, or a time"],
+    );
     assert_refused(&node, &["topic", "consume", "short", "--partition", "3"], 1, &["no partition 3", "0 to 0"]);
     assert_refused(
         &node,
@@ -144,7 +149,12 @@ fn an_offset_out_of_range_is_reported_with_the_valid_range() {
         1,
         &["topic \"absent\" does not exist"],
     );
-    assert_refused(&node, &["group", "describe", "absent"], 1, &["group \"absent\" does not exist", "millstream group list"]);
+    assert_refused(
+        &node,
+        &["group", "describe", "absent"],
+        1,
+        &["group \"absent\" does not exist", "millstream group list"],
+    );
     assert_refused(&node, &["group", "delete", "absent"], 1, &["absent"]);
     node.ok(&["stream", "create", "CREATE STREAM kept AS SELECT _value FROM short"]);
     assert_refused(&node, &["stream", "reset", "kept", "--to", "500"], 1, &["500", "short", "0", "2"]);

@@ -1,6 +1,6 @@
 //! Unknown and invalid settings: of the node from every source, of a topic, a connector and a schema.
 
-use crate::bad_input::harness::{Body, Connection, api, file, post, assert_refused, assert_contains};
+use crate::bad_input::harness::{Body, Connection, api, assert_contains, assert_refused, file, post};
 use millstream_e2e::{Bystander, Node, binary};
 use std::process::Command;
 
@@ -83,7 +83,8 @@ fn invalid_topic_config_is_refused() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "there"]);
-    let create = |args: &[&str], words: &[&str]| assert_refused(&node, &[&["topic", "create"], args].concat(), 1, words);
+    let create =
+        |args: &[&str], words: &[&str]| assert_refused(&node, &[&["topic", "create"], args].concat(), 1, words);
     create(&["t", "--config", "retention.ms=soon"], &["\"soon\"", "retention.ms", "expected an integer"]);
     create(&["t", "--config", "retention=1"], &["unknown topic config name: retention"]);
     create(&["t", "--config", "cleanup.policy=burn"], &["\"burn\"", "cleanup.policy", "delete"]);
@@ -93,7 +94,12 @@ fn invalid_topic_config_is_refused() {
     create(&[".."], &["'..' is not allowed"]);
     create(&[&"x".repeat(250)], &["249"]);
     create(&["there"], &["\"there\" already exists"]);
-    assert_refused(&node, &["topic", "create", "t", "--config", "retention.ms"], 2, &["expected NAME=VALUE", "retention.ms="]);
+    assert_refused(
+        &node,
+        &["topic", "create", "t", "--config", "retention.ms"],
+        2,
+        &["expected NAME=VALUE", "retention.ms="],
+    );
     let alter = |args: &[&str], words: &[&str]| assert_refused(&node, &[&["topic", "alter"], args].concat(), 1, words);
     alter(&["there", "--config", "segment.bytes=tiny"], &["\"tiny\"", "segment.bytes"]);
     alter(&["there", "--partitions", "1"], &["already has 1 partition(s)"]);
@@ -153,8 +159,9 @@ fn all_invalid_connector_settings_are_named() {
     );
     let path = file(&node, "unknown.json", r#"{"type":"file","topics":["t"],"stetings":{}}"#);
     create(&["--file", &path], &["stetings is {}: expected no such field", "settings"]);
-    let usage =
-        |args: &[&str], words: &[&str]| assert_refused(&node, &[&["connector", "create", "c"], args].concat(), 2, words);
+    let usage = |args: &[&str], words: &[&str]| {
+        assert_refused(&node, &[&["connector", "create", "c"], args].concat(), 2, words)
+    };
     usage(&["--type", "file", "--topic", "t", "--set", "path"], &["\"path\" is not a setting", "expected NAME=VALUE"]);
     usage(&["--type", "file", "--topic", "t", "--errors", "later"], &["'later'", "fail, skip, dead-letter"]);
     usage(&["--file", &file(&node, "list.json", "[1]")], &["list.json", "expected one object of settings"]);

@@ -1,6 +1,6 @@
 //! SQL statements with syntax errors, endless nesting or unknown names, and queries that fail during execution.
 
-use crate::bad_input::harness::{file, post, assert_refused, rows, assert_contains};
+use crate::bad_input::harness::{assert_contains, assert_refused, file, post, rows};
 use millstream_e2e::{Bystander, Node};
 
 #[test]

@@ -1,7 +1,7 @@
 //! An object store that refuses requests: wrong credentials, throttling, or an unreachable server. Producing must still
 //! work, and offloading must resume when the store is available again.
 
-use crate::bad_input::harness::{TIMEOUT, deployment, records, assert_refused, rows, assert_contains};
+use crate::bad_input::harness::{TIMEOUT, assert_contains, assert_refused, deployment, records, rows};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -169,7 +169,8 @@ fn a_node_beyond_localhost_forms_a_cluster_only_once_and_on_request() {
     let (sender, folders) = std::sync::mpsc::channel();
     let mut node = std::thread::scope(|scope| {
         let announce = move |folder: &Path| sender.send(folder.to_owned()).map(|()| Vec::new()).unwrap();
-        let start = scope.spawn(|| Node::start_with_runner(announce, &["cluster.advertised.listener=first.invalid:9093"]));
+        let start =
+            scope.spawn(|| Node::start_with_runner(announce, &["cluster.advertised.listener=first.invalid:9093"]));
         init_when_asked(&folders.recv().unwrap());
         start.join().unwrap()
     });

@@ -1,7 +1,7 @@
 //! Compaction is compatible with Kafka's: for the same input, both brokers retain the same records in the same batches.
 //! Kafka's dump tool accepts compacted segments of Millstream and decodes its internal topics.
 
-use crate::kafka_format::{matching_lines, dump, files};
+use crate::kafka_format::{dump, files, matching_lines};
 use millstream_e2e::{Kafka, Node, eventually, kafka_tool};
 use std::collections::BTreeSet;
 use std::path::Path;

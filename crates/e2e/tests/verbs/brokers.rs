@@ -1,7 +1,7 @@
 //! `--brokers`: the commands `topic` and `group` against Apache Kafka, and against a node's Kafka listeners.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{TIMEOUT, Shell};
+use crate::verbs::shell::{Shell, TIMEOUT};
 use crate::verbs::{produce_consume, records};
 use millstream_e2e::{Family, Kafka, Node, Tap, eventually, run_script};
 use serde_json::Value;

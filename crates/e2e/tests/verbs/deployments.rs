@@ -1,6 +1,6 @@
 //! Commands for functions, connectors, streams and rules: create, watch, stop, move, change, roll back, delete.
 
-use crate::verbs::shell::{TIMEOUT, Shell};
+use crate::verbs::shell::{Shell, TIMEOUT};
 use millstream_e2e::eventually;
 use serde_json::{Value, json};
 

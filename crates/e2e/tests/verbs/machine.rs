@@ -1,7 +1,7 @@
 //! Commands that need no running node, or that start one: serve, demo, doctor, config, completions, version, help.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{TIMEOUT, Running, Shell};
+use crate::verbs::shell::{Running, Shell, TIMEOUT};
 use millstream_e2e::eventually;
 use serde_json::Value;
 use std::fs::File;

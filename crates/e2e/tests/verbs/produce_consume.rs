@@ -1,6 +1,6 @@
 //! `topic produce` and `topic consume`: which records are read, how they are written, and that nothing changes on the way.
 
-use crate::verbs::shell::{TIMEOUT, Shell};
+use crate::verbs::shell::{Shell, TIMEOUT};
 use millstream_e2e::binary;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};

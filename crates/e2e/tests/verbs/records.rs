@@ -1,7 +1,7 @@
 //! Commands for topics, groups, schemas, SQL and cold storage.
 
 use crate::verbs::command_line::CommandLine;
-use crate::verbs::shell::{TIMEOUT, Shell};
+use crate::verbs::shell::{Shell, TIMEOUT};
 use crate::verbs::with_node;
 use millstream_e2e::{Family, binary, clients_folder, eventually};
 use serde_json::{Value, json};

@@ -29,15 +29,18 @@ impl<'a> Running<'a> {
         let mut startup_output = Vec::new();
         while !startup_output.last().is_some_and(|line: &String| line.starts_with(ready)) {
             let next = lines.next().and_then(Result::ok);
-            startup_output.push(
-                next.unwrap_or_else(|| {
-                    panic!("millstream {} ended before it said {ready:?}: {startup_output:?}", args.join(" "))
-                }),
-            );
+            startup_output.push(next.unwrap_or_else(|| {
+                panic!("millstream {} ended before it said {ready:?}: {startup_output:?}", args.join(" "))
+            }));
         }
         // The remaining output is discarded. Otherwise a full pipe would block the process.
         std::thread::spawn(move || lines.for_each(drop));
-        Self { line, args: args.iter().map(|word| (*word).to_owned()).collect(), process: Some(process), startup_output }
+        Self {
+            line,
+            args: args.iter().map(|word| (*word).to_owned()).collect(),
+            process: Some(process),
+            startup_output,
+        }
     }
 
     /// Returns the text after `name` in the first line that starts with it.

@@ -1,6 +1,6 @@
 //! Views equal their queries after `kill -9` under load. `MILLSTREAM_VIEW_KILLS` sets the number of kills.
 
-use crate::views::shop::{TIMEOUT, REVENUE, Shop, customer, order, produce};
+use crate::views::shop::{REVENUE, Shop, TIMEOUT, customer, order, produce};
 use millstream_e2e::{Cluster, Node, eventually};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;

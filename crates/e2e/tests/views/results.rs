@@ -1,6 +1,6 @@
 //! The results of views: as tables, as topics, and as a stream of changes.
 
-use crate::views::shop::{TIMEOUT, REVENUE, Shop, customer, order};
+use crate::views::shop::{REVENUE, Shop, TIMEOUT, customer, order};
 use millstream_e2e::{Node, binary, clients_folder};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};

@@ -6,36 +6,36 @@
 mod adapters;
 #[path = "handlers/admin.rs"]
 mod admin;
+#[path = "handlers/allocations.rs"]
+mod allocations;
 #[path = "handlers/authenticating.rs"]
 mod authenticating;
 #[path = "handlers/clients.rs"]
 mod clients;
+#[path = "handlers/configs.rs"]
+mod configs;
 #[path = "handlers/consumer_groups.rs"]
 mod consumer_groups;
-#[path = "handlers/costs.rs"]
-mod costs;
-#[path = "handlers/edges.rs"]
-mod edges;
+#[path = "handlers/edge_cases.rs"]
+mod edge_cases;
 #[path = "handlers/fetching.rs"]
 mod fetching;
-#[path = "handlers/folders.rs"]
-mod folders;
 #[path = "handlers/groups.rs"]
 mod groups;
+#[path = "handlers/log_dirs.rs"]
+mod log_dirs;
 #[path = "handlers/node.rs"]
 mod node;
-#[path = "handlers/options.rs"]
-mod options;
 #[path = "handlers/producing.rs"]
 mod producing;
 #[path = "handlers/replicating.rs"]
 mod replicating;
+#[path = "handlers/share_client.rs"]
+mod share_client;
 #[path = "handlers/share_groups.rs"]
 mod share_groups;
 #[path = "handlers/shares.rs"]
 mod shares;
-#[path = "handlers/sharing.rs"]
-mod sharing;
 #[path = "handlers/simulation.rs"]
 mod simulation;
 #[path = "handlers/single_node.rs"]

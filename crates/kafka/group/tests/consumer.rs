@@ -70,8 +70,12 @@ fn first_member_gets_all_partitions() {
     let mut harness = harness();
     let topic = harness.test_cluster.create_topic("t", 3);
     let response = harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
-    let expected =
-        HeartbeatResponse { member: "a".into(), epoch: 2, interval_ms: 5_000, assignment: Some(partitions_of(topic, &[0, 1, 2])) };
+    let expected = HeartbeatResponse {
+        member: "a".into(),
+        epoch: 2,
+        interval_ms: 5_000,
+        assignment: Some(partitions_of(topic, &[0, 1, 2])),
+    };
     assert_eq!(response, expected);
     // An unchanged assignment is not sent again.
     assert_eq!(harness.consumer_heartbeat(unchanged("a", 2)).unwrap().assignment, None);
@@ -93,7 +97,11 @@ fn a_partition_is_reassigned_only_after_revocation() {
     assert_eq!((response.epoch, assignment_of(&response)), (2, &partitions_of(topic, &[0, 1])));
     assert_eq!(harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0, 1, 2]))).unwrap().epoch, 2);
     let shown = harness.shard.describe_consumer(GROUP).unwrap();
-    assert_eq!(shown.members[0].assignment, partitions_of(topic, &[0, 1, 2, 3]), "what it has not given back is shown as its own");
+    assert_eq!(
+        shown.members[0].assignment,
+        partitions_of(topic, &[0, 1, 2, 3]),
+        "what it has not given back is shown as its own"
+    );
     assert_eq!(harness.consumer_heartbeat(unchanged("b", 3)).unwrap().assignment, None);
 
     let done = harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0, 1]))).unwrap();
@@ -112,7 +120,10 @@ fn a_member_that_revokes_too_late_is_removed() {
     for _ in 0..7 {
         harness.advance(10_000);
         let _ = harness.consumer_heartbeat(unchanged("a", 2));
-        harness.consumer_heartbeat(unchanged("b", 3)).or_else(|_| harness.consumer_heartbeat(unchanged("b", 4))).unwrap();
+        harness
+            .consumer_heartbeat(unchanged("b", 3))
+            .or_else(|_| harness.consumer_heartbeat(unchanged("b", 4)))
+            .unwrap();
     }
     assert_eq!(
         harness.consumer_heartbeat(unchanged("a", 2)).unwrap_err(),
@@ -186,13 +197,19 @@ fn wrong_member_epoch_is_fenced() {
     assert_eq!(harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[3]))).unwrap_err(), fenced(2));
     assert_eq!(harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0]))).unwrap().epoch, 3);
     // Epoch 0 is a new join, so the response has the full assignment.
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap()), &partitions_of(topic, &[0, 1]));
+    assert_eq!(
+        assignment_of(&harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap()),
+        &partitions_of(topic, &[0, 1])
+    );
 }
 
 #[test]
 fn unknown_members_and_groups_are_refused() {
     let mut harness = harness();
-    assert_eq!(harness.consumer_heartbeat(unchanged("a", 4)).unwrap_err(), Error::GroupIdNotFound { group: GROUP.into() });
+    assert_eq!(
+        harness.consumer_heartbeat(unchanged("a", 4)).unwrap_err(),
+        Error::GroupIdNotFound { group: GROUP.into() }
+    );
     pair(&mut harness);
     let unknown = Error::UnknownMemberId { group: GROUP.into(), member: "c".into() };
     assert_eq!(harness.consumer_heartbeat(unchanged("c", 4)).unwrap_err(), unknown);
@@ -217,7 +234,10 @@ fn inconsistent_heartbeat_is_refused() {
         ConsumerHeartbeatRequest { epoch: -3, ..join_heartbeat("a", &["t"]) },
     ];
     for request in table {
-        assert!(matches!(harness.consumer_heartbeat(request.clone()), Err(Error::InvalidRequest { .. })), "{request:?}");
+        assert!(
+            matches!(harness.consumer_heartbeat(request.clone()), Err(Error::InvalidRequest { .. })),
+            "{request:?}"
+        );
     }
     let request = ConsumerHeartbeatRequest { assignor: Some("sticky".into()), ..join_heartbeat("a", &["t"]) };
     assert!(matches!(harness.consumer_heartbeat(request), Err(Error::UnsupportedAssignor { .. })));
@@ -229,7 +249,9 @@ fn inconsistent_heartbeat_is_refused() {
 fn a_member_may_have_an_empty_subscription() {
     let mut harness = harness();
     for (member, client_generates_id) in [("a", true), ("b", false)] {
-        let response = harness.consumer_heartbeat(ConsumerHeartbeatRequest { client_generates_id, ..join_heartbeat(member, &[]) }).unwrap();
+        let response = harness
+            .consumer_heartbeat(ConsumerHeartbeatRequest { client_generates_id, ..join_heartbeat(member, &[]) })
+            .unwrap();
         assert_eq!(response.assignment, Some(Partitions::new()));
     }
 }
@@ -238,7 +260,9 @@ fn a_member_may_have_an_empty_subscription() {
 fn a_member_of_version_0_is_given_an_id() {
     let mut harness = harness();
     harness.test_cluster.create_topic("t", 1);
-    let response = harness.consumer_heartbeat(ConsumerHeartbeatRequest { client_generates_id: false, ..join_heartbeat("", &["t"]) }).unwrap();
+    let response = harness
+        .consumer_heartbeat(ConsumerHeartbeatRequest { client_generates_id: false, ..join_heartbeat("", &["t"]) })
+        .unwrap();
     assert_eq!(response.member.len(), 36);
     assert_eq!(harness.consumer_heartbeat(unchanged(&response.member, 2)).unwrap().epoch, 2);
 }
@@ -248,7 +272,10 @@ fn partitions_of_a_leaving_member_are_reassigned() {
     let mut harness = harness();
     let topic = pair(&mut harness);
     assert_eq!(harness.consumer_heartbeat(unchanged("b", -1)).unwrap().epoch, -1);
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", 3)).unwrap()), &partitions_of(topic, &[0, 1, 2, 3]));
+    assert_eq!(
+        assignment_of(&harness.consumer_heartbeat(unchanged("a", 3)).unwrap()),
+        &partitions_of(topic, &[0, 1, 2, 3])
+    );
     harness.consumer_heartbeat(unchanged("a", -1)).unwrap();
     assert_eq!(state(&harness), GroupState::Empty);
 }
@@ -265,7 +292,11 @@ fn new_partitions_and_topics_are_seen_by_the_next_heartbeat() {
     let response = harness.consumer_heartbeat(unchanged("a", 3)).unwrap();
     assert_eq!(assignment_of(&response).get(&other), Some(&[0].into()));
     harness.test_cluster.create_topic("v", 1);
-    assert_eq!(harness.consumer_heartbeat(unchanged("a", 4)).unwrap().epoch, 4, "a topic that nobody reads changes nothing");
+    assert_eq!(
+        harness.consumer_heartbeat(unchanged("a", 4)).unwrap().epoch,
+        4,
+        "a topic that nobody reads changes nothing"
+    );
     harness.test_cluster.delete("u");
     let reply = harness.consumer_heartbeat(unchanged("a", 4)).unwrap();
     assert_eq!(assignment_of(&reply), &partitions_of(topic, &[0, 1]));
@@ -317,7 +348,10 @@ fn a_pattern_is_matched_by_the_server() {
     harness.advance(11_000);
     harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap();
     harness.match_patterns();
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap()).get(&second), Some(&[0].into()));
+    assert_eq!(
+        assignment_of(&harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap()).get(&second),
+        Some(&[0].into())
+    );
     let bad = ConsumerHeartbeatRequest { regex: Some("(".into()), topics: None, ..join_heartbeat("b", &[]) };
     assert!(matches!(harness.consumer_heartbeat(bad), Err(Error::InvalidRegularExpression { .. })));
 }
@@ -326,8 +360,13 @@ fn a_pattern_is_matched_by_the_server() {
 fn unused_pattern_is_removed() {
     let mut harness = harness();
     harness.test_cluster.create_topic("orders-1", 1);
-    let joined =
-        harness.consumer_heartbeat(ConsumerHeartbeatRequest { regex: Some("o.*".into()), topics: None, ..join_heartbeat("a", &[]) }).unwrap();
+    let joined = harness
+        .consumer_heartbeat(ConsumerHeartbeatRequest {
+            regex: Some("o.*".into()),
+            topics: None,
+            ..join_heartbeat("a", &[])
+        })
+        .unwrap();
     harness.match_patterns();
     let response = harness.consumer_heartbeat(unchanged("a", joined.epoch)).unwrap();
     let none = ConsumerHeartbeatRequest { regex: Some(String::new()), ..unchanged("a", response.epoch) };
@@ -347,8 +386,10 @@ fn unused_pattern_is_removed() {
 fn most_requested_assignor_is_used() {
     let mut harness = harness();
     harness.test_cluster.create_topic("t", 1);
-    let asks =
-        |member, assignor: &str| ConsumerHeartbeatRequest { assignor: Some(assignor.into()), ..join_heartbeat(member, &["t"]) };
+    let asks = |member, assignor: &str| ConsumerHeartbeatRequest {
+        assignor: Some(assignor.into()),
+        ..join_heartbeat(member, &["t"])
+    };
     harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "uniform");
     harness.consumer_heartbeat(asks("b", "range")).unwrap();
@@ -360,7 +401,10 @@ fn full_group_refuses_new_members() {
     let consumer = ConsumerConfig { members_max: 1, ..ConsumerConfig::default() };
     let mut harness = Harness::new(Config { consumer, ..Config::default() });
     harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
-    assert!(matches!(harness.consumer_heartbeat(join_heartbeat("b", &["t"])), Err(Error::GroupMaxSizeReached { max: 1, .. })));
+    assert!(matches!(
+        harness.consumer_heartbeat(join_heartbeat("b", &["t"])),
+        Err(Error::GroupMaxSizeReached { max: 1, .. })
+    ));
     assert!(harness.consumer_heartbeat(join_heartbeat("a", &["t"])).is_ok());
 }
 
@@ -370,7 +414,8 @@ fn responses_wait_for_batched_writes() {
     harness.test_cluster.create_topic("t", 3);
     harness.writes_at_once = false;
     let first = harness.begin_heartbeat(join_heartbeat("a", &["t"]));
-    let others = [harness.begin_heartbeat(join_heartbeat("b", &["t"])), harness.begin_heartbeat(join_heartbeat("c", &["t"]))];
+    let others =
+        [harness.begin_heartbeat(join_heartbeat("b", &["t"])), harness.begin_heartbeat(join_heartbeat("c", &["t"]))];
     assert!(harness.is_waiting(first));
     harness.settle(Ok(()));
     assert_eq!(harness.heartbeat_response(first).unwrap().epoch, 2);
@@ -394,7 +439,10 @@ fn failed_write_is_undone() {
     assert!(harness.heartbeat_response(join).is_err());
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
     harness.writes_at_once = true;
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap()), &partitions_of(topic, &[2, 3]));
+    assert_eq!(
+        assignment_of(&harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap()),
+        &partitions_of(topic, &[2, 3])
+    );
 }
 
 #[test]

@@ -159,8 +159,10 @@ fn common_protocol_with_most_votes_wins() {
         (vec![vec!["only-mine", "b"], vec!["b", "x"]], "b"),
     ] {
         let mut harness = harness();
-        let joins: Vec<_> =
-            lists.iter().map(|list| harness.join(JoinRequest { protocols: protocols(list), ..join_request("") })).collect();
+        let joins: Vec<_> = lists
+            .iter()
+            .map(|list| harness.join(JoinRequest { protocols: protocols(list), ..join_request("") }))
+            .collect();
         harness.advance(6_000);
         assert_eq!(harness.joined(joins[0]).protocol.as_deref(), Some(chosen), "{lists:?}");
     }
@@ -208,8 +210,10 @@ fn a_leader_or_a_change_makes_a_stable_group_rebalance() {
     for (who, metadata) in [(0, subscription(&["t"])), (1, subscription(&["t", "u"]))] {
         let mut harness = harness();
         let (ids, _) = harness.stable(2);
-        let join = harness
-            .join(JoinRequest { protocols: vec![Protocol { name: "range".into(), metadata }], ..join_request(&ids[who]) });
+        let join = harness.join(JoinRequest {
+            protocols: vec![Protocol { name: "range".into(), metadata }],
+            ..join_request(&ids[who])
+        });
         assert!(harness.is_waiting(join));
         assert_eq!(state(&harness), GroupState::PreparingRebalance);
     }

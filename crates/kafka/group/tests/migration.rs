@@ -302,7 +302,9 @@ fn a_static_member_upgrades_by_restarting() {
 /// the classic member's id and generation.
 fn mixed_with_static(harness: &mut Harness) -> (String, i32) {
     let (old, generation) = one_classic(harness);
-    harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") }).unwrap();
+    harness
+        .consumer_heartbeat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") })
+        .unwrap();
     rebalancing(harness.heartbeat(&old, generation));
     let join = harness.join(classic(&old, &[]));
     let generation = harness.joined(join).generation;
@@ -323,9 +325,13 @@ fn static_downgrade_needs_no_rebalance() {
         let mut harness = harness_with(Migration::Bidirectional);
         let (old, generation) = mixed_with_static(&mut harness);
         let instance = Some("i".to_owned());
-        harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: instance.clone(), ..unchanged("new", generation) }).unwrap();
+        harness
+            .consumer_heartbeat(ConsumerHeartbeatRequest { instance: instance.clone(), ..unchanged("new", generation) })
+            .unwrap();
         if leaves {
-            harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: instance.clone(), ..unchanged("new", -2) }).unwrap();
+            harness
+                .consumer_heartbeat(ConsumerHeartbeatRequest { instance: instance.clone(), ..unchanged("new", -2) })
+                .unwrap();
         }
         let join = harness.join(static_join(&["t"]));
         let joined = harness.joined(join);
@@ -368,7 +374,9 @@ fn downgrade_rebalances_if_changed_or_unreconciled() {
             mixed_with_static(&mut harness)
         } else {
             let (old, generation) = one_classic(&mut harness);
-            harness.consumer_heartbeat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") }).unwrap();
+            harness
+                .consumer_heartbeat(ConsumerHeartbeatRequest { instance: Some("i".into()), ..join_heartbeat("new") })
+                .unwrap();
             (old, generation)
         };
         let join = harness.join(static_join(if has_other_topics { &["other"] } else { &["t"] }));

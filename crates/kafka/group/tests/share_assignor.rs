@@ -63,7 +63,11 @@ fn heterogeneous_subscriptions_are_assigned_per_topic() {
     assert_eq!(sizes(&assignment(&members, &[1, 1, 1], &Assigned::new())), [1, 1]);
     members.insert(Arc::from("m02"), BTreeSet::from([topic(2)]));
     assert_eq!(sizes(&assignment(&members, &[1, 1, 1], &Assigned::new())), [2, 2, 1], "everybody has all it wants");
-    assert_eq!(sizes(&assignment(&members, &[3, 3, 1], &Assigned::new())), [3, 3, 1], "the odd one goes to who has less");
+    assert_eq!(
+        sizes(&assignment(&members, &[3, 3, 1], &Assigned::new())),
+        [3, 3, 1],
+        "the odd one goes to who has less"
+    );
 }
 
 #[test]

@@ -74,8 +74,15 @@ fn first_member_gets_all_partitions_after_initialization() {
     let expected = PersisterRequest::Initialize { group: GROUP.into(), state_epoch: 2, starts };
     assert_eq!(harness.complete_persister_request(false), expected);
     let response = harness.heartbeat_response(waiter).unwrap();
-    assert_eq!((response.epoch, response.interval_ms, response.assignment), (3, 5_000, Some(partitions_of(topic, &[0, 1]))));
-    assert_eq!(heartbeat(&mut harness, unchanged("a", 3)).unwrap().assignment, None, "what has not changed is not told again");
+    assert_eq!(
+        (response.epoch, response.interval_ms, response.assignment),
+        (3, 5_000, Some(partitions_of(topic, &[0, 1])))
+    );
+    assert_eq!(
+        heartbeat(&mut harness, unchanged("a", 3)).unwrap().assignment,
+        None,
+        "what has not changed is not told again"
+    );
     assert_eq!(harness.shard.shared_partitions(GROUP), partitions_of(topic, &[0, 1]));
 }
 
@@ -92,7 +99,10 @@ fn members_share_partitions_and_take_over_from_leavers() {
     let left = heartbeat(&mut harness, unchanged("b", -1)).unwrap();
     assert_eq!((left.epoch, left.assignment), (-1, None));
     heartbeat(&mut harness, unchanged("c", -1)).unwrap();
-    assert_eq!(heartbeat(&mut harness, unchanged("a", gave.epoch)).unwrap().assignment, Some(partitions_of(topic, &[0, 1])));
+    assert_eq!(
+        heartbeat(&mut harness, unchanged("a", gave.epoch)).unwrap().assignment,
+        Some(partitions_of(topic, &[0, 1]))
+    );
     assert_eq!(
         heartbeat(&mut harness, unchanged("b", 2)).unwrap_err(),
         Error::UnknownMemberId { group: GROUP.into(), member: "b".into() }
@@ -104,7 +114,10 @@ fn only_current_and_previous_epochs_are_valid() {
     let mut harness = harness();
     let topic = group(&mut harness);
     assert_eq!(heartbeat(&mut harness, unchanged("a", 2)).unwrap().epoch, 3, "the answer with 3 may have been lost");
-    assert_eq!(heartbeat(&mut harness, unchanged("a", 4)).unwrap_err(), Error::FencedMemberEpoch { sent: 4, current: 3 });
+    assert_eq!(
+        heartbeat(&mut harness, unchanged("a", 4)).unwrap_err(),
+        Error::FencedMemberEpoch { sent: 4, current: 3 }
+    );
     assert_eq!(
         heartbeat(&mut harness, join_heartbeat("a", &["t"])).unwrap().assignment,
         Some(partitions_of(topic, &[0, 1])),
@@ -180,7 +193,9 @@ fn new_partitions_and_new_topics_are_assigned_once_they_have_a_state() {
     let topic = group(&mut harness);
     harness.test_cluster.grow("t", 3);
     assert_eq!(heartbeat(&mut harness, unchanged("a", 3)).unwrap().assignment, None);
-    assert!(matches!(harness.complete_persister_request(false), PersisterRequest::Initialize { starts, .. } if starts.len() == 1));
+    assert!(
+        matches!(harness.complete_persister_request(false), PersisterRequest::Initialize { starts, .. } if starts.len() == 1)
+    );
     assert_eq!(heartbeat(&mut harness, unchanged("a", 4)).unwrap().assignment, Some(partitions_of(topic, &[0, 1, 2])));
 }
 
@@ -216,9 +231,10 @@ fn inconsistent_requests_are_refused() {
 fn new_member_waits_for_the_assignment_interval() {
     let mut harness = harness();
     let topic = group(&mut harness);
-    harness
-        .test_cluster
-        .set_overrides(GROUP, GroupOverrides { share_assignment_interval_ms: Some(1_000), ..GroupOverrides::default() });
+    harness.test_cluster.set_overrides(
+        GROUP,
+        GroupOverrides { share_assignment_interval_ms: Some(1_000), ..GroupOverrides::default() },
+    );
     let early = heartbeat(&mut harness, join_heartbeat("b", &["t"])).unwrap();
     assert_eq!((early.epoch, early.assignment), (3, Some(Partitions::new())));
     assert_eq!(harness.shard.describe_share(GROUP).unwrap().epoch, 4);
@@ -283,7 +299,10 @@ fn offsets_are_set_and_deleted_without_members_only() {
 
     let done = begin_alter(&mut harness, 1, 5);
     let starts = vec![ShareStart { topic, partition: 1, start: 5 }];
-    assert_eq!(harness.complete_persister_request(false), PersisterRequest::Initialize { group: GROUP.into(), state_epoch: 4, starts });
+    assert_eq!(
+        harness.complete_persister_request(false),
+        PersisterRequest::Initialize { group: GROUP.into(), state_epoch: 4, starts }
+    );
     let Reply::SharesAltered(Ok(topics)) = &harness.replies[&done] else { panic!("it is done") };
     assert!(topics[0].partitions[0].result.is_ok());
     let unknown = begin_alter(&mut harness, 2, 5);

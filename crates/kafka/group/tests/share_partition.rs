@@ -348,7 +348,11 @@ fn throttled_redelivery_stays_within_its_range() {
         assert_eq!(acquire(&mut partition, &strict, 0), [acquired(0, 0, count)]);
         settle(&mut partition, "a", &acknowledgement(0, 0, RELEASE));
     }
-    assert_eq!(acquire(&mut partition, &acquire_request("a", 12), 0), [acquired(0, 0, 4), acquired(1, 4, 1)], "five of ten");
+    assert_eq!(
+        acquire(&mut partition, &acquire_request("a", 12), 0),
+        [acquired(0, 0, 4), acquired(1, 4, 1)],
+        "five of ten"
+    );
     assert_eq!(acquire(&mut partition, &acquire_request("a", 12), 0), [acquired(5, 9, 1), acquired(10, 19, 1)]);
 }
 
@@ -371,7 +375,11 @@ fn deleted_records_are_not_delivered() {
     partition.written(write.ticket, true, 0);
     let left = [batch(15, 19, Delivery::Available, 1), batch(20, 29, Delivery::Acquired, 1)];
     assert_eq!((partition.start(), partition.in_flight()), (15, left.to_vec()));
-    assert_eq!(partition.acknowledge("a", &acknowledgement(0, 9, ACCEPT), 0), Ok(None), "that does not matter any more");
+    assert_eq!(
+        partition.acknowledge("a", &acknowledgement(0, 9, ACCEPT), 0),
+        Ok(None),
+        "that does not matter any more"
+    );
     settle(&mut partition, "a", &acknowledgement(20, 29, ACCEPT));
     partition.update_log_start(500);
     assert_eq!((partition.start(), partition.end(), partition.next_fetch_offset()), (500, 500, 500));

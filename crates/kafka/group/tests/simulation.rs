@@ -315,7 +315,9 @@ impl Simulation {
         let stored = self.harness.fetched("t");
         // Later commits have higher offsets here, but a delayed write of a lower offset may have arrived last.
         assert!(
-            stored == self.acknowledged || self.unconfirmed.contains(&stored) || stored >= 0 && stored < self.acknowledged,
+            stored == self.acknowledged
+                || self.unconfirmed.contains(&stored)
+                || stored >= 0 && stored < self.acknowledged,
             "{stored} was never committed"
         );
         assert!(stored >= 0 || self.acknowledged < 0, "an acknowledged commit is gone");

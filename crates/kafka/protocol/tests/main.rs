@@ -3,9 +3,9 @@
 #![cfg(test)]
 #![allow(clippy::disallowed_methods, reason = "tests use real time and threads")]
 
-mod answers;
 mod compatibility;
 mod frames;
 mod golden;
 mod hostile;
 mod mutation;
+mod responses;

@@ -3,7 +3,9 @@
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::alter_client_quotas_request::EntryData as RequestEntry;
-use kafka_protocol::messages::alter_client_quotas_response::{EntityData as ResponseEntity, EntryData as ResponseEntry};
+use kafka_protocol::messages::alter_client_quotas_response::{
+    EntityData as ResponseEntity, EntryData as ResponseEntry,
+};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{

@@ -20,7 +20,13 @@ use millstream_protocol::messages as later;
 use std::time::Duration;
 use uuid::Uuid;
 
-async fn set_quota(node: &Node, kind: &'static str, entity_name: Option<&'static str>, key: &'static str, value: f64) -> i16 {
+async fn set_quota(
+    node: &Node,
+    kind: &'static str,
+    entity_name: Option<&'static str>,
+    key: &'static str,
+    value: f64,
+) -> i16 {
     let entity = EntityData::default().with_entity_type(kind.into()).with_entity_name(entity_name.map(StrBytes::from));
     let op = OpData::default().with_key(key.into()).with_value(value);
     let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![op]);

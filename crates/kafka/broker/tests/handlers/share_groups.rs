@@ -94,7 +94,8 @@ async fn a_member_joins_and_is_described() {
     assert_eq!(node.ask(1, &join_heartbeat("")).await.error_code, E::InvalidRequest.code());
 
     let request = vec![group(), GroupId("none".into()), GroupId("".into())];
-    let describe = ShareGroupDescribeRequest::default().with_group_ids(request).with_include_authorized_operations(true);
+    let describe =
+        ShareGroupDescribeRequest::default().with_group_ids(request).with_include_authorized_operations(true);
     let described = node.ask(1, &describe).await;
     let first = &described.groups[0];
     assert_eq!((first.group_state.as_str(), first.assignor_name.as_str()), ("Stable", "simple"));

@@ -1,7 +1,7 @@
 //! Tests of the data path of share groups (KIP-932): acquisition, locks, delivery counts and recovery.
 
 use crate::node::{Node, batch, fill};
-use crate::sharing::{ACCEPT, GROUP, Member, REJECT, RELEASE, delivery_counts, acquired_records, key, share_node};
+use crate::share_client::{ACCEPT, GROUP, Member, REJECT, RELEASE, acquired_records, delivery_counts, key, share_node};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -342,7 +342,10 @@ async fn a_rejected_dead_letter_is_written_without_its_record() {
     assert_eq!(values, [Some("a"), None, Some("b"), Some("c")]);
     let places: Vec<[&str; 3]> = small.iter().map(|(_, acks)| [&*acks[0], &*acks[1], &*acks[2]]).collect();
     assert_eq!(places, [["t", "0", "0"], ["t", "0", "1"], ["t", "0", "2"], ["t", "0", "3"]]);
-    assert_eq!((dead_letters(&node, "dlq.tiny").await, dead_letters(&node, "dlq.keyed").await), (Vec::new(), Vec::new()));
+    assert_eq!(
+        (dead_letters(&node, "dlq.tiny").await, dead_letters(&node, "dlq.keyed").await),
+        (Vec::new(), Vec::new())
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -88,8 +88,8 @@ async fn preferred_leaders_need_no_election() {
     let requested = |name: &str, partitions: &[i32]| {
         TopicPartitions::default().with_topic(topic_name(name)).with_partitions(partitions.to_vec())
     };
-    let request =
-        ElectLeadersRequest::default().with_topic_partitions(Some(vec![requested("a", &[0, 9]), requested("nope", &[0])]));
+    let request = ElectLeadersRequest::default()
+        .with_topic_partitions(Some(vec![requested("a", &[0, 9]), requested("nope", &[0])]));
     let answer = node.ask(2, &request).await;
     let codes = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     let unknown = ResponseError::UnknownTopicOrPartition.code();
@@ -102,7 +102,9 @@ async fn preferred_leaders_need_no_election() {
     let strange = node
         .ask(
             2,
-            &ElectLeadersRequest::default().with_election_type(7).with_topic_partitions(Some(vec![requested("a", &[0])])),
+            &ElectLeadersRequest::default()
+                .with_election_type(7)
+                .with_topic_partitions(Some(vec![requested("a", &[0])])),
         )
         .await;
     assert_eq!(strange.error_code, ResponseError::InvalidRequest.code());

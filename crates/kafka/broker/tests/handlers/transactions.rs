@@ -86,7 +86,13 @@ impl Node {
     }
 
     /// Produces one transactional record to partition `partition` of "t".
-    async fn write(&self, producer: ProducerIdentity, version: i16, (partition, sequence): (i32, i32), value: &str) -> i16 {
+    async fn write(
+        &self,
+        producer: ProducerIdentity,
+        version: i16,
+        (partition, sequence): (i32, i32),
+        value: &str,
+    ) -> i16 {
         let builder = BatchBuilder::new(Codec::None)
             .producer(ProducerId(producer.id), ProducerEpoch(producer.epoch), sequence)
             .transactional();
@@ -121,7 +127,13 @@ impl Node {
         self.commit_offset_of(id(), producer, version, offset).await
     }
 
-    async fn commit_offset_of(&self, id: TransactionalId, producer: ProducerIdentity, version: i16, offset: i64) -> i16 {
+    async fn commit_offset_of(
+        &self,
+        id: TransactionalId,
+        producer: ProducerIdentity,
+        version: i16,
+        offset: i64,
+    ) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
@@ -258,8 +270,10 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     assert_eq!(node.end(producer, 4, true).await, Ok(producer), "the epoch stays");
     node.wait_for_markers().await;
     assert_eq!((node.committed(0).await, node.offset().await), (vec!["x".to_owned()], (7, 0)));
-    let (old, strange) =
-        (ProducerIdentity { epoch: producer.epoch - 1, ..producer }, TransactionalId(StrBytes::from_static_str("another")));
+    let (old, strange) = (
+        ProducerIdentity { epoch: producer.epoch - 1, ..producer },
+        TransactionalId(StrBytes::from_static_str("another")),
+    );
     let code = node.commit_offset_of(strange.clone(), old, 3, 8).await;
     assert_eq!(code, E::InvalidProducerEpoch.code(), "the epoch is checked before the transactional id");
     assert_eq!(node.commit_offset_of(strange, producer, 3, 8).await, E::InvalidProducerIdMapping.code());
@@ -364,7 +378,10 @@ async fn administrators_list_transactions_and_abort_a_hanging_one() {
     node.write(producer, PRODUCE_BUMPING, (0, 0), "hangs").await;
     let described = node.ask(0, &DescribeTransactionsRequest::default().with_transactional_ids(vec![id()])).await;
     let state = &described.transaction_states[0];
-    assert_eq!((state.error_code, state.transaction_state.as_str(), state.producer_epoch), (0, "Ongoing", producer.epoch));
+    assert_eq!(
+        (state.error_code, state.transaction_state.as_str(), state.producer_epoch),
+        (0, "Ongoing", producer.epoch)
+    );
     assert_eq!((state.topics[0].topic.as_str(), &state.topics[0].partitions), ("t", &vec![0]));
     let list = |states: &[&str], pattern: Option<&str>| {
         ListTransactionsRequest::default()

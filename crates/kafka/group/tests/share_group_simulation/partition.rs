@@ -70,7 +70,8 @@ impl Durable {
             }
             StateChange::Snapshot(_, Some(state)) => {
                 let stated: Vec<i64> = state.batches.iter().flat_map(|batch| batch.first..=batch.last).collect();
-                let missing = self.states.range(state.start..).find(|(offset, _)| stated.binary_search(offset).is_err());
+                let missing =
+                    self.states.range(state.start..).find(|(offset, _)| stated.binary_search(offset).is_err());
                 assert_eq!(missing, None, "a snapshot leaves out what is known");
                 self.update(state.start, &state.batches, records);
             }

@@ -105,7 +105,8 @@ impl Simulation {
             return;
         }
         let (key, epoch) = (shared.key.clone(), shared.leader_epoch);
-        let waiter = self.coordinator.ask(self.harness.now(), |shard, waiter, now| shard.read(&key, epoch, waiter, now));
+        let waiter =
+            self.coordinator.ask(self.harness.now(), |shard, waiter, now| shard.read(&key, epoch, waiter, now));
         self.openings.insert(partition_key, Opening(waiter));
         self.finish_openings();
     }
@@ -124,7 +125,11 @@ impl Simulation {
 
     fn start_writes(&mut self) {
         let partition_keys: Vec<PartitionKey> = self.shared.keys().copied().collect();
-        for partition_key in partition_keys.into_iter().filter(|partition_key| !self.writings.contains_key(partition_key)).collect::<Vec<_>>() {
+        for partition_key in partition_keys
+            .into_iter()
+            .filter(|partition_key| !self.writings.contains_key(partition_key))
+            .collect::<Vec<_>>()
+        {
             let shared = self.shared.get_mut(&partition_key).unwrap();
             let Some(open) = &mut shared.open else { continue };
             let mut writes: Vec<StateWrite> = open.queue.drain(..).collect();
@@ -136,10 +141,13 @@ impl Simulation {
                 shared.write_dead_letters(write);
                 self.seen.dead_letters += write.dead_letters.len();
             }
-            let Some(pending_heartbeat) = shared.open.as_ref().and_then(|open| open.merge_writes(&writes)) else { continue };
+            let Some(pending_heartbeat) = shared.open.as_ref().and_then(|open| open.merge_writes(&writes)) else {
+                continue;
+            };
             let key = shared.key.clone();
-            let waiter =
-                self.coordinator.ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
+            let waiter = self
+                .coordinator
+                .ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
             self.writings.insert(partition_key, Writing { waiter, writes });
         }
     }
@@ -225,7 +233,9 @@ impl Simulation {
     pub fn send_stale(&mut self) {
         let Some((partition_key, pending_heartbeat)) = self.stale.pop() else { return };
         let key = self.shared[&partition_key].key.clone();
-        let waiter = self.coordinator.ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
+        let waiter = self
+            .coordinator
+            .ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
         self.stale_asked.push(waiter);
     }
 }

@@ -20,7 +20,8 @@ async fn limited(limits: ConnectionLimits) -> Node {
 }
 
 async fn is_served(client: &mut TcpStream) -> bool {
-    client.write_all(&frame(b"hello")).await.is_ok() && read_frame(client).await.is_ok_and(|response| response == b"hello")
+    client.write_all(&frame(b"hello")).await.is_ok()
+        && read_frame(client).await.is_ok_and(|response| response == b"hello")
 }
 
 #[tokio::test]

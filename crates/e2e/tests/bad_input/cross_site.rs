@@ -39,7 +39,10 @@ fn every_route_refuses_cross_site_requests() {
     let (status, response) =
         post(&node, "/subjects/x/versions", &[("content-type", "text/plain")], r#"{"schema":"\"int\""}"#);
     assert_eq!(status, 400);
-    assert!(response.contains("\"error_code\":400") && response.contains("application/vnd.schemaregistry.v1+json"), "{response}");
+    assert!(
+        response.contains("\"error_code\":400") && response.contains("application/vnd.schemaregistry.v1+json"),
+        "{response}"
+    );
     let rebound = ask(&node, "GET", "/v1/topics", "host: evil.example:9080");
     assert!(rebound.starts_with("HTTP/1.1 403") && rebound.contains("http.hosts"), "{rebound}");
     assert!(!rebound.contains("orders"), "{rebound}");

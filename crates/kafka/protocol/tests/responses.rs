@@ -80,7 +80,8 @@ fn assert_partition(expected: &PartitionAnswer, version: i16, read: &messages::f
         .as_ref()
         .map(|all| all.iter().map(|one| (one.producer.0, one.first_offset.0)).collect::<Vec<_>>());
     assert_eq!(aborted, expected);
-    let diverging = expected.diverging_epoch.filter(|_| version >= 12).map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
+    let diverging =
+        expected.diverging_epoch.filter(|_| version >= 12).map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
     assert_eq!((read.diverging_epoch.epoch, read.diverging_epoch.end_offset), diverging);
     let leader = expected.current_leader.filter(|_| version >= 12).map_or((-1, -1), |(id, epoch)| (id.0, epoch.0));
     assert_eq!((read.current_leader.leader_id.0, read.current_leader.leader_epoch), leader);

@@ -79,8 +79,13 @@ async fn marker_results_are_grouped_by_producer() {
         }
     }
     let unknown = E::UnknownTopicOrPartition.code();
-    let expected =
-        [(5, UNKNOWN_TOPIC, 0, unknown), (5, "t", 0, 0), (5, "t", 1, 0), (5, "t", 7, unknown), (6, UNKNOWN_TOPIC, -1, unknown)];
+    let expected = [
+        (5, UNKNOWN_TOPIC, 0, unknown),
+        (5, "t", 0, 0),
+        (5, "t", 1, 0),
+        (5, "t", 7, unknown),
+        (6, UNKNOWN_TOPIC, -1, unknown),
+    ];
     let expected = expected.map(|(producer, topic, index, code)| (producer, topic.to_owned(), index, code));
     assert_eq!(reply, expected);
     assert_eq!(response.markers.len(), 2, "what no partition was named of is left out");

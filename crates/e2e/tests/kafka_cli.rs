@@ -28,7 +28,8 @@ impl Console<'_> {
     fn consume(&self, count: usize, args: &[&str]) -> Vec<String> {
         let count = count.to_string();
         let requested = ["--max-messages", &count, "--timeout-ms", "60000", "--from-beginning"];
-        let mut lines: Vec<String> = self.run(CONSUMER, &[&requested, args].concat()).lines().map(str::to_owned).collect();
+        let mut lines: Vec<String> =
+            self.run(CONSUMER, &[&requested, args].concat()).lines().map(str::to_owned).collect();
         lines.sort();
         lines
     }
