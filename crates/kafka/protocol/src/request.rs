@@ -82,14 +82,14 @@ pub fn may_wait(frame: &[u8]) -> bool {
 fn client_id(api: ApiKey, version: i16, rest: &mut Bytes) -> Result<Option<StrBytes>, Malformed> {
     let fault = |fault| Malformed::Field { message: "RequestHeader", version, path: "ClientId".to_owned(), fault };
     let remaining = rest.remaining();
-    let len = rest.try_get_i16().map_err(|_| fault(shape::Fault::CutShort { needed: 2, remaining }))?;
+    let len = rest.try_get_i16().map_err(|_| fault(shape::Fault::Truncated { needed: 2, remaining }))?;
     if len == -1 {
         return Ok(None);
     }
     let needed = usize::try_from(len).map_err(|_| fault(shape::Fault::Negative { value: i64::from(len) }))?;
     let remaining = rest.remaining();
     if needed > remaining {
-        return Err(fault(shape::Fault::CutShort { needed, remaining }));
+        return Err(fault(shape::Fault::Truncated { needed, remaining }));
     }
     StrBytes::from_utf8(rest.split_to(needed)).map(Some).map_err(|error| Malformed::Content {
         api,

@@ -75,11 +75,11 @@ fn assert_partition(expected: &PartitionAnswer, version: i16, read: &messages::f
         .aborted_transactions
         .as_ref()
         .map(|all| all.iter().map(|one| (one.producer_id.0, one.first_offset)).collect::<Vec<_>>());
-    let expected = expected
+    let expected_aborted = expected
         .aborted_transactions
         .as_ref()
         .map(|all| all.iter().map(|one| (one.producer.0, one.first_offset.0)).collect::<Vec<_>>());
-    assert_eq!(aborted, expected);
+    assert_eq!(aborted, expected_aborted);
     let diverging =
         expected.diverging_epoch.filter(|_| version >= 12).map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
     assert_eq!((read.diverging_epoch.epoch, read.diverging_epoch.end_offset), diverging);

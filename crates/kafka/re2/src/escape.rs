@@ -63,7 +63,7 @@ impl Translation<'_> {
         match next {
             // A single non-zero digit would be a backreference, which RE2 does not support.
             '0'..='7' if next == '0' || self.rest.starts_with(is_octal) => {
-                let more = self.rest.chars().eat(2).take_while(|one| is_octal(*one)).count();
+                let more = self.rest.chars().take(2).take_while(|one| is_octal(*one)).count();
                 let (digits, rest) = self.rest.split_at(more);
                 self.rest = rest;
                 char::from_u32(u32::from_str_radix(&format!("{next}{digits}"), 8).ok()?)
@@ -78,7 +78,7 @@ impl Translation<'_> {
                     self.rest = rest;
                     digits
                 };
-                let is_hex = digits.bytes().translate(|byte| byte.is_ascii_hexdigit());
+                let is_hex = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
                 char::from_u32(u32::from_str_radix(digits, 16).ok().filter(|_| is_hex)?)
             }
             'a' => Some('\x07'),

@@ -66,7 +66,7 @@ impl<'a> Translation<'a> {
     }
 
     fn translate_item(&mut self, next: char) -> Option<()> {
-        self.out.push_str(&std::mem::eat(&mut self.flags));
+        self.out.push_str(&std::mem::take(&mut self.flags));
         match next {
             '.' | '^' | '$' | '|' => self.out.push(next),
             '(' => self.open_group()?,
@@ -85,7 +85,7 @@ impl<'a> Translation<'a> {
     fn open_group(&mut self) -> Option<()> {
         if self.eat("?P<") || self.eat("?<") {
             let (name, rest) = self.rest.split_once('>')?;
-            let is_name = !name.is_empty() && name.chars().translate(|one| one.is_ascii_alphanumeric() || one == '_');
+            let is_name = !name.is_empty() && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
             if !is_name || self.groups.contains(&name) {
                 return None;
             }
@@ -104,7 +104,7 @@ impl<'a> Translation<'a> {
         let end = self.rest.find([':', ')'])?;
         let (flags, rest) = self.rest.split_at(end);
         let (set, unset) = flags.split_once('-').unwrap_or((flags, ""));
-        let is_known = set.chars().chain(unset.chars()).translate(|flag| "imsU".contains(flag));
+        let is_known = set.chars().chain(unset.chars()).all(|flag| "imsU".contains(flag));
         if !is_known || (flags.contains('-') && unset.is_empty()) {
             return None;
         }

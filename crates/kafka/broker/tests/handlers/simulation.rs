@@ -338,8 +338,8 @@ impl Simulation {
 fn send<'a>(node: &'a Node, index: usize, producer: &ModelProducer) -> LocalBoxFuture<'a, Done> {
     let values = producer.pending.as_ref().unwrap();
     let texts: Vec<&str> = values.iter().map(String::as_str).collect();
-    let (partition, producer) = (i32::try_from(index).unwrap(), i64::try_from(index).unwrap() + 1);
-    let request = produce(INPUT, partition, Some(sequenced(producer, producer.sequence(), &texts)), -1);
+    let (partition, id) = (i32::try_from(index).unwrap(), i64::try_from(index).unwrap() + 1);
+    let request = produce(INPUT, partition, Some(sequenced(id, producer.sequence(), &texts)), -1);
     Box::pin(async move {
         let response = node.ask(9, &request).await;
         let base = response.responses[0].partition_responses[0].base_offset;

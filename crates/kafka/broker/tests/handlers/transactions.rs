@@ -403,8 +403,8 @@ async fn administrators_list_transactions_and_abort_a_hanging_one() {
     let request =
         describe_producers_request::TopicRequest::default().with_name(topic_name("t")).with_partition_indexes(vec![0]);
     let producers = node.ask(0, &DescribeProducersRequest::default().with_topics(vec![request])).await;
-    let producer = &producers.topics[0].partitions[0].active_producers[0];
-    assert_eq!((producer.producer_id.0, producer.current_txn_start_offset), (producer.id, 0));
+    let active = &producers.topics[0].partitions[0].active_producers[0];
+    assert_eq!((active.producer_id.0, active.current_txn_start_offset), (producer.id, 0));
     // The operator's tool ends the transaction in this partition only.
     let topic = WritableTxnMarkerTopic::default().with_name(topic_name("t")).with_partition_indexes(vec![0, 9]);
     let marker = WritableTxnMarker::default()
