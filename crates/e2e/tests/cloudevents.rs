@@ -106,34 +106,14 @@ fn sdk_events_round_trip_and_are_routed() {
     node.ok(&["bus", "create", "shop", "--partitions", "3"]);
     let pattern = json!({"type": ["order"], "data": {"amount": [{"numeric": [">", 100]}]}}).to_string();
     node.ok(&["rule", "create", "large", "--bus", "shop", "--pattern", &pattern, "--to-topic", "large-orders"]);
-    let url = format!("http://{}/v1/buses/shop/events", node.http);
-    let mut posted = 0;
-    for program in ["events.py", "events.js"] {
-        for mode in Mode::ALL {
-            let events = events(program, mode);
-            // A repeated event with the same source and id is a duplicate.
-            let with_first_again = [&events[..], &events[..1]].concat();
-            let answers = run_script(program, &["post", &url, mode.name()], &with_first_again);
-            let sum = |field: &str| answers.iter().map(|answer| answer[field].as_u64().unwrap()).sum::<u64>();
-            assert_eq!(
-                (sum("accepted"), sum("duplicates")),
-                (events.len() as u64, 1),
-                "{program} {mode:?}: {answers:?}"
-            );
-            posted += events.len();
-        }
-    }
+    let posted = post_all(&node);
     let records = Family::Librdkafka.consume(&node.kafka, "bus.shop", posted);
     let rows = node.ok(&["topic", "list", "-o", "json"]);
     assert!(
         rows.lines().any(|row| row.contains("\"bus.shop\"") && row.contains(&format!("\"records\":{posted}"))),
         "{rows}"
     );
-    let routed = eventually("the rule has routed all that match", TIMEOUT, || {
-        let lines = node.ok(&["topic", "consume", "large-orders"]);
-        (lines.lines().count() == 6).then_some(lines)
-    });
-    let routed: Vec<Value> = routed.lines().map(|line| normalized(serde_json::from_str(line).unwrap())).collect();
+    let routed = routed_events(&node);
     let lying: Vec<Value> = records.iter().map(value_of).map(normalized).collect();
     let by_python: Vec<Value> = run_script("events.py", &["read"], &records).into_iter().map(normalized).collect();
     let scripted: Vec<Record> = records.iter().filter(|record| is_for_javascript(&value_of(record))).cloned().collect();
@@ -153,4 +133,34 @@ fn sdk_events_round_trip_and_are_routed() {
             assert_eq!(of_source(&routed, source), expected[..1], "{program} {mode:?}: as the rule routed it");
         }
     }
+}
+
+/// Posts the events of each SDK in every mode, and returns their number.
+fn post_all(node: &Node) -> usize {
+    let url = format!("http://{}/v1/buses/shop/events", node.http);
+    let mut posted = 0;
+    for program in ["events.py", "events.js"] {
+        for mode in Mode::ALL {
+            let events = events(program, mode);
+            // A repeated event with the same source and id is a duplicate.
+            let with_first_again = [&events[..], &events[..1]].concat();
+            let answers = run_script(program, &["post", &url, mode.name()], &with_first_again);
+            let sum = |field: &str| answers.iter().map(|answer| answer[field].as_u64().unwrap()).sum::<u64>();
+            assert_eq!(
+                (sum("accepted"), sum("duplicates")),
+                (events.len() as u64, 1),
+                "{program} {mode:?}: {answers:?}"
+            );
+            posted += events.len();
+        }
+    }
+    posted
+}
+
+fn routed_events(node: &Node) -> Vec<Value> {
+    let routed = eventually("the rule has routed all that match", TIMEOUT, || {
+        let lines = node.ok(&["topic", "consume", "large-orders"]);
+        (lines.lines().count() == 6).then_some(lines)
+    });
+    routed.lines().map(|line| normalized(serde_json::from_str(line).unwrap())).collect()
 }

@@ -126,15 +126,7 @@ fn assert_offload_is_transparent(settings: &[String]) {
     let before = Family::Librdkafka.consume(&node.kafka, "history", count);
     let answered = query_results(&node);
 
-    node.ok(&["tier", "offload", "unwanted"]);
-    node.ok(&["tier", "offload", "history"]);
-    // The active segment is empty and hot.
-    assert_eq!(states_of_segments(&node), ["both", "hot"]);
-    node.ok(&["tier", "offload", "history", "--drop-local"]);
-    assert_eq!(states_of_segments(&node), ["cold", "hot"]);
-    let status = rows(&node.ok(&["tier", "status", "history", "-o", "json"]));
-    assert!(status.iter().all(|row| row["local_start"] == row["high_watermark"]), "{status:?}");
-    assert!(status.iter().all(|row| row["segments_cold"].as_u64() > Some(1) && row["bytes_hot"] == 0), "{status:?}");
+    offload_and_drop_local(&node);
     assert_read_from_the_store(&node, &before);
     assert_eq!(query_results(&node), answered);
     assert!(!node.log().contains("not-to-be-logged"));
@@ -160,6 +152,18 @@ fn assert_offload_is_transparent(settings: &[String]) {
     assert_eq!((read("read_committed"), read("read_uncommitted")), (before.len(), before.len() + 10));
     assert!(!fresh.ok(&["topic", "list"]).contains("unwanted"), "only what was asked for is recovered");
     append_and_offload(&fresh, before);
+}
+
+fn offload_and_drop_local(node: &Node) {
+    node.ok(&["tier", "offload", "unwanted"]);
+    node.ok(&["tier", "offload", "history"]);
+    // The active segment is empty and hot.
+    assert_eq!(states_of_segments(node), ["both", "hot"]);
+    node.ok(&["tier", "offload", "history", "--drop-local"]);
+    assert_eq!(states_of_segments(node), ["cold", "hot"]);
+    let status = rows(node.ok(&["tier", "status", "history", "-o", "json"]));
+    assert!(status.iter().all(|row| row["local_start"] == row["high_watermark"]), "{status:?}");
+    assert!(status.iter().all(|row| row["segments_cold"].as_u64() > Some(1) && row["bytes_hot"] == 0), "{status:?}");
 }
 
 #[test]

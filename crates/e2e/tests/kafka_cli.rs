@@ -55,6 +55,13 @@ fn kafka_tools_manage_topics_and_configs() {
     assert!(described.contains("retention.ms=100000000000") && described.contains("Isr: 1"), "{described}");
     console.run(TOPICS, &["--alter", "--topic", "orders", "--partitions", "3"]);
 
+    alters_and_describes_configs(&console);
+    console.run(TOPICS, &["--delete", "--topic", "orders"]);
+    let left = console.run(TOPICS, &["--list", "--exclude-internal"]);
+    assert!(left.trim().is_empty(), "{left}");
+}
+
+fn alters_and_describes_configs(console: &Console<'_>) {
     let altered = console.run(
         CONFIGS,
         &[
@@ -74,9 +81,6 @@ fn kafka_tools_manage_topics_and_configs() {
     assert!(configs.contains("segment.bytes=2000000 ") && !configs.contains("retention.ms=100000000000"), "{configs}");
     let broker = console.run(CONFIGS, &["--describe", "--all", "--entity-type", "brokers", "--entity-name", "1"]);
     assert!(broker.contains("num.partitions=1 "), "{broker}");
-    console.run(TOPICS, &["--delete", "--topic", "orders"]);
-    let left = console.run(TOPICS, &["--list", "--exclude-internal"]);
-    assert!(left.trim().is_empty(), "{left}");
 }
 
 #[test]
@@ -159,6 +163,17 @@ fn kafka_tools_manage_groups() {
         "it goes on from there"
     );
 
+    describes_a_live_member(&node);
+    let gone = console.run(GROUPS, &["--delete-offsets", "--group", "readers", "--topic", "lines"]);
+    assert!(gone.contains("Successful"), "{gone}");
+    let deleted = console.run(GROUPS, &["--delete", "--group", "readers"]);
+    assert!(deleted.contains("successful"), "{deleted}");
+    let left = console.run(GROUPS, &["--list"]);
+    assert!(left.trim().is_empty(), "{left}");
+}
+
+fn describes_a_live_member(node: &Node) {
+    let console = Console(node);
     let member = Family::Librdkafka.group(&node.kafka, "lines", "readers");
     eventually("the member has its partition", Duration::from_secs(60), || (member.assigned() == [0]).then_some(()));
     let members = console.run(GROUPS, &["--describe", "--group", "readers", "--members", "--verbose"]);
@@ -170,10 +185,4 @@ fn kafka_tools_manage_groups() {
     let state = console.run(GROUPS, &["--describe", "--group", "readers", "--state"]);
     assert!(line_of(&state, &["readers"]).contains(&"Stable".to_owned()), "{state}");
     member.leave();
-    let gone = console.run(GROUPS, &["--delete-offsets", "--group", "readers", "--topic", "lines"]);
-    assert!(gone.contains("Successful"), "{gone}");
-    let deleted = console.run(GROUPS, &["--delete", "--group", "readers"]);
-    assert!(deleted.contains("successful"), "{deleted}");
-    let left = console.run(GROUPS, &["--list"]);
-    assert!(left.trim().is_empty(), "{left}");
 }

@@ -117,22 +117,8 @@ fn each_family_uses_each_listener(node: &Node, keys: &Keys) {
 }
 
 fn invalid_credentials_are_refused(node: &Node, keys: &Keys) {
-    let [plaintext, ssl, mtls, password, scram, _] = &node.listeners[..] else { panic!("{:?}", node.listeners) };
-    let ca = keys.path("ca.pem");
-    let refused = [
-        json!({"bootstrap": password, "mechanism": "PLAIN", "user": "alice", "password": "two"}),
-        json!({"bootstrap": scram, "ca": ca, "mechanism": "SCRAM-SHA-256", "user": "alice", "password": "two"}),
-        json!({"bootstrap": scram, "ca": ca, "mechanism": "SCRAM-SHA-512", "user": "nobody", "password": "two"}),
-        json!({"bootstrap": password, "mechanism": "SCRAM-SHA-256", "user": "alice", "password": "one"}),
-        json!({"bootstrap": plaintext, "mechanism": "PLAIN", "user": "alice", "password": "one"}),
-        json!({"bootstrap": mtls, "ca": ca}),
-    ];
-    let refused = refused.map(|mut listener| {
-        for (name, value) in [("name", json!("refused")), ("topic", json!("refused")), ("refused", json!(true))] {
-            listener[name] = value;
-        }
-        listener
-    });
+    let [plaintext, ssl, ..] = &node.listeners[..] else { panic!("{:?}", node.listeners) };
+    let refused = refused_configs(node, keys);
     let words = |family: &str| -> Vec<String> {
         let output = round_trip(family, &refused);
         output.iter().map(|output| output["values"][0].as_str().unwrap().to_owned()).collect()
@@ -158,6 +144,26 @@ fn invalid_credentials_are_refused(node: &Node, keys: &Keys) {
     );
     peers_of_another_protocol_are_closed(plaintext, ssl);
     refusals_are_logged(node);
+}
+
+/// Returns client settings that the listeners must refuse.
+fn refused_configs(node: &Node, keys: &Keys) -> [Value; 6] {
+    let [plaintext, _, mtls, password, scram, _] = &node.listeners[..] else { panic!("{:?}", node.listeners) };
+    let ca = keys.path("ca.pem");
+    let refused = [
+        json!({"bootstrap": password, "mechanism": "PLAIN", "user": "alice", "password": "two"}),
+        json!({"bootstrap": scram, "ca": ca, "mechanism": "SCRAM-SHA-256", "user": "alice", "password": "two"}),
+        json!({"bootstrap": scram, "ca": ca, "mechanism": "SCRAM-SHA-512", "user": "nobody", "password": "two"}),
+        json!({"bootstrap": password, "mechanism": "SCRAM-SHA-256", "user": "alice", "password": "one"}),
+        json!({"bootstrap": plaintext, "mechanism": "PLAIN", "user": "alice", "password": "one"}),
+        json!({"bootstrap": mtls, "ca": ca}),
+    ];
+    refused.map(|mut listener| {
+        for (name, value) in [("name", json!("refused")), ("topic", json!("refused")), ("refused", json!(true))] {
+            listener[name] = value;
+        }
+        listener
+    })
 }
 
 /// Sends TLS to a plaintext listener, and a Kafka request to a TLS listener.

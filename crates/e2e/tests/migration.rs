@@ -42,14 +42,7 @@ fn mirrormaker_migrates_a_topic_and_a_group() {
     };
     let options = ["--partitions", "2", "--config", "retention.ms=-1", "--config", "cleanup.policy=compact"];
     let _ = of_kafka("TopicCommand", &[&["--create", "--topic", "orders"], &options[..]].concat());
-    let send = |numbers: Range<u64>| {
-        let record = |number: u64| {
-            let text = STANDARD.encode(number.to_string());
-            // All keys are different because the topic is compacted.
-            json!({"partition": number % PARTITIONS, "key": text, "value": text, "headers": [], "timestamp": 1_700_000_000_000_i64})
-        };
-        Family::Librdkafka.produce(&kafka.bootstrap, "orders", "none", &numbers.map(record).collect::<Vec<_>>());
-    };
+    let send = |numbers| produce(&kafka, numbers);
     let commit = |offset: u64| {
         let group = ["--group", "billing", "--topic", "orders", "--reset-offsets", "--execute"];
         let _ = of_kafka(
@@ -70,23 +63,42 @@ fn mirrormaker_migrates_a_topic_and_a_group() {
     commit(1_400);
     let whole = read(&kafka.bootstrap);
     eventually("every record is there once", TIMEOUT, || (read(&node.kafka) == whole).then_some(()));
-    let offsets = eventually("the group is there", TIMEOUT, || {
+    let offsets = wait_for_group_offsets(&node, whole.len());
+    drop(mirror);
+    assert_offsets_are_translated(&node, &offsets);
+    let topic: Value = serde_json::from_str(&node.ok(&["topic", "describe", "orders", "-o", "json"])).unwrap();
+    assert_eq!(topic["configs"], json!({"cleanup.policy": "compact", "retention.ms": "-1"}));
+    assert_eq!(of_kafka("TopicCommand", &["--list"]), "__consumer_offsets\norders\n", "nothing is written to Kafka");
+}
+
+/// Waits until the group has an offset for each of the partitions.
+fn wait_for_group_offsets(node: &Node, partitions: usize) -> Vec<Value> {
+    eventually("the group is there", TIMEOUT, || {
         let group = node.run(&["group", "describe", "billing", "-o", "json"]);
         let group: Value = serde_json::from_slice(&group.stdout).ok()?;
-        group["offsets"].as_array().filter(|offsets| offsets.len() == whole.len()).cloned()
-    });
-    drop(mirror);
+        group["offsets"].as_array().filter(|offsets| offsets.len() == partitions).cloned()
+    })
+}
+
+/// Checks that the translated `offsets` skip no record that the group has not read.
+fn assert_offsets_are_translated(node: &Node, offsets: &[Value]) {
     let records = Family::Librdkafka.consume(&node.kafka, "orders", 3_000);
-    for place in offsets {
+    for position in offsets {
         let is_next = |record: &&Value| {
-            record["partition"] == place["partition"] && record["offset"].as_u64() >= place["offset"].as_u64()
+            record["partition"] == position["partition"] && record["offset"].as_u64() >= position["offset"].as_u64()
         };
         let next = STANDARD.decode(records.iter().find(is_next).unwrap()["value"].as_str().unwrap()).unwrap();
         let next: u64 = String::from_utf8(next).unwrap().parse().unwrap();
         // MirrorMaker only knows some offset pairs, and chooses one below the group's offset.
-        assert!((1..=1_400).contains(&(next / PARTITIONS)), "{place}: {next}");
+        assert!((1..=1_400).contains(&(next / PARTITIONS)), "{position}: {next}");
     }
-    let topic: Value = serde_json::from_str(&node.ok(&["topic", "describe", "orders", "-o", "json"])).unwrap();
-    assert_eq!(topic["configs"], json!({"cleanup.policy": "compact", "retention.ms": "-1"}));
-    assert_eq!(of_kafka("TopicCommand", &["--list"]), "__consumer_offsets\norders\n", "nothing is written to Kafka");
+}
+
+fn produce(kafka: &Kafka, numbers: Range<u64>) {
+    let record = |number: u64| {
+        let text = STANDARD.encode(number.to_string());
+        // All keys are different because the topic is compacted.
+        json!({"partition": number % PARTITIONS, "key": text, "value": text, "headers": [], "timestamp": 1_700_000_000_000_i64})
+    };
+    Family::Librdkafka.produce(&kafka.bootstrap, "orders", "none", &numbers.map(record).collect::<Vec<_>>());
 }

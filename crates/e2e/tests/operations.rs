@@ -86,17 +86,7 @@ fn group_and_lag_metrics_are_current() {
 #[test]
 fn metrics_use_kafkas_names() {
     let node = Node::start(&[]);
-    node.ok(&["topic", "create", "orders", "--partitions", "3"]);
-    node.ok(&["stream", "create", "CREATE STREAM copied AS SELECT _value FROM orders"]);
-    produce(&node, "orders", 100);
-    node.ok(&["sql", "-c", "SELECT count(*) FROM orders"]);
-    let _ = node.fails(&["sql", "-c", "SELECT nothing FROM orders"]);
-    node.ok(&["bus", "create", "shop"]);
-    let event = node.folder().join("event.json");
-    std::fs::write(&event, r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"}"#).unwrap();
-    for _ in 0..2 {
-        node.ok(&["bus", "put", "shop", event.to_str().unwrap()]);
-    }
+    run_a_stream_queries_and_events(&node);
     let now = eventually("the stream has read all", TIMEOUT, || {
         let now = metrics(&node);
         let read = now.get("millstream_task_records_in_total{kind=\"stream\",name=\"copied\"}") == Some(&100.0);
@@ -125,6 +115,20 @@ fn metrics_use_kafkas_names() {
     let started = now["millstream_start_time_seconds"];
     let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs_f64();
     assert!((clock - 600.0..=clock).contains(&started), "{started} is not when the node was started");
+}
+
+fn run_a_stream_queries_and_events(node: &Node) {
+    node.ok(&["topic", "create", "orders", "--partitions", "3"]);
+    node.ok(&["stream", "create", "CREATE STREAM copied AS SELECT _value FROM orders"]);
+    produce(node, "orders", 100);
+    node.ok(&["sql", "-c", "SELECT count(*) FROM orders"]);
+    let _ = node.fails(&["sql", "-c", "SELECT nothing FROM orders"]);
+    node.ok(&["bus", "create", "shop"]);
+    let event = node.folder().join("event.json");
+    std::fs::write(&event, r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"}"#).unwrap();
+    for _ in 0..2 {
+        node.ok(&["bus", "put", "shop", event.to_str().unwrap()]);
+    }
 }
 
 #[test]
@@ -250,11 +254,7 @@ fn a_removed_data_folder_fails_alone_and_returns_without_a_restart() {
     let disks = tempfile::tempdir().unwrap();
     let [second, third, away] = ["second", "third", "away"].map(|name| disks.path().join(name));
     let mut node = Node::start(&[&format!("log.dirs={},{}", second.display(), third.display())]);
-    let topics: Vec<String> = (0..6).map(|number| format!("t{number}")).collect();
-    for topic in &topics {
-        node.ok(&["topic", "create", topic]);
-        produce(&node, topic, 10);
-    }
+    let topics = create_filled_topics(&node);
     let is_there = |topic: &&String| third.join(format!("{topic}-0")).is_dir();
     let (there, elsewhere): (Vec<&String>, Vec<&String>) = topics.iter().partition(is_there);
     assert!(there.len() >= 2 && elsewhere.len() >= 2, "a third of all are in each: {there:?}");
@@ -289,6 +289,15 @@ fn a_removed_data_folder_fails_alone_and_returns_without_a_restart() {
     }
     assert_eq!(Family::FranzGo.consume(&node.kafka, elsewhere[0], 30).len(), 30);
     assert!(node.stop());
+}
+
+fn create_filled_topics(node: &Node) -> Vec<String> {
+    let topics: Vec<String> = (0..6).map(|number| format!("t{number}")).collect();
+    for topic in &topics {
+        node.ok(&["topic", "create", topic]);
+        produce(node, topic, 10);
+    }
+    topics
 }
 
 /// Moves the only replica of a topic to another data folder with Kafka's own tool, and waits until the tool reports

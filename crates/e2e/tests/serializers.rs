@@ -172,6 +172,11 @@ fn use_registered_schemas(
     assert_eq!((&unknown["status"], &unknown["code"]), (&json!(404), &json!(40401)), "{unknown}");
     all.extend([later, people().remove(0)]);
 
+    read_with_reader_schemas(versions, registry, topic, &all);
+    all
+}
+
+fn read_with_reader_schemas(versions: &Versions, registry: &Registry<'_>, topic: &str, all: &[Value]) {
     if versions.kind == "avro" {
         // Avro schema resolution: an old value gets the default of the new field, and an old reader does not see the
         // new field.
@@ -187,7 +192,6 @@ fn use_registered_schemas(
     } else {
         assert_eq!(registry.read(topic, 5, Some(&versions.wider)), all);
     }
-    all
 }
 
 fn assert_sql_reads_fields(node: &Node, kind: &str, written: &[Value]) {

@@ -98,12 +98,7 @@ fn acknowledged_share_records_are_never_redelivered() {
         &[&first],
         &[("plain", &[1]), ("reject", &[1]), ("release-once", &[1, 2]), ("release-always", &[1, 2, 3])],
     );
-    let dead: Vec<String> = Family::Librdkafka
-        .consume(&node.kafka, DEAD_LETTER_TOPIC, 2)
-        .iter()
-        .map(|record| String::from_utf8(STANDARD.decode(record["value"].as_str().unwrap()).unwrap()).unwrap())
-        .collect();
-    assert_eq!(dead, ["reject", "release-always"], "what was given up is kept for somebody to look at");
+    assert_dead_letters(&node);
 
     let second = member(&node, "explicit", &[]);
     eventually("both are members", TIMEOUT, || {
@@ -130,6 +125,15 @@ fn acknowledged_share_records_are_never_redelivered() {
     assert_eq!(deliveries(&[&third]).len(), 1, "and is not now: {:?}", deliveries(&[&third]));
     third.leave();
     administrators_see_and_set_offsets(&node);
+}
+
+fn assert_dead_letters(node: &Node) {
+    let dead: Vec<String> = Family::Librdkafka
+        .consume(&node.kafka, DEAD_LETTER_TOPIC, 2)
+        .iter()
+        .map(|record| String::from_utf8(STANDARD.decode(record["value"].as_str().unwrap()).unwrap()).unwrap())
+        .collect();
+    assert_eq!(dead, ["reject", "release-always"], "what was given up is kept for somebody to look at");
 }
 
 /// The group has no members left and has read everything.

@@ -61,7 +61,26 @@ fn malformed_batch_is_refused_with_kafkas_code() {
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "target"]);
     let good = batch(Codec::None, &[b"one", b"two", b"three"]);
-    let twice = [good.clone(), good.clone()].concat();
+    let cases = malformed_batches(&good);
+    let mut connection = Connection::open(&node);
+    for (records, code, words) in cases {
+        let (found, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 0, &records)));
+        assert_eq!(found, code, "{words:?}: {message}");
+        assert_contains(&message, words);
+        bystander.wait_for_progress();
+    }
+    let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 9, &good)));
+    assert_eq!(code, UNKNOWN_TOPIC_OR_PARTITION, "{message}");
+    assert_eq!(node.ok(&["topic", "consume", "target"]), "");
+    // The connection and the partition still work.
+    assert_eq!(produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 0, &good))).1, 0);
+    assert_eq!(node.ok(&["topic", "consume", "target"]), "one\ntwo\nthree\n");
+    bystander.assert_unaffected(&node);
+}
+
+/// Malformed batches with the expected error code and parts of the message. `good` is a valid batch.
+fn malformed_batches(good: &[u8]) -> Vec<(Vec<u8>, i16, &'static [&'static str])> {
+    let twice = good.repeat(2);
     let count = |count: i32| tampered(RECORD_COUNT, &count.to_be_bytes());
     let delta = |delta: i32| tampered(LAST_OFFSET_DELTA, &delta.to_be_bytes());
     // The record count matches the offset delta, but not the actual number of records.
@@ -70,7 +89,7 @@ fn malformed_batch_is_refused_with_kafkas_code() {
         made[LAST_OFFSET_DELTA..LAST_OFFSET_DELTA + 4].copy_from_slice(&(count - 1).to_be_bytes());
         with_valid_crc(made)
     };
-    let cases: Vec<(Vec<u8>, i16, &[&str])> = vec![
+    vec![
         (with_stale_crc(RECORDS + 8, b"x"), CORRUPT_MESSAGE, &["CRC"]),
         (with_stale_crc(CRC, &[0; 4]), CORRUPT_MESSAGE, &["CRC", "00000000"]),
         (count(2), INVALID_RECORD, &["2 records", "delta"]),
@@ -96,21 +115,7 @@ fn malformed_batch_is_refused_with_kafkas_code() {
         (Vec::new(), INVALID_RECORD, &["0 batches"]),
         (twice, INVALID_RECORD, &["2 batches for one partition", "exactly one"]),
         (batch(Codec::None, &[&vec![7; 2 << 20]]), MESSAGE_TOO_LARGE, &["2097", "1048588", "max.message.bytes"]),
-    ];
-    let mut connection = Connection::open(&node);
-    for (records, code, words) in cases {
-        let (found, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 0, &records)));
-        assert_eq!(found, code, "{words:?}: {message}");
-        assert_contains(&message, words);
-        bystander.wait_for_progress();
-    }
-    let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 9, &good)));
-    assert_eq!(code, UNKNOWN_TOPIC_OR_PARTITION, "{message}");
-    assert_eq!(node.ok(&["topic", "consume", "target"]), "");
-    // The connection and the partition still work.
-    assert_eq!(produced(&mut connection.ask(api::PRODUCE, 8, &produce("target", 0, &good))).1, 0);
-    assert_eq!(node.ok(&["topic", "consume", "target"]), "one\ntwo\nthree\n");
-    bystander.assert_unaffected(&node);
+    ]
 }
 
 /// Maximum memory growth of the node by decompression bombs: the 64 MiB limit of a reader, multiplied by the number of

@@ -51,19 +51,7 @@ fn malformed_line_follows_the_error_policy() {
 fn file_in_the_wrong_format_stops_its_connector() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
-    let named = |name: &str| format!("path={}", node.folder().join(name).display());
-    file(&node, "wrong.csv", "n,name\nx,b\n");
-    file(&node, "open.csv", "n,name\n1,\"open\n");
-    file(&node, "broken.jsonl", "{\"a\":1}\n{\"a\":\n{\"a\":3}\n");
-    file(&node, "noise.csv.gz", [7_u8; 3_000]);
-    file(&node, "noise.csv.zst", [7_u8; 3_000]);
-    create(&node, "wrong", &[&named("wrong.csv"), "types={\"n\":\"integer\"}"]);
-    create(&node, "open", &[&named("open.csv")]);
-    create(&node, "broken", &[&named("broken.jsonl"), "format=json-lines"]);
-    create(&node, "gzip", &[&named("noise.csv.gz")]);
-    create(&node, "zstd", &[&named("noise.csv.zst")]);
-    create(&node, "folder", &[&format!("path={}", node.folder().display())]);
-    create(&node, "absent", &[&named("absent.csv")]);
+    create_misconfigured_connectors(&node);
     fails_with(
         &node,
         "connector",
@@ -89,6 +77,22 @@ fn file_in_the_wrong_format_stops_its_connector() {
     file(&node, "absent.csv", "n\n1\n");
     deployment(&node, "connector", "absent", |row| row["state"] == "finished");
     bystander.assert_unaffected(&node);
+}
+
+fn create_misconfigured_connectors(node: &Node) {
+    let named = |name: &str| format!("path={}", node.folder().join(name).display());
+    file(node, "wrong.csv", "n,name\nx,b\n");
+    file(node, "open.csv", "n,name\n1,\"open\n");
+    file(node, "broken.jsonl", "{\"a\":1}\n{\"a\":\n{\"a\":3}\n");
+    file(node, "noise.csv.gz", [7_u8; 3_000]);
+    file(node, "noise.csv.zst", [7_u8; 3_000]);
+    create(node, "wrong", &[&named("wrong.csv"), "types={\"n\":\"integer\"}"]);
+    create(node, "open", &[&named("open.csv")]);
+    create(node, "broken", &[&named("broken.jsonl"), "format=json-lines"]);
+    create(node, "gzip", &[&named("noise.csv.gz")]);
+    create(node, "zstd", &[&named("noise.csv.zst")]);
+    create(node, "folder", &[&format!("path={}", node.folder().display())]);
+    create(node, "absent", &[&named("absent.csv")]);
 }
 
 fn append(node: &Node, topic: &str, value: &str) {

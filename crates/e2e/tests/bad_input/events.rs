@@ -12,6 +12,10 @@ fn with(rest: &str) -> String {
 
 /// Content type, body, and expected parts of the error message.
 fn invalid_events() -> Vec<(&'static str, String, &'static [&'static str])> {
+    [events_with_invalid_attributes(), invalid_bodies()].concat()
+}
+
+fn events_with_invalid_attributes() -> Vec<(&'static str, String, &'static [&'static str])> {
     vec![
         (
             ONE,
@@ -33,6 +37,11 @@ fn invalid_events() -> Vec<(&'static str, String, &'static [&'static str])> {
             &["data_base64: expected nothing, since there is data"],
         ),
         (ONE, with(r#""id":"1","data_base64":"***""#), &["data_base64: expected a string in base64, found \"***\""]),
+    ]
+}
+
+fn invalid_bodies() -> Vec<(&'static str, String, &'static [&'static str])> {
+    vec![
         (ONE, r#"{"specversion":"#.into(), &["the body is not JSON", "line 1 column 15"]),
         (ONE, String::new(), &["the body is not JSON", "EOF"]),
         (ONE, "[1]".into(), &["expected a JSON object, found [1]"]),
@@ -97,10 +106,25 @@ fn an_invalid_rule_is_refused_with_the_field_name() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
     node.ok(&["bus", "create", "shop"]);
-    let create = |args: &[&str], code: i32, words: &[&str]| {
-        assert_refused(&node, &[&["rule", "create", "r"], args].concat(), code, words);
-    };
-    let to = ["--to-topic", "out"];
+    invalid_patterns_are_refused(&node);
+    invalid_sources_and_targets_are_refused(&node);
+    invalid_bus_commands_are_refused(&node);
+    assert!(node.ok(&["rule", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
+    bystander.assert_unaffected(&node);
+}
+
+fn invalid_bus_commands_are_refused(node: &Node) {
+    assert_refused(node, &["bus", "create", "bad name"], 1, &["\"bus.bad name\"", "ASCII alphanumerics"]);
+    assert_refused(node, &["bus", "create", "shop"], 1, &["already exists"]);
+    assert_refused(node, &["bus", "describe", "none"], 1, &["bus \"none\" does not exist"]);
+}
+
+fn assert_rule_refused(node: &Node, args: &[&str], code: i32, words: &[&str]) {
+    assert_refused(node, &[&["rule", "create", "r"], args].concat(), code, words);
+}
+
+fn invalid_patterns_are_refused(node: &Node) {
+    let create = |args: &[&str], code: i32, words: &[&str]| assert_rule_refused(node, args, code, words);
     let on = |pattern: &'static str| ["--bus", "shop", "--to-topic", "out", "--pattern", pattern];
     create(&on("{\"type\":"), 2, &["--pattern can't be read", "column 8"]);
     create(
@@ -114,6 +138,11 @@ fn an_invalid_rule_is_refused_with_the_field_name() {
         1,
         &["pattern field n[0].numeric: expected a list such as", "found [\">\",\"x\"]"],
     );
+}
+
+fn invalid_sources_and_targets_are_refused(node: &Node) {
+    let create = |args: &[&str], code: i32, words: &[&str]| assert_rule_refused(node, args, code, words);
+    let to = ["--to-topic", "out"];
     create(
         &["--bus", "none", "--pattern", r#"{"a":[1]}"#, to[0], to[1]],
         1,
@@ -141,11 +170,6 @@ fn an_invalid_rule_is_refused_with_the_field_name() {
         2,
         &["--pattern can't be read: recursion limit exceeded"],
     );
-    assert_refused(&node, &["bus", "create", "bad name"], 1, &["\"bus.bad name\"", "ASCII alphanumerics"]);
-    assert_refused(&node, &["bus", "create", "shop"], 1, &["already exists"]);
-    assert_refused(&node, &["bus", "describe", "none"], 1, &["bus \"none\" does not exist"]);
-    assert!(node.ok(&["rule", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.assert_unaffected(&node);
 }
 
 #[test]

@@ -54,6 +54,23 @@ fn foreign_data_folder_is_refused_and_unchanged() {
     other.ok(&["topic", "create", "kept"]);
     assert!(other.stop());
     let data = other.data();
+    foreign_meta_properties_are_refused(&data);
+    // A metadata log of a future version.
+    let log = std::fs::read_dir(data.join("metadata")).unwrap().map(|entry| entry.unwrap().path());
+    let log = log.filter(|path| path.extension().is_some_and(|end| end == "log")).min().unwrap();
+    let bytes = std::fs::read(&log).unwrap();
+    let mut damaged = bytes.clone();
+    damaged[..4].copy_from_slice(b"\xff\xff\xff\xff");
+    std::fs::write(&log, &damaged).unwrap();
+    assert_serve_fails(&data, ANY, ANY, 1, &["metadata", log.file_name().unwrap().to_str().unwrap()]);
+    std::fs::write(&log, &bytes).unwrap();
+    other.restart();
+    assert!(other.ok(&["topic", "list"]).contains("kept"), "the topic survives the refused starts");
+    bystander.assert_unaffected(&node);
+    assert!(node.stop());
+}
+
+fn foreign_meta_properties_are_refused(data: &Path) {
     let meta = data.join("meta.properties");
     let was = std::fs::read_to_string(&meta).unwrap();
     let with = |line: &str, instead: &str| {
@@ -69,25 +86,12 @@ fn foreign_data_folder_is_refused_and_unchanged() {
         ("\u{0}\u{1}".to_owned(), ["is damaged", "it has no version", "restore the file"]),
     ] {
         std::fs::write(&meta, &content).unwrap();
-        assert_serve_fails(&data, ANY, ANY, 1, &[&words[..], &["meta.properties"]].concat());
+        assert_serve_fails(data, ANY, ANY, 1, &[&words[..], &["meta.properties"]].concat());
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), content, "the file is left as it is");
     }
     std::fs::remove_file(&meta).unwrap();
-    assert_serve_fails(&data, ANY, ANY, 1, &["meta.properties", "the folder has a metadata log", "is missing"]);
+    assert_serve_fails(data, ANY, ANY, 1, &["meta.properties", "the folder has a metadata log", "is missing"]);
     std::fs::write(&meta, &was).unwrap();
-    // A metadata log of a future version.
-    let log = std::fs::read_dir(data.join("metadata")).unwrap().map(|entry| entry.unwrap().path());
-    let log = log.filter(|path| path.extension().is_some_and(|end| end == "log")).min().unwrap();
-    let bytes = std::fs::read(&log).unwrap();
-    let mut damaged = bytes.clone();
-    damaged[..4].copy_from_slice(b"\xff\xff\xff\xff");
-    std::fs::write(&log, &damaged).unwrap();
-    assert_serve_fails(&data, ANY, ANY, 1, &["metadata", log.file_name().unwrap().to_str().unwrap()]);
-    std::fs::write(&log, &bytes).unwrap();
-    other.restart();
-    assert!(other.ok(&["topic", "list"]).contains("kept"), "the topic survives the refused starts");
-    bystander.assert_unaffected(&node);
-    assert!(node.stop());
 }
 
 /// A small file system in its own namespace. It disappears with the process that holds the namespace.
@@ -170,19 +174,7 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     node.ok(&["topic", "create", "target", "--config", "retention.ms=-1"]);
     assert_eq!(append(&node, "before").0, 200);
     disk.fill();
-    // The last page of a log may have free space, so the value must be larger than a page.
-    let large = "x".repeat(20_000);
-    let refusal = eventually("an append is refused", TIMEOUT, || {
-        let (status, answer) = append(&node, &large);
-        (status != 200).then_some((status, answer))
-    });
-    assert_eq!(refusal.0, 503, "{}", refusal.1);
-    assert_contains(
-        &refusal.1,
-        &["exhausted", "target-0", ".log: No space left on device", "free some space on the disk, and try again"],
-    );
-    let client = run_script("once.py", &[&node.kafka, "target", &large.len().to_string()], &[]);
-    assert_eq!(client, [json!({"told": "KAFKA_STORAGE_ERROR"})], "a real client is told too");
+    appends_are_refused(&node);
     // Existing records can still be read, since reads need no disk space.
     assert_eq!(node.ok(&["topic", "consume", "target"]), "before\n");
     assert_eq!(rows(&node.ok(&["sql", "-o", "json", "-c", "SELECT count(*) AS n FROM target"]))[0]["n"], 1);
@@ -201,6 +193,22 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     assert_eq!(bystander.read_back(&node), kept, "and all of it is there after a kill");
     assert_eq!(node.ok(&["topic", "consume", "target"]), values);
     assert_eq!(append(&node, "at last").0, 200);
+}
+
+fn appends_are_refused(node: &Node) {
+    // The last page of a log may have free space, so the value must be larger than a page.
+    let large = "x".repeat(20_000);
+    let refusal = eventually("an append is refused", TIMEOUT, || {
+        let (status, answer) = append(node, &large);
+        (status != 200).then_some((status, answer))
+    });
+    assert_eq!(refusal.0, 503, "{}", refusal.1);
+    assert_contains(
+        &refusal.1,
+        &["exhausted", "target-0", ".log: No space left on device", "free some space on the disk, and try again"],
+    );
+    let client = run_script("once.py", &[&node.kafka, "target", &large.len().to_string()], &[]);
+    assert_eq!(client, [json!({"told": "KAFKA_STORAGE_ERROR"})], "a real client is told too");
 }
 
 #[test]

@@ -24,10 +24,27 @@ fn assert_serves(node: &Node) {
 fn malformed_frames_close_their_connection_with_a_reason() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
+    let cases = malformed_frames();
+    for (bytes, words) in cases {
+        let mut connection = Connection::open(&node);
+        connection.raw(&bytes);
+        assert!(connection.closed().is_empty(), "{words:?}");
+        wait_for_log(&node, words);
+        bystander.wait_for_progress();
+    }
+    // ApiVersions gets a response in any version, because clients send it first.
+    let mut connection = Connection::open(&node);
+    assert_eq!(connection.ask(api::API_VERSIONS, 99, &Body::default()).i16(), 35, "UNSUPPORTED_VERSION");
+    assert_eq!(connection.ask(api::API_VERSIONS, 0, &Body::default()).i16(), 0, "the connection goes on");
+    bystander.assert_unaffected(&node);
+}
+
+/// Malformed frames with the expected parts of the log line.
+fn malformed_frames() -> Vec<(Vec<u8>, &'static [&'static str])> {
     let topic_cut_short = request(api::METADATA, 4, &Body::default().i32(1).i16(10).raw(b"few"));
     let of_size = |size: i32| Body::default().i32(size).0;
     let framed = |frame: &[u8]| Body::default().bytes(frame).0;
-    let cases: Vec<(Vec<u8>, &[&str])> = vec![
+    vec![
         (
             b"GET / HTTP/1.1\r\nHost: kafka\r\n\r\n".to_vec(),
             &["invalid request size 1195725856", "0 to 104857600", "Is the peer a Kafka client?"],
@@ -45,19 +62,7 @@ fn malformed_frames_close_their_connection_with_a_reason() {
         ),
         (framed(&request(api::METADATA, 99, &Body::default())), &["Metadata v99 is not supported", "ApiVersions"]),
         (framed(&request(api::PRODUCE, 2, &Body::default())), &["Produce v2 is not supported"]),
-    ];
-    for (bytes, words) in cases {
-        let mut connection = Connection::open(&node);
-        connection.raw(&bytes);
-        assert!(connection.closed().is_empty(), "{words:?}");
-        wait_for_log(&node, words);
-        bystander.wait_for_progress();
-    }
-    // ApiVersions gets a response in any version, because clients send it first.
-    let mut connection = Connection::open(&node);
-    assert_eq!(connection.ask(api::API_VERSIONS, 99, &Body::default()).i16(), 35, "UNSUPPORTED_VERSION");
-    assert_eq!(connection.ask(api::API_VERSIONS, 0, &Body::default()).i16(), 0, "the connection goes on");
-    bystander.assert_unaffected(&node);
+    ]
 }
 
 #[test]
@@ -97,9 +102,26 @@ fn hostile_counts_reserve_nothing() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
     let before = resident_bytes(&node);
+    let mut cases = hostile_counts();
+    cases.extend(hostile_compact_counts());
+    for (api, version, body, words) in &cases {
+        for _ in 0..50 {
+            let mut connection = Connection::open(&node);
+            connection.frame(&request(*api, *version, body));
+            assert!(connection.closed().is_empty(), "{words:?}");
+        }
+        wait_for_log(&node, words);
+        bystander.wait_for_progress();
+    }
+    let grown = resident_bytes(&node).saturating_sub(before);
+    assert!(grown < GROWTH_BYTES_MAX, "the node holds {grown} bytes more");
+    bystander.assert_unaffected(&node);
+}
+
+/// API, version and body of requests with hostile counts, and the expected parts of the log line.
+fn hostile_counts() -> Vec<(i16, i16, Body, &'static [&'static str])> {
     let produce = || Body::default().i16(-1).i16(-1).i32(1_000);
-    let varint = [0xff, 0xff, 0xff, 0xff, 0x0f];
-    let cases: Vec<(i16, i16, Body, &[&str])> = vec![
+    vec![
         (api::METADATA, 4, Body::default().i32(i32::MAX), &["field Topics", "2147483647 elements"]),
         (api::METADATA, 4, Body::default().i32(i32::MIN), &["field Topics", "-2147483648"]),
         (api::PRODUCE, 8, produce().i32(i32::MAX), &["field TopicData", "2147483647 elements"]),
@@ -128,22 +150,16 @@ fn hostile_counts_reserve_nothing() {
             Body::default().text("g").i32(10_000).i32(10_000).text("").i16(-1).text("consumer").i32(i32::MAX),
             &["field Protocols"],
         ),
-        // In flexible versions, empty tagged fields end the header, and counts are varints.
+    ]
+}
+
+/// In flexible versions, empty tagged fields end the header, and counts are varints.
+fn hostile_compact_counts() -> Vec<(i16, i16, Body, &'static [&'static str])> {
+    let varint = [0xff, 0xff, 0xff, 0xff, 0x0f];
+    vec![
         (api::METADATA, 12, Body::default().raw(&[0]).raw(&varint), &["field Topics", "4294967294 elements"]),
         (api::METADATA, 12, Body::default().raw(&[0, 1, 0, 0]).raw(&varint), &["MetadataRequest v12"]),
-    ];
-    for (api, version, body, words) in &cases {
-        for _ in 0..50 {
-            let mut connection = Connection::open(&node);
-            connection.frame(&request(*api, *version, body));
-            assert!(connection.closed().is_empty(), "{words:?}");
-        }
-        wait_for_log(&node, words);
-        bystander.wait_for_progress();
-    }
-    let grown = resident_bytes(&node).saturating_sub(before);
-    assert!(grown < GROWTH_BYTES_MAX, "the node holds {grown} bytes more");
-    bystander.assert_unaffected(&node);
+    ]
 }
 
 #[test]

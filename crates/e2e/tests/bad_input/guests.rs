@@ -29,39 +29,7 @@ fn invalid_component_is_refused_at_deployment() {
     let node = Node::start(&["function.component.bytes=2000000"]);
     let bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "input"]);
-    let hostile = std::fs::read(function("hostile/hostile.wasm")).unwrap();
-    let mut truncated = hostile.clone();
-    truncated.truncate(hostile.len() / 2);
-    let mut damaged = hostile;
-    damaged.iter_mut().skip(4_000).step_by(97).for_each(|byte| *byte ^= 0xff);
-    let files = [
-        (
-            file(&node, "words.wasm", "I am a component, honestly"),
-            vec!["words.wasm: this is not a WebAssembly component"],
-        ),
-        (file(&node, "empty.wasm", ""), vec!["empty.wasm", "not a WebAssembly component"]),
-        (
-            file(&node, "module.wasm", b"\0asm\x01\0\0\0"),
-            vec!["not a WebAssembly component", "millstream function build"],
-        ),
-        (
-            file(&node, "nothing.wasm", b"\0asm\x0d\0\x01\0"),
-            vec!["millstream:transform/transform@1.0.0", "exports nothing"],
-        ),
-        (
-            file(&node, "truncated.wasm", truncated),
-            vec!["truncated.wasm", "not a WebAssembly component", "out of bounds"],
-        ),
-        (file(&node, "damaged.wasm", damaged), vec!["damaged.wasm", "not a WebAssembly component"]),
-        (
-            file(&node, "large.wasm", vec![0; 2_000_001]),
-            vec!["large.wasm", "larger than 2000000 bytes", "raise function.component.bytes"],
-        ),
-        (
-            function("hostile/hostile-sockets.wasm"),
-            vec!["imports \"wasi:sockets/", "which is not available to functions", "They can import", "no sockets"],
-        ),
-    ];
+    let files = invalid_components(&node);
     for (path, words) in files {
         assert_refused(&node, &["function", "deploy", "f", &path, "--input", "input", "--to", "output"], 1, &words);
     }
@@ -69,6 +37,43 @@ fn invalid_component_is_refused_at_deployment() {
     assert_refused(&node, &absent, 1, &["can't read absent.wasm", "No such file"]);
     assert!(node.ok(&["function", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
     bystander.assert_unaffected(&node);
+}
+
+/// Writes invalid components. Returns their paths with the expected parts of the error.
+fn invalid_components(node: &Node) -> [(String, Vec<&'static str>); 8] {
+    let hostile = std::fs::read(function("hostile/hostile.wasm")).unwrap();
+    let mut truncated = hostile.clone();
+    truncated.truncate(hostile.len() / 2);
+    let mut damaged = hostile;
+    damaged.iter_mut().skip(4_000).step_by(97).for_each(|byte| *byte ^= 0xff);
+    [
+        (
+            file(node, "words.wasm", "I am a component, honestly"),
+            vec!["words.wasm: this is not a WebAssembly component"],
+        ),
+        (file(node, "empty.wasm", ""), vec!["empty.wasm", "not a WebAssembly component"]),
+        (
+            file(node, "module.wasm", b"\0asm\x01\0\0\0"),
+            vec!["not a WebAssembly component", "millstream function build"],
+        ),
+        (
+            file(node, "nothing.wasm", b"\0asm\x0d\0\x01\0"),
+            vec!["millstream:transform/transform@1.0.0", "exports nothing"],
+        ),
+        (
+            file(node, "truncated.wasm", truncated),
+            vec!["truncated.wasm", "not a WebAssembly component", "out of bounds"],
+        ),
+        (file(node, "damaged.wasm", damaged), vec!["damaged.wasm", "not a WebAssembly component"]),
+        (
+            file(node, "large.wasm", vec![0; 2_000_001]),
+            vec!["large.wasm", "larger than 2000000 bytes", "raise function.component.bytes"],
+        ),
+        (
+            function("hostile/hostile-sockets.wasm"),
+            vec!["imports \"wasi:sockets/", "which is not available to functions", "They can import", "no sockets"],
+        ),
+    ]
 }
 
 #[test]
@@ -86,6 +91,16 @@ fn invalid_function_settings_are_named() {
     deploy(&["--to", "o", "--settings", "{\"x\":"], 2, &["--settings is not JSON", "column 5"]);
     deploy(&["--to", "bad name"], 1, &["outputs is \"bad name\"", "expected a topic name"]);
     deploy(&["--to", "o", "--on-error", "dead-letter"], 1, &["dead_letter_topic"]);
+    failures_in_configure_are_refused(deploy);
+    let name = ["function", "deploy", "bad name", &component, "--input", "input", "--to", "o"];
+    assert_refused(&node, &name, 1, &["\"bad name\"", "1 to 100 letters, digits"]);
+    invalid_specs_are_refused_over_http(&node);
+    assert!(node.ok(&["function", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
+    bystander.assert_unaffected(&node);
+}
+
+/// `deploy` expects a refusal with an exit code and parts of the message.
+fn failures_in_configure_are_refused(deploy: impl Fn(&[&str], i32, &[&str])) {
     let refuse = r#"{"deed":"configure-refuse"}"#;
     deploy(
         &["--to", "o", "--settings", refuse],
@@ -96,8 +111,9 @@ fn invalid_function_settings_are_named() {
     deploy(&["--to", "o", "--settings", trap], 1, &["function f trapped in configure", "no configuration today"]);
     let endless = r#"{"deed":"configure-loop"}"#;
     deploy(&["--to", "o", "--settings", endless], 1, &["2000 ms of CPU time in configure", "cpu_ms"]);
-    let name = ["function", "deploy", "bad name", &component, "--input", "input", "--to", "o"];
-    assert_refused(&node, &name, 1, &["\"bad name\"", "1 to 100 letters, digits"]);
+}
+
+fn invalid_specs_are_refused_over_http(node: &Node) {
     let spec = |fields: &str| format!(r#"{{"name":"f","spec":{{"component":"00","inputs":["input"]{fields}}}}}"#);
     let json = [("content-type", "application/json")];
     for (fields, words) in [
@@ -107,12 +123,10 @@ fn invalid_function_settings_are_named() {
         (r#","on_error":"shrug""#, ["shrug", "dead-letter", "skip"]),
         ("", ["component", "00", "expected"]),
     ] {
-        let (status, answer) = post(&node, "/v1/functions", &json, spec(fields));
+        let (status, answer) = post(node, "/v1/functions", &json, spec(fields));
         assert_eq!(status, 400, "{answer}");
         assert_contains(&answer, &words);
     }
-    assert!(node.ok(&["function", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.assert_unaffected(&node);
 }
 
 /// Actions of the hostile guest, with the expected parts of the function's error.

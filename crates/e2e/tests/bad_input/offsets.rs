@@ -96,6 +96,11 @@ fn unknown_offset_or_partition_has_kafkas_code() {
     }
     assert_eq!(fetched(connection.ask(api::FETCH, 11, &fetch("short", 0, 1, -1))), OFFSET_OUT_OF_RANGE, "deleted");
     bystander.wait_for_progress();
+    invalid_commits_are_refused(&mut connection);
+    bystander.assert_unaffected(&node);
+}
+
+fn invalid_commits_are_refused(connection: &mut Connection) {
     // The first FindCoordinator request creates the coordinator. Until then, commits are not validated.
     eventually("the group has a coordinator", TIMEOUT, || {
         let mut found = connection.ask(api::FIND_COORDINATOR, 1, &Body::default().text("lost").i8(0));
@@ -111,7 +116,6 @@ fn unknown_offset_or_partition_has_kafkas_code() {
         let found = first_code(connection.ask(api::OFFSET_COMMIT, 7, &commit(topic, 0, 1, metadata)));
         assert_eq!(found, code, "a commit for {topic}");
     }
-    bystander.assert_unaffected(&node);
 }
 
 #[test]

@@ -31,8 +31,15 @@ fn assert_serve_fails(node: &Node, args: &[&str], variables: &[(&str, &str)], co
 fn invalid_node_option_is_named_with_its_source() {
     let node = Node::start(&[]);
     let mut bystander = Bystander::start(&node);
+    invalid_set_options_are_refused(&node);
+    bystander.wait_for_progress();
+    invalid_arguments_variables_and_files_are_refused(&node);
+    bystander.assert_unaffected(&node);
+}
+
+fn invalid_set_options_are_refused(node: &Node) {
     let none: &[(&str, &str)] = &[];
-    let set = |text: &'static str, words: &[&str]| assert_serve_fails(&node, &["--set", text], none, 2, words);
+    let set = |text: &'static str, words: &[&str]| assert_serve_fails(node, &["--set", text], none, 2, words);
     set("nope=1", &["--set nope", "unknown option \"nope\"", "`millstream config` lists the options"]);
     set("nope", &["--set nope (expected NAME=VALUE)"]);
     set(
@@ -48,8 +55,11 @@ fn invalid_node_option_is_named_with_its_source() {
         "listeners=PLAINTEXT://0.0.0.0:0",
         &["0.0.0.0:0", "other machines can reach", "allow.unauthenticated.remote=true"],
     );
-    bystander.wait_for_progress();
-    let serve = |args: &[&str], code: i32, words: &[&str]| assert_serve_fails(&node, args, none, code, words);
+}
+
+fn invalid_arguments_variables_and_files_are_refused(node: &Node) {
+    let none: &[(&str, &str)] = &[];
+    let serve = |args: &[&str], code: i32, words: &[&str]| assert_serve_fails(node, args, none, code, words);
     serve(&["--set", "tier.url=ftp://x"], 1, &["ftp://x", "unknown scheme \"ftp\"", "s3://BUCKET/PREFIX"]);
     serve(&["--kafka", "127.0.0.1:70000"], 2, &["127.0.0.1:70000", "an IP address and a port"]);
     serve(&["--kafka", "127.0.0.1:0", "--set", "listeners=PLAINTEXT://127.0.0.1:0"], 2, &["use one of them"]);
@@ -57,14 +67,14 @@ fn invalid_node_option_is_named_with_its_source() {
     serve(&["--frobnicate"], 2, &["--frobnicate", "--help"]);
     let variable = [("MILLSTREAM_NUM_PARTITIONS", "0")];
     assert_serve_fails(
-        &node,
+        node,
         &[],
         &variable,
         2,
         &["MILLSTREAM_NUM_PARTITIONS", "invalid value \"0\" for configuration num.partitions"],
     );
     let config = |name: &str, content: &str, words: &[&str]| {
-        let path = file(&node, name, content);
+        let path = file(node, name, content);
         serve(&["--config", &path], 2, words);
     };
     config("broken.toml", "a = [", &["broken.toml", "line 1: unclosed array"]);
@@ -75,7 +85,6 @@ fn invalid_node_option_is_named_with_its_source() {
         &["wrong.toml", "invalid value \"x\" for configuration node.id", "expected an integer"],
     );
     serve(&["--config", "/nowhere.toml"], 2, &["/nowhere.toml", "No such file"]);
-    bystander.assert_unaffected(&node);
 }
 
 #[test]
@@ -109,27 +118,47 @@ fn invalid_topic_config_is_refused() {
     let (status, answer) = post(&node, "/v1/topics", &unknown, r#"{"name":"t","partitons":3}"#);
     assert_eq!(status, 400);
     assert_contains(&answer, &["unknown field `partitons`", "`partitions`"]);
-    // The same over Kafka's protocol: CreateTopics v4 and IncrementalAlterConfigs v0.
+    invalid_topic_config_is_refused_over_kafka(&node);
+    bystander.assert_unaffected(&node);
+}
+
+/// Sends CreateTopics v4 and IncrementalAlterConfigs v0.
+fn invalid_topic_config_is_refused_over_kafka(node: &Node) {
     let topic = Body::default().i32(1).text("t").i32(1).i16(1).i32(0).i32(1).text("retention.ms").text("soon");
-    let mut answer = Connection::open(&node).ask(api::CREATE_TOPICS, 4, &topic.i32(10_000).i8(0));
+    let mut answer = Connection::open(node).ask(api::CREATE_TOPICS, 4, &topic.i32(10_000).i8(0));
     let _ = (answer.i32(), answer.i32(), answer.text());
     assert_eq!(answer.i16(), 40, "INVALID_CONFIG");
     assert_contains(&answer.text(), &["'soon'", "retention.ms", "expected an integer"]);
     let change = Body::default().i32(1).i8(2).text("there").i32(1).text("retention.ms").i8(0).text("soon").i8(0);
-    let mut answer = Connection::open(&node).ask(api::INCREMENTAL_ALTER_CONFIGS, 0, &change);
+    let mut answer = Connection::open(node).ask(api::INCREMENTAL_ALTER_CONFIGS, 0, &change);
     let _ = (answer.i32(), answer.i32());
     assert_eq!(answer.i16(), 40, "INVALID_CONFIG");
     assert_contains(&answer.text(), &["'soon'", "retention.ms", "expected an integer"]);
-    bystander.assert_unaffected(&node);
 }
 
 #[test]
 fn all_invalid_connector_settings_are_named() {
     let node = Node::start(&[]);
     let bystander = Bystander::start(&node);
+    invalid_connector_settings_are_refused(&node);
+    connector_usage_errors_are_refused(&node);
+    let bad_name = ["connector", "create", "bad name", "--type", "file", "--topic", "t", "--set", "path=x"];
+    assert_refused(&node, &bad_name, 1, &["\"bad name\"", "1 to 100 letters"]);
+    let json = [("content-type", "application/json")];
+    let (status, answer) = post(&node, "/v1/connectors", &json, "{\"name\":");
+    assert_eq!(status, 400);
+    assert_contains(&answer, &["EOF while parsing a value at line 1 column 8"]);
+    let (status, answer) = post(&node, "/v1/connectors", &[], "{}");
+    assert_eq!(status, 400);
+    assert_contains(&answer, &["set content-type: application/json"]);
+    assert!(node.ok(&["connector", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
+    bystander.assert_unaffected(&node);
+}
+
+fn invalid_connector_settings_are_refused(node: &Node) {
     let create = |args: &[&str], words: &[&str]| {
         for verb in ["create", "validate"] {
-            assert_refused(&node, &[&["connector", verb, "c"], args].concat(), 1, words);
+            assert_refused(node, &[&["connector", verb, "c"], args].concat(), 1, words);
         }
     };
     let of = ["--type", "file", "--topic", "t"];
@@ -157,27 +186,18 @@ fn all_invalid_connector_settings_are_named() {
         &["--type", "object-store", "--topic", "t", "--set", "url=ftp://x", "--set", "format=json-lines"],
         &["settings.url is \"ftp://x\"", "s3:// or file://"],
     );
-    let path = file(&node, "unknown.json", r#"{"type":"file","topics":["t"],"stetings":{}}"#);
+    let path = file(node, "unknown.json", r#"{"type":"file","topics":["t"],"stetings":{}}"#);
     create(&["--file", &path], &["stetings is {}: expected no such field", "settings"]);
-    let usage = |args: &[&str], words: &[&str]| {
-        assert_refused(&node, &[&["connector", "create", "c"], args].concat(), 2, words)
-    };
+}
+
+fn connector_usage_errors_are_refused(node: &Node) {
+    let usage =
+        |args: &[&str], words: &[&str]| assert_refused(node, &[&["connector", "create", "c"], args].concat(), 2, words);
     usage(&["--type", "file", "--topic", "t", "--set", "path"], &["\"path\" is not a setting", "expected NAME=VALUE"]);
     usage(&["--type", "file", "--topic", "t", "--errors", "later"], &["'later'", "fail, skip, dead-letter"]);
-    usage(&["--file", &file(&node, "list.json", "[1]")], &["list.json", "expected one object of settings"]);
-    usage(&["--file", &file(&node, "broken.json", "{\"type\":")], &["broken.json", "column 8"]);
-    usage(&["--file", &file(&node, "broken.toml", "type = \"file")], &["broken.toml", "line 1"]);
-    let bad_name = ["connector", "create", "bad name", "--type", "file", "--topic", "t", "--set", "path=x"];
-    assert_refused(&node, &bad_name, 1, &["\"bad name\"", "1 to 100 letters"]);
-    let json = [("content-type", "application/json")];
-    let (status, answer) = post(&node, "/v1/connectors", &json, "{\"name\":");
-    assert_eq!(status, 400);
-    assert_contains(&answer, &["EOF while parsing a value at line 1 column 8"]);
-    let (status, answer) = post(&node, "/v1/connectors", &[], "{}");
-    assert_eq!(status, 400);
-    assert_contains(&answer, &["set content-type: application/json"]);
-    assert!(node.ok(&["connector", "list", "-o", "json"]).is_empty(), "nothing of that is deployed");
-    bystander.assert_unaffected(&node);
+    usage(&["--file", &file(node, "list.json", "[1]")], &["list.json", "expected one object of settings"]);
+    usage(&["--file", &file(node, "broken.json", "{\"type\":")], &["broken.json", "column 8"]);
+    usage(&["--file", &file(node, "broken.toml", "type = \"file")], &["broken.toml", "line 1"]);
 }
 
 #[test]

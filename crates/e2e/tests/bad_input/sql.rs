@@ -32,17 +32,21 @@ fn an_invalid_statement_is_refused_with_a_reason() {
         fails(&node, statement, words);
         bystander.wait_for_progress();
     }
-    let form = r#"{"query":"SELECT 1","format":"xml"}"#;
-    let (status, answer) = post(&node, "/v1/sql", &[("content-type", "application/json")], form);
-    assert_eq!(status, 400);
-    assert_contains(&answer, &["unknown variant `xml`", "`csv`"]);
-    assert_refused(&node, &["sql", "-f", "/nowhere.sql"], 1, &["can't read /nowhere.sql"]);
-    let binary = file(&node, "binary.sql", [0xff, 0xfe, 0]);
-    assert_refused(&node, &["sql", "-f", &binary], 1, &["binary.sql", "UTF-8"]);
-    let huge = file(&node, "huge.sql", "x".repeat(9 << 20));
-    assert_refused(&node, &["sql", "-f", &huge], 1, &["8388608 bytes"]);
+    invalid_requests_and_files_are_refused(&node);
     assert_eq!(rows(&node.ok(&["sql", "-o", "json", "-c", "SELECT 1 AS n"]))[0]["n"], 1);
     bystander.assert_unaffected(&node);
+}
+
+fn invalid_requests_and_files_are_refused(node: &Node) {
+    let form = r#"{"query":"SELECT 1","format":"xml"}"#;
+    let (status, answer) = post(node, "/v1/sql", &[("content-type", "application/json")], form);
+    assert_eq!(status, 400);
+    assert_contains(&answer, &["unknown variant `xml`", "`csv`"]);
+    assert_refused(node, &["sql", "-f", "/nowhere.sql"], 1, &["can't read /nowhere.sql"]);
+    let binary = file(node, "binary.sql", [0xff, 0xfe, 0]);
+    assert_refused(node, &["sql", "-f", &binary], 1, &["binary.sql", "UTF-8"]);
+    let huge = file(node, "huge.sql", "x".repeat(9 << 20));
+    assert_refused(node, &["sql", "-f", &huge], 1, &["8388608 bytes"]);
 }
 
 /// Runs a failing statement on the command line and over HTTP.

@@ -95,18 +95,22 @@ fn assert_refusal_is_harmless(endpoint: &str, words: &[&str]) {
     assert_contains(status[0]["error"].as_str().unwrap(), &[words, &next].concat());
     assert_eq!((&status[0]["segments_cold"], &status[0]["local_start"]), (&json!(0), &json!(0)), "nothing is dropped");
     assert_refused(&node, &["tier", "recover", "absent"], 1, &[words, &next].concat());
-    let at = format!("endpoint={endpoint}");
-    let sink =
-        ["connector", "create", "snk", "--type", "object-store", "--topic", "history", "--set", "url=s3://lake/p"];
-    let secret = ["--set", "access_key_id=me", "--set", "secret_access_key=not-to-be-logged"];
-    node.ok(&[&sink[..], &["--set", "format=json-lines", "--set", &at], &secret].concat());
-    let row = deployment(&node, "connector", "snk", |row| row["state"] == "retrying" && row["error"].is_string());
-    assert_contains(row["error"].as_str().unwrap(), &[words, &["s3://lake", "the connector retries"]].concat());
+    sink_reports_the_refusal(&node, endpoint, words);
     bystander.wait_for_progress();
     // The topic itself still works.
     assert_eq!(Family::Librdkafka.consume(&node.kafka, "history", 100).len(), 100);
     assert!(!node.log().contains("not-to-be-logged"));
     bystander.assert_unaffected(&node);
+}
+
+fn sink_reports_the_refusal(node: &Node, endpoint: &str, words: &[&str]) {
+    let at = format!("endpoint={endpoint}");
+    let sink =
+        ["connector", "create", "snk", "--type", "object-store", "--topic", "history", "--set", "url=s3://lake/p"];
+    let secret = ["--set", "access_key_id=me", "--set", "secret_access_key=not-to-be-logged"];
+    node.ok(&[&sink[..], &["--set", "format=json-lines", "--set", &at], &secret].concat());
+    let row = deployment(node, "connector", "snk", |row| row["state"] == "retrying" && row["error"].is_string());
+    assert_contains(row["error"].as_str().unwrap(), &[words, &["s3://lake", "the connector retries"]].concat());
 }
 
 #[test]

@@ -121,13 +121,32 @@ fn every_route_needs_a_login_and_a_permission() {
     let node = Node::start(&[USERS]);
     let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(&node, name));
     populate(&node, &root);
+    all_routes_refuse_unauthorized_users(&node);
+    reader.expect(403, r#"POST /v1/streams {"sql": "CREATE STREAM copy AS SELECT _value FROM secret"}"#);
+    reader.expect(403, r#"POST /v1/sql {"query": "DROP STREAM secret"}"#);
+    assert_eq!(one.json(200, "GET /v1/topics")[0]["name"], "open");
+    assert_eq!(one.json(200, "GET /v1/groups/open")["offsets"], json!([]));
+    one.expect(200, "GET /v1/topics/%6Fpen/records");
+    assert_eq!(reader.json(200, "GET /v1/streams/secret")["may_change"], false);
+    reader.expect(200, "GET /schemas/ids/1");
+    reader.expect(200, "GET /metrics");
+    deployments_need_their_topics(&node, &root);
+    changes_and_refusals_are_audited(&root);
+    for (topic, status) in [("*", 403), ("__millstream_audit", 200)] {
+        node.ok(&["acl", "create", "one", "--operation", "read", "--topic", topic]);
+        one.expect(status, "GET /v1/topics/__millstream_audit/records");
+    }
+}
+
+fn all_routes_refuse_unauthorized_users(node: &Node) {
+    let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(node, name));
     let public = ["/healthz", "/readyz", "/v1/session", "/v1/session/oidc", "/v1/session/oidc/callback"];
     let harmless = ["POST /v1/session", "DELETE /v1/session", "POST /v1/rules/test", "GET /mode", "GET /openapi.json"];
     let reading = ["GET ", "POST /v1/sql", "POST /compatibility", "POST /subjects/secret "];
     for request in all_requests(&root) {
         let is_in = |list: &[&str]| list.iter().any(|start| request.starts_with(start));
         if !public.iter().any(|path| request == format!("GET {path}")) {
-            Curl::new(&node, &[]).expect(401, &request);
+            Curl::new(node, &[]).expect(401, &request);
         }
         if is_in(&harmless) {
             continue;
@@ -144,20 +163,6 @@ fn every_route_needs_a_login_and_a_permission() {
                 "{request}: {status} {body}"
             );
         }
-    }
-    reader.expect(403, r#"POST /v1/streams {"sql": "CREATE STREAM copy AS SELECT _value FROM secret"}"#);
-    reader.expect(403, r#"POST /v1/sql {"query": "DROP STREAM secret"}"#);
-    assert_eq!(one.json(200, "GET /v1/topics")[0]["name"], "open");
-    assert_eq!(one.json(200, "GET /v1/groups/open")["offsets"], json!([]));
-    one.expect(200, "GET /v1/topics/%6Fpen/records");
-    assert_eq!(reader.json(200, "GET /v1/streams/secret")["may_change"], false);
-    reader.expect(200, "GET /schemas/ids/1");
-    reader.expect(200, "GET /metrics");
-    deployments_need_their_topics(&node, &root);
-    changes_and_refusals_are_audited(&root);
-    for (topic, status) in [("*", 403), ("__millstream_audit", 200)] {
-        node.ok(&["acl", "create", "one", "--operation", "read", "--topic", topic]);
-        one.expect(status, "GET /v1/topics/__millstream_audit/records");
     }
 }
 

@@ -130,10 +130,7 @@ fn starts_at_latest(shell: &Shell<'_>, component: &str) {
 }
 
 pub fn connectors(shell: &Shell<'_>) {
-    let types = shell.rows(&["connector", "types"]);
-    assert!(types.iter().any(|one| one["name"] == "file" && one["direction"] == "source"), "{types:?}");
-    let settings: Value = serde_json::from_str(&shell.ok(&["connector", "types", "file", "-o", "json"])).unwrap();
-    assert!(settings["properties"]["path"].is_object(), "{settings}");
+    connector_types(shell);
 
     let path = format!("path={}", shell.file("people.csv", "id,name\n1,Ada\n2,Bob\n\"3\n"));
     let whole = shell.file("people.json", &json!({"type": "generator", "settings": {"key": "id"}}).to_string());
@@ -159,15 +156,26 @@ pub fn connectors(shell: &Shell<'_>) {
     assert!(shell.ok(&[&["connector", "create", "--timeout", "60"], &given[..]].concat()).contains("generation 1"));
     let first = shell.wait_until_caught_up("connector", "people", "finished")["spec"].clone();
     assert_eq!(first["type"], "file", "an option wins over the file");
-    assert_eq!(shell.lines_of("people", 2), ["{\"id\":1,\"name\":\"Ada\"}", "{\"id\":2,\"name\":\"Bob\"}"]);
-    assert_eq!(shell.lines_of("broken", 1), ["\"3"]);
-    assert_eq!(shell.rows(&["topic", "describe", "people"])[0]["partitions"], 2);
+    assert_people_are_read(shell);
     shared_verbs(shell, "connector", "people");
     assert_eq!(shell.lines_of("people", 4).len(), 4, "it was reset to the start, so it read the file once more");
     let other = ["connector", "create", "people", "--type", "file", "--topic", "people", "--set", &path, "--no-wait"];
     replaces_only_on_request(shell, &other);
     roll_back(shell, "connector", "people", &first);
     assert_deletes(shell, "connector", "people");
+}
+
+fn assert_people_are_read(shell: &Shell<'_>) {
+    assert_eq!(shell.lines_of("people", 2), ["{\"id\":1,\"name\":\"Ada\"}", "{\"id\":2,\"name\":\"Bob\"}"]);
+    assert_eq!(shell.lines_of("broken", 1), ["\"3"]);
+    assert_eq!(shell.rows(&["topic", "describe", "people"])[0]["partitions"], 2);
+}
+
+fn connector_types(shell: &Shell<'_>) {
+    let types = shell.rows(&["connector", "types"]);
+    assert!(types.iter().any(|one| one["name"] == "file" && one["direction"] == "source"), "{types:?}");
+    let settings: Value = serde_json::from_str(&shell.ok(&["connector", "types", "file", "-o", "json"])).unwrap();
+    assert!(settings["properties"]["path"].is_object(), "{settings}");
 }
 
 /// Runs a `create` whose name exists with other settings.
@@ -197,9 +205,7 @@ pub fn streams(shell: &Shell<'_>) {
 
 /// Tests buses and rules.
 pub fn events(shell: &Shell<'_>) {
-    shell.ok(&["bus", "create", "shop", "--partitions", "2"]);
-    assert_eq!(shell.rows(&["bus", "list"])[0]["topic"], "bus.shop");
-    assert_eq!(shell.rows(&["topic", "describe", "bus.shop"])[0]["partitions"], 2);
+    create_bus(shell);
     let event = |id: &str, amount: i64| json!({"specversion": "1.0", "id": id, "source": "/shop", "type": "order", "data": {"amount": amount}});
     let pattern = json!({"data": {"amount": [{"numeric": [">", 100]}]}}).to_string();
     let large = [
@@ -241,6 +247,12 @@ pub fn events(shell: &Shell<'_>) {
     assert_deletes(shell, "rule", "large");
     assert_eq!(shell.ok(&["bus", "delete", "shop"]), "shop: deleted\n");
     assert!(shell.rows(&["bus", "list"]).is_empty());
+}
+
+fn create_bus(shell: &Shell<'_>) {
+    shell.ok(&["bus", "create", "shop", "--partitions", "2"]);
+    assert_eq!(shell.rows(&["bus", "list"])[0]["topic"], "bus.shop");
+    assert_eq!(shell.rows(&["topic", "describe", "bus.shop"])[0]["partitions"], 2);
 }
 
 /// Lets a deployment of each kind fail, and restarts its failed task. Uses the component that [`functions`] has built.

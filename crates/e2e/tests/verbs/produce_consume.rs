@@ -75,22 +75,7 @@ pub fn conditions(shell: &Shell<'_>) {
 }
 
 pub fn writing(shell: &Shell<'_>) {
-    shell.ok(&["topic", "create", "typed", "--partitions", "1"]);
-    // `produce` writes each line to the topic without waiting for the next line of input.
-    let mut producer = Command::new(binary())
-        .args(["topic", "produce", "typed"])
-        .envs(shell.environment())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut typing = producer.stdin.take().unwrap();
-    typing.write_all(b"first\n").unwrap();
-    assert_eq!(lines(shell, &["typed", "--follow", "-n", "1"]), ["first"]);
-    typing.write_all(b"last, without an end").unwrap();
-    drop(typing);
-    assert!(producer.wait().unwrap().success());
-    assert_eq!(lines(shell, &["typed"]), ["first", "last, without an end"]);
+    produces_line_by_line(shell);
 
     shell.ok(&["topic", "create", "keyed", "--config", "cleanup.policy=compact"]);
     let options = ["--header", "a=1", "-H", "b=x=y", "--partition", "0", "--timestamp", "2026-01-31", "--tombstone"];
@@ -120,6 +105,25 @@ pub fn writing(shell: &Shell<'_>) {
     shell.ok(&["topic", "produce", "typed", &photo]);
     assert_eq!(lines(shell, &["typed", "-n", "1", "-f", "%v{hex}"]), ["ff000a07"]);
     assert!(shell.fails(&["topic", "produce", "absent"]).contains("topic \"absent\" does not exist"));
+}
+
+fn produces_line_by_line(shell: &Shell<'_>) {
+    shell.ok(&["topic", "create", "typed", "--partitions", "1"]);
+    // `produce` writes each line to the topic without waiting for the next line of input.
+    let mut producer = Command::new(binary())
+        .args(["topic", "produce", "typed"])
+        .envs(shell.environment())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut typing = producer.stdin.take().unwrap();
+    typing.write_all(b"first\n").unwrap();
+    assert_eq!(lines(shell, &["typed", "--follow", "-n", "1"]), ["first"]);
+    typing.write_all(b"last, without an end").unwrap();
+    drop(typing);
+    assert!(producer.wait().unwrap().success());
+    assert_eq!(lines(shell, &["typed"]), ["first", "last, without an end"]);
 }
 
 pub fn schemas(shell: &Shell<'_>) {

@@ -25,6 +25,11 @@ pub fn topics(shell: &Shell<'_>) {
     });
     let csv = shell.ok(&["topic", "consume", "orders", "-n", "1", "--from", "earliest", "-o", "csv"]);
     assert!(csv.starts_with("partition,offset,timestamp,key,value,headers\n1,0,") && csv.ends_with(",a,1,\n"), "{csv}");
+    alter_topic(shell);
+    list_and_delete_topics(shell);
+}
+
+fn alter_topic(shell: &Shell<'_>) {
     shell.ok(&[
         "topic",
         "alter",
@@ -44,6 +49,9 @@ pub fn topics(shell: &Shell<'_>) {
     assert!(described.contains("3 partitions"), "{described}");
     assert!(shell.fails(&["topic", "alter", "orders"]).contains("the request changes nothing"));
     assert!(shell.fails(&["topic", "alter", "orders", "--unset", "retention.mss"]).contains("retention.mss"));
+}
+
+fn list_and_delete_topics(shell: &Shell<'_>) {
     let names =
         |rows: Vec<Value>| -> Vec<String> { rows.iter().map(|row| row["name"].as_str().unwrap().to_owned()).collect() };
     assert!(names(shell.rows(&["topic", "list"])).iter().all(|name| !name.starts_with("__")));
@@ -60,16 +68,8 @@ pub fn topics(shell: &Shell<'_>) {
 }
 
 pub fn groups(shell: &Shell<'_>, kafka: &str) {
-    let member = Family::FranzGo.group(kafka, "orders", "workers");
-    eventually("the member has read four records", TIMEOUT, || (member.records().len() >= 4).then_some(()));
-    let listed = shell.rows(&["group", "list"]);
-    assert!(listed.iter().any(|one| one["group"] == "workers" && one["members"] == 1), "{listed:?}");
     let reset = ["group", "reset", "workers", "--topic", "orders", "--to", "earliest"];
-    for words in [&["group", "delete", "workers"][..], &reset] {
-        let refused = shell.fails(words);
-        assert!(refused.contains("\"workers\" is not empty") && refused.contains("at 127.0.0.1"), "{refused}");
-    }
-    member.leave();
+    group_with_a_member(shell, kafka, &reset);
     let lag = |expected: u64| {
         let group = shell.rows(&["group", "describe", "workers"]).remove(0);
         let offsets = group["offsets"].as_array().unwrap();
@@ -86,15 +86,31 @@ pub fn groups(shell: &Shell<'_>, kafka: &str) {
     lag(0);
     shell.ok(&[&reset[..], &["--yes"]].concat());
     lag(4);
+    reset_creates_a_group_on_request(shell);
+    assert!(shell.rows(&["topic", "list", "--internal"]).iter().any(|one| one["name"] == "__consumer_offsets"));
+    assert_eq!(shell.ok(&["group", "delete", "workers"]), "workers: deleted\n");
+    assert!(shell.rows(&["group", "list"]).iter().all(|one| one["group"] != "workers"));
+}
+
+fn group_with_a_member(shell: &Shell<'_>, kafka: &str, reset: &[&str]) {
+    let member = Family::FranzGo.group(kafka, "orders", "workers");
+    eventually("the member has read four records", TIMEOUT, || (member.records().len() >= 4).then_some(()));
+    let listed = shell.rows(&["group", "list"]);
+    assert!(listed.iter().any(|one| one["group"] == "workers" && one["members"] == 1), "{listed:?}");
+    for words in [&["group", "delete", "workers"][..], reset] {
+        let refused = shell.fails(words);
+        assert!(refused.contains("\"workers\" is not empty") && refused.contains("at 127.0.0.1"), "{refused}");
+    }
+    member.leave();
+}
+
+fn reset_creates_a_group_on_request(shell: &Shell<'_>) {
     let mistyped = shell.fails(&["group", "reset", "worker", "--topic", "orders", "--to", "latest", "--yes"]);
     assert!(mistyped.contains("\"worker\" does not exist") && mistyped.contains("--create"), "{mistyped}");
     shell.ok(&["group", "reset", "new", "--topic", "orders:1", "--to", "latest", "--yes", "--create"]);
     shell.ok(&["group", "reset", "new", "--all-topics", "--shift-by", "-1", "--yes"]);
     shell.ok(&["group", "reset", "new", "--topic", "orders", "--to", "earliest", "--dry-run"]);
     assert_eq!(shell.rows(&["group", "list"]).iter().find(|one| one["group"] == "new").unwrap()["lag"], 1);
-    assert!(shell.rows(&["topic", "list", "--internal"]).iter().any(|one| one["name"] == "__consumer_offsets"));
-    assert_eq!(shell.ok(&["group", "delete", "workers"]), "workers: deleted\n");
-    assert!(shell.rows(&["group", "list"]).iter().all(|one| one["group"] != "workers"));
 }
 
 pub fn schemas(shell: &Shell<'_>) {

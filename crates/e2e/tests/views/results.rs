@@ -32,6 +32,10 @@ fn a_view_follows_both_sides_of_its_join() {
     );
     node.ok(&["stream", "resume", "revenue"]);
 
+    replace_and_drop_views(&shop);
+}
+
+fn replace_and_drop_views(shop: &Shop<'_>) {
     let narrower = REVENUE.replace("GROUP BY", "WHERE o.amount > 5 GROUP BY");
     shop.sql(&format!("CREATE OR REPLACE MATERIALIZED VIEW revenue AS {narrower}"));
     assert_eq!(shop.rows("SELECT amount FROM revenue"), ["8.0"]);

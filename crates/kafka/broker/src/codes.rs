@@ -337,7 +337,6 @@ mod tests {
     #[test]
     fn each_message_has_kafkas_phrase() {
         let name = || "orders".to_owned();
-        let group = |error: millstream_group::Error| Failure::from(error);
         for (failure, phrase) in [
             (E::TopicExists { name: name() }.into(), "Topic 'orders' already exists"),
             (E::UnknownTopic { name: name() }.into(), "opic 'orders' does not exist"),
@@ -369,14 +368,26 @@ mod tests {
                 "A user credential cannot be altered twice in the same request",
             ),
             (E::UnknownScram { number: 9 }.into(), "Unknown SCRAM mechanism"),
+        ] {
+            assert_phrase(&failure, phrase);
+        }
+    }
+
+    #[test]
+    fn group_and_election_messages_have_kafkas_phrase() {
+        let group = |error: millstream_group::Error| Failure::from(error);
+        for (failure, phrase) in [
             (group(millstream_group::Error::GroupIdNotFound { group: "g".into() }), "Group g not found."),
             (group(millstream_group::Error::GroupIdNotFound { group: "g".into() }), "The group id does not exist."),
             (Failure::new(ResponseError::ElectionNotNeeded, "x"), "Leader election not needed for topic partition."),
         ] {
-            let failure: Failure = failure;
-            let text = failure.text().unwrap().to_string();
-            assert!(text.contains(phrase), "{text:?} has no {phrase:?}");
+            assert_phrase(&failure, phrase);
         }
+    }
+
+    fn assert_phrase(failure: &Failure, phrase: &str) {
+        let text = failure.text().unwrap().to_string();
+        assert!(text.contains(phrase), "{text:?} has no {phrase:?}");
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl Settings {
             failed_authentication_delay: Duration::from_millis(
                 values.read("connection.failed.authentication.delay.ms")?,
             ),
-            node_options: config.told.clone(),
+            node_options: config.node_options.clone(),
             tls: config.tls.clone(),
             given,
         })

@@ -212,7 +212,7 @@ impl Handler for Service {
         let user = match connection.authentication.is_needed() {
             false => None,
             true => match broker.admit(connection, &request) {
-                Admission::In(user) => user,
+                Admission::Proceed(user) => user,
                 Admission::Answer(answer) => return Box::pin(answer).await,
             },
         };

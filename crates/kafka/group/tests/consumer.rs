@@ -1,12 +1,15 @@
 //! Members of the consumer protocol (KIP-848): joining, reconciliation, leaving, fencing and patterns, as sequences of
 //! heartbeats and responses.
 
+mod offsets;
+mod patterns;
+mod persistence;
+
 use crate::harness::{GROUP, Harness};
 use millstream_group::{
-    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupOverrides,
-    GroupState, GroupType, HeartbeatResponse, ListFilter, OffsetCommit, Partitions, WriteError,
+    Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, GroupOverrides, GroupState, HeartbeatResponse, Partitions,
 };
-use millstream_types::{LeaderEpoch, Offset, TopicId};
+use millstream_types::TopicId;
 
 fn harness() -> Harness {
     Harness::new(Config::default())
@@ -334,55 +337,6 @@ fn absent_static_member_expires() {
 }
 
 #[test]
-fn a_pattern_is_matched_by_the_server() {
-    let mut harness = harness();
-    let (first, _) = (harness.test_cluster.create_topic("orders-1", 1), harness.test_cluster.create_topic("other", 1));
-    let pattern = |request| ConsumerHeartbeatRequest { regex: Some("orders-.*".into()), topics: None, ..request };
-    let joined = harness.consumer_heartbeat(pattern(join_heartbeat("a", &[]))).unwrap();
-    assert_eq!((joined.epoch, assignment_of(&joined)), (1, &Partitions::new()), "not matched yet");
-    harness.match_patterns();
-    let response = harness.consumer_heartbeat(unchanged("a", joined.epoch)).unwrap();
-    assert_eq!(assignment_of(&response), &partitions_of(first, &[0]));
-    // The next periodic match of the patterns finds a new topic.
-    let second = harness.test_cluster.create_topic("orders-2", 1);
-    harness.advance(11_000);
-    harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap();
-    harness.match_patterns();
-    assert_eq!(
-        assignment_of(&harness.consumer_heartbeat(unchanged("a", response.epoch)).unwrap()).get(&second),
-        Some(&[0].into())
-    );
-    let bad = ConsumerHeartbeatRequest { regex: Some("(".into()), topics: None, ..join_heartbeat("b", &[]) };
-    assert!(matches!(harness.consumer_heartbeat(bad), Err(Error::InvalidRegularExpression { .. })));
-}
-
-#[test]
-fn unused_pattern_is_removed() {
-    let mut harness = harness();
-    harness.test_cluster.create_topic("orders-1", 1);
-    let joined = harness
-        .consumer_heartbeat(ConsumerHeartbeatRequest {
-            regex: Some("o.*".into()),
-            topics: None,
-            ..join_heartbeat("a", &[])
-        })
-        .unwrap();
-    harness.match_patterns();
-    let response = harness.consumer_heartbeat(unchanged("a", joined.epoch)).unwrap();
-    let none = ConsumerHeartbeatRequest { regex: Some(String::new()), ..unchanged("a", response.epoch) };
-    let after = harness.consumer_heartbeat(none).unwrap();
-    assert_eq!(assignment_of(&after), &Partitions::new());
-    let last = harness.log.iter().rev().find(|record| record.key.starts_with(&[0, 16])).unwrap();
-    assert_eq!(last.value, None);
-    // A new pattern is matched immediately, without waiting for the next periodic match.
-    let gave_back = harness.consumer_heartbeat(owns("a", after.epoch, &Partitions::new())).unwrap();
-    let next = ConsumerHeartbeatRequest { regex: Some("orders.*".into()), ..unchanged("a", gave_back.epoch) };
-    let next = harness.consumer_heartbeat(next).unwrap();
-    harness.match_patterns();
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", next.epoch)).unwrap()).len(), 1);
-}
-
-#[test]
 fn most_requested_assignor_is_used() {
     let mut harness = harness();
     harness.test_cluster.create_topic("t", 1);
@@ -406,158 +360,4 @@ fn full_group_refuses_new_members() {
         Err(Error::GroupMaxSizeReached { max: 1, .. })
     ));
     assert!(harness.consumer_heartbeat(join_heartbeat("a", &["t"])).is_ok());
-}
-
-#[test]
-fn responses_wait_for_batched_writes() {
-    let mut harness = harness();
-    harness.test_cluster.create_topic("t", 3);
-    harness.writes_at_once = false;
-    let first = harness.begin_heartbeat(join_heartbeat("a", &["t"]));
-    let others =
-        [harness.begin_heartbeat(join_heartbeat("b", &["t"])), harness.begin_heartbeat(join_heartbeat("c", &["t"]))];
-    assert!(harness.is_waiting(first));
-    harness.settle(Ok(()));
-    assert_eq!(harness.heartbeat_response(first).unwrap().epoch, 2);
-    assert!(others.iter().all(|waiter| harness.is_waiting(*waiter)));
-    assert_eq!(harness.held.len(), 1, "one write for both");
-    harness.settle(Ok(()));
-    assert_eq!(others.map(|waiter| harness.heartbeat_response(waiter).unwrap().epoch), [3, 4]);
-}
-
-#[test]
-fn failed_write_is_undone() {
-    let mut harness = harness();
-    let topic = pair(&mut harness);
-    let before = harness.shard.describe_consumer(GROUP).unwrap();
-    harness.writes_at_once = false;
-    let leave = harness.begin_heartbeat(unchanged("b", -1));
-    let join = harness.begin_heartbeat(join_heartbeat("c", &["t"]));
-    harness.settle(Err(WriteError::NotAvailable));
-    assert_eq!(harness.heartbeat_response(leave).unwrap_err(), Error::CoordinatorNotAvailable { group: GROUP.into() });
-    harness.settle(Err(WriteError::NotAvailable));
-    assert!(harness.heartbeat_response(join).is_err());
-    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
-    harness.writes_at_once = true;
-    assert_eq!(
-        assignment_of(&harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap()),
-        &partitions_of(topic, &[2, 3])
-    );
-}
-
-#[test]
-fn state_survives_a_restart() {
-    let mut harness = harness();
-    let topic = harness.test_cluster.create_topic("t", 4);
-    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
-    harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
-    harness.consumer_heartbeat(unchanged("a", 2)).unwrap();
-    let before = harness.shard.describe_consumer(GROUP).unwrap();
-    harness.reload();
-    assert_eq!(harness.shard.describe_consumer(GROUP).unwrap(), before);
-    let done = harness.consumer_heartbeat(owns("a", 2, &partitions_of(topic, &[0, 1]))).unwrap();
-    assert_eq!(done.epoch, 3);
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("b", 3)).unwrap()), &partitions_of(topic, &[2, 3]));
-}
-
-fn commits(member: &str, epoch: i32, partition: i32) -> CommitRequest {
-    let commit = OffsetCommit {
-        partition,
-        offset: Offset(7),
-        leader_epoch: LeaderEpoch(0),
-        metadata: String::new(),
-        topic_id: TopicId::ZERO,
-    };
-    CommitRequest {
-        group: GROUP.into(),
-        member: member.into(),
-        instance: None,
-        generation: epoch,
-        has_member_epoch: true,
-        retention_ms: None,
-        topics: vec![ByTopic { topic: "t".into(), partitions: vec![commit] }],
-    }
-}
-
-fn committed(harness: &mut Harness, request: CommitRequest) -> Result<(), Error> {
-    let waiter = harness.commit(request);
-    harness.offsets(waiter)?.remove(0).partitions.remove(0).result
-}
-
-#[test]
-fn commit_needs_an_epoch_that_owns_the_partition() {
-    let mut harness = harness();
-    pair(&mut harness);
-    let stale = |sent| Error::StaleMemberEpoch { group: GROUP.into(), sent, current: 3 };
-    assert_eq!(committed(&mut harness, commits("a", 3, 0)), Ok(()));
-    // `a` has had partition 0 since epoch 2, and `b` has had partition 2 since epoch 3 (KIP-1251).
-    assert_eq!(committed(&mut harness, commits("a", 2, 0)), Ok(()));
-    assert_eq!(committed(&mut harness, commits("a", 2, 2)), Err(stale(2)));
-    assert_eq!(committed(&mut harness, commits("b", 2, 2)), Err(stale(2)));
-    assert_eq!(committed(&mut harness, commits("a", 4, 0)), Err(stale(4)));
-    let unknown = |member: &str| Error::UnknownMemberId { group: GROUP.into(), member: member.into() };
-    assert_eq!(committed(&mut harness, commits("c", 3, 0)), Err(unknown("c")));
-    assert_eq!(committed(&mut harness, commits("", -1, 0)), Err(unknown("")));
-    let old = CommitRequest { has_member_epoch: false, ..commits("a", 3, 0) };
-    assert_eq!(committed(&mut harness, old), Err(Error::UnsupportedVersion { group: GROUP.into() }));
-    let fetch = |member: &str, epoch| FetchRequest {
-        group: GROUP.into(),
-        member: Some((member.to_owned(), epoch)),
-        topics: None,
-        require_stable: false,
-    };
-    assert!(harness.shard.fetch(&fetch("a", 3)).is_ok());
-    assert_eq!(harness.shard.fetch(&fetch("a", 2)), Err(stale(2)));
-    assert_eq!(harness.shard.fetch(&fetch("c", 2)), Err(unknown("c")));
-}
-
-#[test]
-fn one_unowned_partition_fails_the_commit() {
-    let mut harness = harness();
-    pair(&mut harness);
-    let mut both = commits("a", 2, 0);
-    both.topics[0].partitions.extend(commits("a", 2, 2).topics.remove(0).partitions);
-    let waiter = harness.commit(both);
-    assert!(matches!(harness.offsets(waiter), Err(Error::StaleMemberEpoch { sent: 2, .. })));
-    let all = FetchRequest { group: GROUP.into(), member: None, topics: None, require_stable: false };
-    assert_eq!(harness.shard.fetch(&all), Ok(Vec::new()));
-    // The length of the metadata is checked before the epoch.
-    let mut long = commits("a", -1, 0);
-    long.topics[0].partitions[0].metadata = "m".repeat(5_000);
-    assert!(matches!(committed(&mut harness, long), Err(Error::OffsetMetadataTooLarge { bytes: 5_000, .. })));
-}
-
-#[test]
-fn stale_member_commits_partitions_it_is_revoking() {
-    let mut harness = harness();
-    let topic = harness.test_cluster.create_topic("t", 4);
-    harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
-    // Another subscribed topic starts a new epoch with the same partitions.
-    let more = ConsumerHeartbeatRequest { epoch: 2, ..join_heartbeat("a", &["t", "later"]) };
-    assert_eq!(harness.consumer_heartbeat(more).unwrap().epoch, 3);
-    harness.consumer_heartbeat(join_heartbeat("b", &["t"])).unwrap();
-    assert_eq!(assignment_of(&harness.consumer_heartbeat(unchanged("a", 3)).unwrap()), &partitions_of(topic, &[0, 1]));
-    assert_eq!(committed(&mut harness, commits("a", 2, 3)), Ok(()));
-    harness.consumer_heartbeat(owns("a", 3, &partitions_of(topic, &[0, 1]))).unwrap();
-    assert!(matches!(committed(&mut harness, commits("a", 2, 3)), Err(Error::StaleMemberEpoch { .. })));
-}
-
-#[test]
-fn an_empty_group_is_listed_deleted_and_its_offsets_may_be_set() {
-    let mut harness = harness();
-    pair(&mut harness);
-    assert!(matches!(harness.delete_one(), Err(Error::NonEmptyGroup { .. })));
-    let listed = |harness: &Harness, types: &str| {
-        harness.shard.list(&ListFilter { types: vec![types.into()], states: Vec::new() })
-    };
-    assert_eq!(listed(&harness, "Consumer")[0].group_type, GroupType::Consumer);
-    assert!(listed(&harness, "classic").is_empty());
-    for member in ["a", "b"] {
-        harness.consumer_heartbeat(unchanged(member, -1)).unwrap();
-    }
-    assert_eq!(committed(&mut harness, commits("", -1, 0)), Ok(()));
-    assert_eq!(harness.delete_one(), Ok(()));
-    assert_eq!(harness.shard.group_count(), 0);
-    harness.reload();
-    assert_eq!(harness.shard.group_count(), 0, "nothing of it is left in the log");
 }

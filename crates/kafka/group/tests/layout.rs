@@ -195,13 +195,7 @@ fn consumer_group_changes() -> Vec<Change> {
 fn share_group_changes() -> Vec<Change> {
     let (first, second) = (topic(0x1122_3344_5566_7788), topic(0x1122_3344_5566_7789));
     let one: Arc<str> = "m-1".into();
-    let member = MemberMetadata {
-        rack: Some("r".into()),
-        client_id: "c".into(),
-        client_host: "/127.0.0.1".into(),
-        topics: names(&["a", "b"]),
-        ..MemberMetadata::default()
-    };
+    let member = share_member();
     let current = Current {
         epoch: 7,
         previous_epoch: 6,
@@ -235,6 +229,16 @@ fn share_group_changes() -> Vec<Change> {
         of("s", ConsumerChange::Shares(Some(Arc::new(shares)))),
         of("s", ConsumerChange::Shares(None)),
     ]
+}
+
+fn share_member() -> MemberMetadata {
+    MemberMetadata {
+        rack: Some("r".into()),
+        client_id: "c".into(),
+        client_host: "/127.0.0.1".into(),
+        topics: names(&["a", "b"]),
+        ..MemberMetadata::default()
+    }
 }
 
 fn decode((key, value): &Stored) -> Result<Change, millstream_group::Error> {

@@ -86,20 +86,7 @@ fn an_assignment_stored_too_late_is_not_given_out() {
 fn an_invalid_sync_is_refused() {
     let mut harness = harness();
     let (leader, _) = completing(&mut harness);
-    let good = SyncRequest {
-        group: GROUP.into(),
-        member: leader.clone(),
-        instance: None,
-        generation: 1,
-        protocol_type: Some("consumer".into()),
-        protocol: Some("range".into()),
-        assignments: Vec::new(),
-    };
-    let inconsistent = |protocol_type: &str, protocol: &str| Error::InconsistentGroupProtocol {
-        group: GROUP.into(),
-        protocol_type: protocol_type.into(),
-        protocols: vec![protocol.into()],
-    };
+    let good = valid_sync(&leader);
     let table = [
         ("no group", SyncRequest { group: String::new(), ..good.clone() }, Error::InvalidGroupId),
         (
@@ -130,6 +117,26 @@ fn an_invalid_sync_is_refused() {
         assert_eq!(harness.synced(sync), Err(expected), "{name}");
     }
     assert_eq!(state(&harness), GroupState::CompletingRebalance);
+}
+
+fn valid_sync(leader: &str) -> SyncRequest {
+    SyncRequest {
+        group: GROUP.into(),
+        member: leader.into(),
+        instance: None,
+        generation: 1,
+        protocol_type: Some("consumer".into()),
+        protocol: Some("range".into()),
+        assignments: Vec::new(),
+    }
+}
+
+fn inconsistent(protocol_type: &str, protocol: &str) -> Error {
+    Error::InconsistentGroupProtocol {
+        group: GROUP.into(),
+        protocol_type: protocol_type.into(),
+        protocols: vec![protocol.into()],
+    }
 }
 
 #[test]

@@ -41,8 +41,7 @@ impl Broker {
             {
                 let denied =
                     topic.partitions.iter().map(|one| answer(call.version, one.partition_index, Err(failure.clone())));
-                topics
-                    .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(denied.collect()));
+                topics.push(topic_response(topic.name, denied.collect()));
                 continue;
             }
             let is_again = |index| duplicated.contains(&(name.clone(), index));
@@ -70,12 +69,10 @@ impl Broker {
                 continue;
             }
             // The partitions of a repeated topic are added to its first entry, unless the whole request is refused.
-            let before = topics.iter_mut().find(|reported| isolation.is_ok() && reported.name == topic.name);
-            if let Some(before) = before {
-                before.partitions.extend(partitions);
-                continue;
+            match topics.iter_mut().find(|known| isolation.is_ok() && known.name == topic.name) {
+                Some(known) => known.partitions.extend(partitions),
+                None => topics.push(topic_response(topic.name, partitions)),
             }
-            topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
         }
         kafka_protocol::messages::ListOffsetsResponse::default().with_topics(topics).into()
     }
@@ -149,6 +146,10 @@ fn query(timestamp: i64, version: i16, isolation: Isolation) -> Result<Option<Ti
         return Err(Failure::new(ResponseError::UnsupportedVersion, message));
     }
     Ok(query)
+}
+
+fn topic_response(name: TopicName, partitions: Vec<ListOffsetsPartitionResponse>) -> ListOffsetsTopicResponse {
+    ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions)
 }
 
 fn answer(version: i16, index: i32, found: Result<Option<OffsetAt>, Failure>) -> ListOffsetsPartitionResponse {

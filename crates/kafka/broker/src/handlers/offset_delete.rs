@@ -8,7 +8,7 @@ use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequest as Wir
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use millstream_group::{ByTopic, OffsetDeleteRequest};
+use millstream_group::{ByTopic, OffsetDeleteRequest, PartitionResult};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 
@@ -41,15 +41,7 @@ impl Broker {
         for topic in deleted.iter().filter(|topic| topic.partitions.iter().any(|one| one.result.is_ok())) {
             call.access.audit(format_args!("group:{} topic:{}", request.group_id.as_str(), topic.topic));
         }
-        let answered = deleted.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| {
-                let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
-                OffsetDeleteResponsePartition::default().with_partition_index(partition.partition).with_error_code(code)
-            });
-            let partitions = partitions.collect();
-            OffsetDeleteResponseTopic::default().with_name(TopicName(topic.topic.into())).with_partitions(partitions)
-        });
-        let mut answers: Vec<OffsetDeleteResponseTopic> = answered.collect();
+        let mut answers: Vec<_> = deleted.into_iter().map(topic_response).collect();
         for topic in refused {
             match answers.iter_mut().find(|known| known.name == topic.name) {
                 Some(known) => known.partitions.extend(topic.partitions),
@@ -58,6 +50,15 @@ impl Broker {
         }
         OffsetDeleteResponse::default().with_topics(answers)
     }
+}
+
+fn topic_response(topic: ByTopic<PartitionResult>) -> OffsetDeleteResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
+        OffsetDeleteResponsePartition::default().with_partition_index(partition.partition).with_error_code(code)
+    });
+    let partitions = partitions.collect();
+    OffsetDeleteResponseTopic::default().with_name(TopicName(topic.topic.into())).with_partitions(partitions)
 }
 
 fn failed(topic: &OffsetDeleteRequestTopic, partitions: &[i32], code: ResponseError) -> OffsetDeleteResponseTopic {

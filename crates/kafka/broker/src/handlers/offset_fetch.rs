@@ -65,36 +65,10 @@ impl Broker {
     }
 
     fn committed_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-        let OffsetFetchRequest { message: request, topic_ids } = request;
         if call.version >= BATCHED_SINCE {
-            let image = self.image();
-            let ids = topic_ids.into_iter().chain(std::iter::repeat(Vec::new()));
-            let groups = request.groups.into_iter().zip(ids).map(|(group, ids)| {
-                let mut fetch = FetchRequest {
-                    group: group.group_id.to_string(),
-                    member: group.member_id.map(|member| (member.to_string(), group.member_epoch)),
-                    topics: None,
-                    require_stable: request.require_stable,
-                };
-                let Some(topics) = group.topics else {
-                    return with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
-                };
-                let (known, unknown) = match call.version >= TOPIC_IDS_SINCE {
-                    true => resolve_topic_ids(&image, topics, &ids),
-                    false => (topics, Vec::new()),
-                };
-                let requested = known.into_iter();
-                let requested = requested
-                    .map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes });
-                fetch.topics = Some(requested.collect());
-                let mut found = with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
-                if found.error_code == 0 {
-                    found.topics.extend(unknown);
-                }
-                found
-            });
-            return OffsetFetchResponse::default().with_groups(groups.collect());
+            return self.batched_offsets(call, request);
         }
+        let request = request.message;
         let topics = request.topics.map(|topics| {
             let topics = topics.into_iter();
             topics
@@ -121,6 +95,38 @@ impl Broker {
                 OffsetFetchResponse::default().with_topics(failed.collect())
             }
         }
+    }
+
+    /// Handles the versions with several groups per request.
+    fn batched_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+        let OffsetFetchRequest { message: request, topic_ids } = request;
+        let image = self.image();
+        let ids = topic_ids.into_iter().chain(std::iter::repeat(Vec::new()));
+        let groups = request.groups.into_iter().zip(ids).map(|(group, ids)| {
+            let mut fetch = FetchRequest {
+                group: group.group_id.to_string(),
+                member: group.member_id.map(|member| (member.to_string(), group.member_epoch)),
+                topics: None,
+                require_stable: request.require_stable,
+            };
+            let Some(topics) = group.topics else {
+                return with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
+            };
+            let (known, unknown) = match call.version >= TOPIC_IDS_SINCE {
+                true => resolve_topic_ids(&image, topics, &ids),
+                false => (topics, Vec::new()),
+            };
+            let requested = known.into_iter();
+            let requested =
+                requested.map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes });
+            fetch.topics = Some(requested.collect());
+            let mut found = with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
+            if found.error_code == 0 {
+                found.topics.extend(unknown);
+            }
+            found
+        });
+        OffsetFetchResponse::default().with_groups(groups.collect())
     }
 
     fn group_offsets(&self, call: &Call<'_>, id: GroupId, fetch: FetchRequest) -> OffsetFetchResponseGroup {

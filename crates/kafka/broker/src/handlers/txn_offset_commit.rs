@@ -14,7 +14,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use millstream_coordinator::Error;
-use millstream_group::CommitRequest;
+use millstream_group::{ByTopic, CommitRequest, PartitionResult};
 use millstream_metadata::Image;
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
@@ -63,18 +63,21 @@ impl Broker {
                 known.iter().for_each(|topic| add(&mut topics, topic_result(topic, code)));
             }
             Ok(answers) => answers.into_iter().for_each(|topic| {
-                let partitions = topic.partitions.iter().map(|partition| {
-                    let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
-                    partition_result(partition.partition, code)
-                });
-                let partitions = partitions.collect();
-                let name = TopicName(topic.topic.into());
-                let answer = TxnOffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions);
-                add(&mut topics, answer);
+                add(&mut topics, topic_response(topic));
             }),
         }
         TxnOffsetCommitResponse::default().with_topics(topics)
     }
+}
+
+fn topic_response(topic: ByTopic<PartitionResult>) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
+        partition_result(partition.partition, code)
+    });
+    let partitions = partitions.collect();
+    let name = TopicName(topic.topic.into());
+    TxnOffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions)
 }
 
 /// Splits the offsets into those of existing partitions and the error responses for all others.

@@ -92,10 +92,7 @@ async fn responses_are_decoded() {
         request
     };
     let (fetched, request) = tokio::join!(session.fetch(fetch(&partitions)), serve);
-    let state = &request.replica_state;
-    assert_eq!((state.replica_id.0, state.replica_epoch, request.session_id, request.session_epoch), (5, 9, 0, 0));
-    let requested = &request.topics[0].partitions[1];
-    assert_eq!((requested.fetch_offset, requested.current_leader_epoch, requested.last_fetched_epoch), (10, 3, 2));
+    assert_request_fields(&request);
     let fetched: Vec<_> = fetched.unwrap().into_iter().map(|fetched| fetched.result).collect();
     let records = fetched[0].as_ref().unwrap();
     assert_eq!(
@@ -112,6 +109,13 @@ async fn responses_are_decoded() {
         ReplicaRefused::UnknownEpoch,
     ];
     assert_eq!(refused, expected);
+}
+
+fn assert_request_fields(request: &FetchRequest) {
+    let state = &request.replica_state;
+    assert_eq!((state.replica_id.0, state.replica_epoch, request.session_id, request.session_epoch), (5, 9, 0, 0));
+    let requested = &request.topics[0].partitions[1];
+    assert_eq!((requested.fetch_offset, requested.current_leader_epoch, requested.last_fetched_epoch), (10, 3, 2));
 }
 
 /// Returns the partitions and offsets that a request fetches, and the partitions that it removes from the session.

@@ -62,11 +62,13 @@ async fn a_created_topic_is_described() {
 async fn topics_use_broker_defaults_or_assignments() {
     let node = Node::with(&[("num.partitions", "4")]).await;
     assert_eq!(create(&node, creatable("t", -1, -1)).await.num_partitions, 4);
-    let assign = |partition, broker| {
-        CreatableReplicaAssignment::default().with_partition_index(partition).with_broker_ids(vec![BrokerId(broker)])
-    };
     let assigned = creatable("a", -1, -1).with_assignments(vec![assign(0, 1), assign(1, 1)]);
     assert_eq!(create(&node, assigned).await.num_partitions, 2);
+    invalid_topics_are_refused(&node).await;
+}
+
+/// Expects that topic "t" exists.
+async fn invalid_topics_are_refused(node: &Node) {
     let option = |name: &'static str, value: &'static str| {
         let option = CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()));
         creatable("b", 1, 1).with_configs(vec![option])
@@ -104,11 +106,15 @@ async fn topics_use_broker_defaults_or_assignments() {
         (option("nope", "1"), E::InvalidConfig, "Unknown topic config name: nope"),
         (option("retention.ms", "soon"), E::InvalidConfig, "Invalid value 'soon' for configuration retention.ms: "),
     ] {
-        let refused = create(&node, topic.clone()).await;
+        let refused = create(node, topic.clone()).await;
         assert_eq!(refused.error_code, code.code(), "{topic:?}: {:?}", refused.error_message);
         let message = refused.error_message.unwrap_or_default();
         assert!(message.contains(phrase), "{topic:?}: {message}");
     }
+}
+
+fn assign(partition: i32, broker: i32) -> CreatableReplicaAssignment {
+    CreatableReplicaAssignment::default().with_partition_index(partition).with_broker_ids(vec![BrokerId(broker)])
 }
 
 #[tokio::test(start_paused = true)]

@@ -153,11 +153,7 @@ async fn a_stored_credential_replaces_the_initial_password() {
 #[tokio::test(start_paused = true)]
 async fn credentials_are_altered_and_described_by_kafkas_codes() {
     let node = Node::start().await;
-    let alter = async |upsertions: Vec<ScramCredentialUpsertion>, deletions: Vec<ScramCredentialDeletion>| {
-        let request = AlterUserScramCredentialsRequest::default().with_upsertions(upsertions).with_deletions(deletions);
-        let results = node.ask(0, &request).await.results;
-        results.into_iter().map(|result| (result.user.to_string(), result.error_code)).collect::<Vec<_>>()
-    };
+    let alter = async |upsertions, deletions| alter_credentials(&node, upsertions, deletions).await;
     let done = alter(
         vec![
             upsertion("alice", 1, 8_192),
@@ -176,15 +172,7 @@ async fn credentials_are_altered_and_described_by_kafkas_codes() {
         ("dave", ResponseError::DuplicateResource.code()),
     ];
     assert_eq!(done, expected.map(|(user, code)| (user.to_owned(), code)));
-    let describe = async |users: Option<&[&'static str]>| {
-        let users = users.map(|users| users.iter().map(|user| UserName::default().with_name((*user).into())).collect());
-        let results = node.ask(0, &DescribeUserScramCredentialsRequest::default().with_users(users)).await.results;
-        let reported = results.into_iter().map(|result| {
-            let infos = result.credential_infos.iter().map(|info| (info.mechanism, info.iterations));
-            (result.user.to_string(), result.error_code, infos.collect::<Vec<_>>())
-        });
-        reported.collect::<Vec<_>>()
-    };
+    let describe = async |users: Option<&[&'static str]>| describe_credentials(&node, users).await;
     let alice = ("alice".to_owned(), 0, vec![(1, 8_192)]);
     assert_eq!(describe(None).await, std::slice::from_ref(&alice));
     let none = |user: &str, code: ResponseError| (user.to_owned(), code.code(), Vec::new());
@@ -197,4 +185,25 @@ async fn credentials_are_altered_and_described_by_kafkas_codes() {
     assert_eq!(alter(Vec::new(), deletion(2)).await, [("alice".to_owned(), ResponseError::ResourceNotFound.code())]);
     assert_eq!(alter(Vec::new(), deletion(1)).await, [("alice".to_owned(), 0)]);
     assert_eq!(describe(None).await, []);
+}
+
+async fn alter_credentials(
+    node: &Node,
+    upsertions: Vec<ScramCredentialUpsertion>,
+    deletions: Vec<ScramCredentialDeletion>,
+) -> Vec<(String, i16)> {
+    let request = AlterUserScramCredentialsRequest::default().with_upsertions(upsertions).with_deletions(deletions);
+    let results = node.ask(0, &request).await.results;
+    results.into_iter().map(|result| (result.user.to_string(), result.error_code)).collect::<Vec<_>>()
+}
+
+/// Returns the error code, mechanisms and iterations of each user.
+async fn describe_credentials(node: &Node, users: Option<&[&'static str]>) -> Vec<(String, i16, Vec<(i8, i32)>)> {
+    let users = users.map(|users| users.iter().map(|user| UserName::default().with_name((*user).into())).collect());
+    let results = node.ask(0, &DescribeUserScramCredentialsRequest::default().with_users(users)).await.results;
+    let reported = results.into_iter().map(|result| {
+        let infos = result.credential_infos.iter().map(|info| (info.mechanism, info.iterations));
+        (result.user.to_string(), result.error_code, infos.collect::<Vec<_>>())
+    });
+    reported.collect::<Vec<_>>()
 }

@@ -59,6 +59,12 @@ async fn a_member_joins_commits_and_is_described() {
     assert_eq!(stale.error_code, E::FencedMemberEpoch.code());
     assert!(stale.error_message.is_some());
 
+    offsets_need_the_member_epoch(&node).await;
+
+    group_is_described_and_listed(&node).await;
+}
+
+async fn offsets_need_the_member_epoch(node: &Node) {
     let partition = OffsetCommitRequestPartition::default().with_partition_index(0).with_committed_offset(5);
     let topic = OffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
     let commit = |epoch| {
@@ -83,7 +89,9 @@ async fn a_member_joins_commits_and_is_described() {
     for other in [3, -1] {
         assert_eq!(node.ask(9, &fetch(other)).await.groups[0].error_code, E::StaleMemberEpoch.code());
     }
+}
 
+async fn group_is_described_and_listed(node: &Node) {
     let request = vec![group(), GroupId("none".into()), GroupId("".into())];
     let describe = ConsumerGroupDescribeRequest::default().with_group_ids(request);
     let describe = describe.with_include_authorized_operations(true);

@@ -79,23 +79,8 @@ impl Node {
         let listener = Listener { name: "PLAINTEXT".into(), host: "broker.example".into(), port: 9092 };
         let quorum =
             QuorumService::start(&runtime, QuorumConfig::new("data".into(), ME, vec![listener])).await.unwrap();
-        let others = others.iter().map(|folder| (*folder).into()).collect();
-        let layout = FolderLayout { first: "data".into(), others, identity: quorum.identity() };
-        let folders = Folders::open(&runtime, &layout, Some(boot)).await.unwrap();
-        let deps = PartitionDeps {
-            runtime: runtime.clone(),
-            metrics: metrics.clone(),
-            image: quorum.watch(),
-            cold: None,
-            cluster: None,
-        };
-        let partitions = Partitions::start(PartitionConfig::new(ME), folders, deps).await.unwrap();
-        let controller = Arc::new(TestController { quorum: quorum.clone(), runtime: runtime.clone() });
-        let cluster = Arc::new(crate::adapters::known_cluster::KnownCluster::new(&quorum));
-        let ports = Ports { controller, participants: Arc::new(partitions.clone()), cluster };
-        let coordinator =
-            millstream_coordinator::Service::start(runtime.clone(), GroupConfig::default(), ports, &metrics);
-        runtime.tasks.spawn_until_stopped("elections", elections(partitions.clone(), coordinator.clone()));
+        let partitions = start_partitions(&runtime, &metrics, &quorum, (boot, others)).await;
+        let coordinator = start_coordinator(&runtime, &metrics, &quorum, &partitions);
         let values = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let deps = Deps {
             authorizer: millstream_metadata::access::Authorizer::default(),
@@ -191,6 +176,34 @@ impl Node {
         assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
         answer.base_offset
     }
+}
+
+fn start_coordinator(runtime: &Runtime, metrics: &Metrics, quorum: &Quorum, partitions: &Partitions) -> Coordinator {
+    let controller = Arc::new(TestController { quorum: quorum.clone(), runtime: runtime.clone() });
+    let cluster = Arc::new(crate::adapters::known_cluster::KnownCluster::new(quorum));
+    let ports = Ports { controller, participants: Arc::new(partitions.clone()), cluster };
+    let coordinator = millstream_coordinator::Service::start(runtime.clone(), GroupConfig::default(), ports, metrics);
+    runtime.tasks.spawn_until_stopped("elections", elections(partitions.clone(), coordinator.clone()));
+    coordinator
+}
+
+async fn start_partitions(
+    runtime: &Runtime,
+    metrics: &Metrics,
+    quorum: &Quorum,
+    (boot, others): (&str, &[&str]),
+) -> Partitions {
+    let others = others.iter().map(|folder| (*folder).into()).collect();
+    let layout = FolderLayout { first: "data".into(), others, identity: quorum.identity() };
+    let folders = Folders::open(runtime, &layout, Some(boot)).await.unwrap();
+    let deps = PartitionDeps {
+        runtime: runtime.clone(),
+        metrics: metrics.clone(),
+        image: quorum.watch(),
+        cold: None,
+        cluster: None,
+    };
+    Partitions::start(PartitionConfig::new(ME), folders, deps).await.unwrap()
 }
 
 /// Returns a connection. `needs_authentication` is set if its listener requires authentication.

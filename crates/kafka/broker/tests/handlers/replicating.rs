@@ -148,6 +148,10 @@ async fn followers_learn_divergence_and_log_start() {
     assert_eq!(pair.node.partitions.named("t", PartitionIndex(0)).unwrap().unwrap().bounds().high_watermark.0, 0);
     // The position of the follower counts once the logs agree.
     pair.fetch(1, &[(0, 3, 5)]).await;
+    deletion_waits_for_the_follower(&pair).await;
+}
+
+async fn deletion_waits_for_the_follower(pair: &Pair) {
     let deleted = DeleteRecordsPartition::default().with_partition_index(0).with_offset(2);
     let deleted = DeleteRecordsTopic::default().with_name(topic_name("t")).with_partitions(vec![deleted]);
     let deletion = DeleteRecordsRequest::default().with_topics(vec![deleted]).with_timeout_ms(1_000);

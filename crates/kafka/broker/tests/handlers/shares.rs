@@ -1,8 +1,10 @@
 //! Tests of the data path of share groups (KIP-932): acquisition, locks, delivery counts and recovery.
 
+#[path = "shares/dead_letter_queue.rs"]
+mod dead_letter_queue;
+
 use crate::node::{Node, batch, fill};
-use crate::share_client::{ACCEPT, GROUP, Member, REJECT, RELEASE, acquired_records, delivery_counts, key, share_node};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use crate::share_client::{ACCEPT, GROUP, Member, RELEASE, acquired_records, delivery_counts, key, share_node};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -16,7 +18,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::share::ShareKey;
 use millstream_protocol::ResponseError as E;
-use millstream_record::{BatchBuilder, Codec, Limits, split};
+use millstream_record::{BatchBuilder, Codec, split};
 use millstream_runtime::SimDisk;
 use millstream_telemetry::catalogue::SHARE_PARTITIONS;
 use millstream_types::{ProducerEpoch, ProducerId, TopicId};
@@ -77,27 +79,19 @@ async fn unknown_partition_is_always_reported() {
     node.produce("t", batch(&["a"])).await;
     let mut one = Member::new("one", 1);
     let missing = E::UnknownTopicOrPartition.code();
-    let of = |index: i32, acks: &[i8]| {
-        let acks = acks.iter().map(|kind| AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]));
-        ShareFetchPartition::default().with_partition_index(index).with_acknowledgement_batches(acks.collect())
-    };
+    let of = fetch_partition;
     let topic =
         |partitions| vec![ShareFetchTopic::default().with_topic_id(node.topic_id("t")).with_partitions(partitions)];
-    let reported = |response: &ShareFetchResponse| -> BTreeSet<(i32, i16, i16)> {
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        assert!(partitions.clone().all(|one| one.records.is_some()), "they may be none, and are there");
-        partitions.map(|one| (one.partition_index, one.error_code, one.acknowledge_error_code)).collect()
-    };
     let nothing = one.request(&node, 0).with_max_records(0).with_topics(topic(vec![of(0, &[]), of(7, &[])]));
-    assert_eq!(reported(&one.ask(&node, &nothing).await), [(7, missing, 0)].into());
+    assert_eq!(partition_codes(&one.ask(&node, &nothing).await), [(7, missing, 0)].into());
     let takes = one.request(&node, 0);
-    assert_eq!(reported(&one.ask(&node, &takes).await), [(0, 0, 0), (7, missing, 0)].into());
+    assert_eq!(partition_codes(&one.ask(&node, &takes).await), [(0, 0, 0), (7, missing, 0)].into());
     // If the request acknowledges a record of an existing partition, the response contains every listed partition.
     let says = one.request(&node, 0).with_topics(topic(vec![of(0, &[ACCEPT]), of(7, &[])]));
-    assert_eq!(reported(&one.ask(&node, &says).await), [(0, 0, 0), (7, missing, missing)].into());
+    assert_eq!(partition_codes(&one.ask(&node, &says).await), [(0, 0, 0), (7, missing, missing)].into());
     let deaf = one.request(&node, 0).with_topics(topic(vec![of(0, &[]), of(7, &[ACCEPT])]));
     assert_eq!(
-        reported(&one.ask(&node, &deaf).await),
+        partition_codes(&one.ask(&node, &deaf).await),
         [(7, missing, missing)].into(),
         "nothing is said of a record that is there"
     );
@@ -108,7 +102,19 @@ async fn unknown_partition_is_always_reported() {
     let mut adds = topic(vec![of(7, &[RELEASE])]);
     adds.push(ShareFetchTopic::default().with_topic_id(new.topic.0).with_partitions(vec![of(0, &[])]));
     let adds = one.request(&node, 0).with_topics(adds);
-    assert_eq!(reported(&one.ask(&node, &adds).await), [(0, 0, 0), (7, missing, missing)].into());
+    assert_eq!(partition_codes(&one.ask(&node, &adds).await), [(0, 0, 0), (7, missing, missing)].into());
+}
+
+/// Returns the index, error code and acknowledgement error code of each partition.
+fn partition_codes(response: &ShareFetchResponse) -> BTreeSet<(i32, i16, i16)> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    assert!(partitions.clone().all(|one| one.records.is_some()), "they may be none, and are there");
+    partitions.map(|one| (one.partition_index, one.error_code, one.acknowledge_error_code)).collect()
+}
+
+fn fetch_partition(index: i32, acks: &[i8]) -> ShareFetchPartition {
+    let acks = acks.iter().map(|kind| AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]));
+    ShareFetchPartition::default().with_partition_index(index).with_acknowledgement_batches(acks.collect())
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,103 +271,6 @@ async fn set(node: &Node, options: &[(&str, &str)]) {
         AlterConfigsResource::default().with_resource_type(32).with_resource_name(text(GROUP)).with_configs(configs);
     let response = node.ask(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![group])).await;
     assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0].error_message);
-}
-
-/// Returns value and headers of the dead letters.
-async fn dead_letters(node: &Node, topic: &str) -> Vec<(Option<String>, Vec<String>)> {
-    let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
-    let topic = FetchTopic::default().with_topic_id(node.topic_id(topic)).with_partitions(vec![partition]);
-    let request = FetchRequest::default().with_max_bytes(1 << 20).with_session_epoch(-1).with_topics(vec![topic]);
-    let response = node.ask(13, &request).await;
-    let mut letters = Vec::new();
-    for batch in split(response.responses[0].partitions[0].records.clone().unwrap_or_default()).unwrap() {
-        let read = batch.each(&Limits::default(), |record| {
-            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            let headers = record.headers.map(|(_, value)| text(value.unwrap_or_default())).collect();
-            letters.push((record.value.map(text), headers));
-        });
-        read.unwrap();
-    }
-    letters
-}
-
-#[tokio::test(start_paused = true)]
-async fn archived_records_go_to_the_dead_letter_topic_first() {
-    let node = node().await;
-    node.topic("dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
-    let named = ("errors.deadletterqueue.topic.name", "dlq.t");
-    set(&node, &[named, ("errors.deadletterqueue.copy.record.enable", "true")]).await;
-    node.produce("t", batch(&["a", "b", "c"])).await;
-    let mut one = Member::new("one", 1);
-    assert_eq!(one.take(&node).await.len(), 3);
-    assert_eq!(one.acknowledge(&node, 0, 2, &[ACCEPT, REJECT, RELEASE]).await, 0);
-    let headers = |offset: &str, count: &str, why: &str| {
-        [&["t", "0", offset, GROUP, count], [why].as_slice()]
-            .concat()
-            .into_iter()
-            .map(str::to_owned)
-            .collect::<Vec<_>>()
-    };
-    let rejected = (Some("b".to_owned()), headers("1", "1", "Offset rejected by client."));
-    assert_eq!(dead_letters(&node, "dlq.t").await, std::slice::from_ref(&rejected));
-    for count in 2..=5 {
-        assert_eq!(delivery_counts(&one.take(&node).await), [(2, count)]);
-        assert_eq!(one.acknowledge(&node, 2, 2, &[RELEASE]).await, 0);
-    }
-    let often = (Some("c".to_owned()), headers("2", "5", "Offset delivery count exceeded the threshold."));
-    assert_eq!(dead_letters(&node, "dlq.t").await, [rejected, often]);
-    set(&node, &[("errors.deadletterqueue.copy.record.enable", "false")]).await;
-    node.produce("t", batch(&["d"])).await;
-    assert_eq!(one.take(&node).await.len(), 1);
-    assert_eq!(one.acknowledge(&node, 3, 3, &[REJECT]).await, 0);
-    assert_eq!(dead_letters(&node, "dlq.t").await[2].0, None, "only where it was");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_rejected_dead_letter_is_written_without_its_record() {
-    let node = node().await;
-    let takes = ("errors.deadletterqueue.group.enable", "true");
-    node.topic("dlq.small", 1, &[takes, ("max.message.bytes", "600")]).await;
-    node.topic("dlq.tiny", 1, &[takes, ("max.message.bytes", "100")]).await;
-    node.topic("dlq.keyed", 1, &[takes, ("cleanup.policy", "compact")]).await;
-    let (large, mut one, mut next) = ("x".repeat(2_000), Member::new("one", 1), 0);
-    for topic in ["dlq.small", "dlq.tiny", "dlq.keyed"] {
-        let named = ("errors.deadletterqueue.topic.name", topic);
-        // A compacted topic refuses records without a key.
-        let copies = if topic == "dlq.keyed" { "false" } else { "true" };
-        set(&node, &[named, ("errors.deadletterqueue.copy.record.enable", copies)]).await;
-        node.produce("t", batch(&["a", &large, "b", "c"])).await;
-        assert_eq!(one.take(&node).await.len(), 4);
-        assert_eq!(one.acknowledge(&node, next, next + 3, &[REJECT]).await, 0, "{topic}: it is answered");
-        next += 4;
-        let stored = node.coordinator.share_summary(&key(&node)).unwrap();
-        assert_eq!(stored.start + i64::from(stored.complete), next, "and done with");
-    }
-    let small = dead_letters(&node, "dlq.small").await;
-    let values: Vec<Option<&str>> = small.iter().map(|(value, _)| value.as_deref()).collect();
-    assert_eq!(values, [Some("a"), None, Some("b"), Some("c")]);
-    let places: Vec<[&str; 3]> = small.iter().map(|(_, acks)| [&*acks[0], &*acks[1], &*acks[2]]).collect();
-    assert_eq!(places, [["t", "0", "0"], ["t", "0", "1"], ["t", "0", "2"], ["t", "0", "3"]]);
-    assert_eq!(
-        (dead_letters(&node, "dlq.tiny").await, dead_letters(&node, "dlq.keyed").await),
-        (Vec::new(), Vec::new())
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn disallowed_topic_gets_no_dead_letters() {
-    let node = node().await;
-    node.topic("dlq.t", 1, &[]).await;
-    node.topic("orders", 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
-    let mut one = Member::new("one", 1);
-    for (round, topic) in ["dlq.t", "orders", "dlq.none"].into_iter().enumerate() {
-        set(&node, &[("errors.deadletterqueue.topic.name", topic)]).await;
-        node.produce("t", batch(&["a"])).await;
-        assert_eq!(one.take(&node).await.len(), 1);
-        let offset = i64::try_from(round).unwrap();
-        assert_eq!(one.acknowledge(&node, offset, offset, &[REJECT]).await, 0, "the group goes on");
-    }
-    assert_eq!((dead_letters(&node, "dlq.t").await, dead_letters(&node, "orders").await), (Vec::new(), Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]

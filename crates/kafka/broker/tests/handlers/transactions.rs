@@ -238,23 +238,7 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, E::TransactionAbortable.code(), "not added");
     assert_eq!(node.write(producer, 9, (0, 0), "x").await, E::InvalidTxnState.code(), "error code for old clients");
     let producer = node.init(Some(producer)).await.unwrap();
-    let add = |topics: &[(&str, i32)]| {
-        let topics = topics.iter().map(|(name, partition)| {
-            AddPartitionsToTxnTopic::default().with_name(topic_name(name)).with_partitions(vec![*partition])
-        });
-        AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(id())
-            .with_v3_and_below_producer_id(WireProducer(producer.id))
-            .with_v3_and_below_producer_epoch(producer.epoch)
-            .with_v3_and_below_topics(topics.collect())
-    };
-    let refused = node.ask(3, &add(&[("t", 0), ("nope", 0)])).await.results_by_topic_v3_and_below;
-    let codes: Vec<i16> = refused.iter().map(|topic| topic.results_by_partition[0].partition_error_code).collect();
-    assert_eq!(codes, [E::OperationNotAttempted.code(), E::UnknownTopicOrPartition.code()]);
-    let added = node.ask(3, &add(&[("t", 0)])).await.results_by_topic_v3_and_below;
-    assert_eq!(added[0].results_by_partition[0].partition_error_code, 0);
-    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, 0);
-    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (1, 0), "x").await, E::TransactionAbortable.code());
+    add_partitions_explicitly(&node, producer).await;
     let offsets = AddOffsetsToTxnRequest::default()
         .with_transactional_id(id())
         .with_producer_id(WireProducer(producer.id))
@@ -277,6 +261,26 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     let code = node.commit_offset_of(strange.clone(), old, 3, 8).await;
     assert_eq!(code, E::InvalidProducerEpoch.code(), "the epoch is checked before the transactional id");
     assert_eq!(node.commit_offset_of(strange, producer, 3, 8).await, E::InvalidProducerIdMapping.code());
+}
+
+async fn add_partitions_explicitly(node: &Node, producer: ProducerIdentity) {
+    let add = |topics: &[(&str, i32)]| {
+        let topics = topics.iter().map(|(name, partition)| {
+            AddPartitionsToTxnTopic::default().with_name(topic_name(name)).with_partitions(vec![*partition])
+        });
+        AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(id())
+            .with_v3_and_below_producer_id(WireProducer(producer.id))
+            .with_v3_and_below_producer_epoch(producer.epoch)
+            .with_v3_and_below_topics(topics.collect())
+    };
+    let refused = node.ask(3, &add(&[("t", 0), ("nope", 0)])).await.results_by_topic_v3_and_below;
+    let codes: Vec<i16> = refused.iter().map(|topic| topic.results_by_partition[0].partition_error_code).collect();
+    assert_eq!(codes, [E::OperationNotAttempted.code(), E::UnknownTopicOrPartition.code()]);
+    let added = node.ask(3, &add(&[("t", 0)])).await.results_by_topic_v3_and_below;
+    assert_eq!(added[0].results_by_partition[0].partition_error_code, 0);
+    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, 0);
+    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (1, 0), "x").await, E::TransactionAbortable.code());
 }
 
 #[tokio::test(start_paused = true)]
@@ -383,23 +387,7 @@ async fn administrators_list_transactions_and_abort_a_hanging_one() {
         (0, "Ongoing", producer.epoch)
     );
     assert_eq!((state.topics[0].topic.as_str(), &state.topics[0].partitions), ("t", &vec![0]));
-    let list = |states: &[&str], pattern: Option<&str>| {
-        ListTransactionsRequest::default()
-            .with_state_filters(states.iter().map(|state| StrBytes::from_string((*state).to_owned())).collect())
-            .with_duration_filter(-1)
-            .with_transactional_id_pattern(pattern.map(|pattern| StrBytes::from_string(pattern.to_owned())))
-    };
-    for (states, pattern, count) in [
-        (&["Ongoing"][..], None, 1),
-        (&["Empty"], None, 0),
-        (&[], Some("cop.*"), 1),
-        (&[], Some("cop"), 0),
-        (&["Odd"], None, 0),
-    ] {
-        let listed = node.ask(2, &list(states, pattern)).await;
-        assert_eq!((listed.error_code, listed.transaction_states.len()), (0, count), "{states:?} {pattern:?}");
-    }
-    assert_eq!(node.ask(2, &list(&[], Some("["))).await.error_code, E::InvalidRegularExpression.code());
+    list_filters_by_state_and_pattern(&node).await;
     let request =
         describe_producers_request::TopicRequest::default().with_name(topic_name("t")).with_partition_indexes(vec![0]);
     let producers = node.ask(0, &DescribeProducersRequest::default().with_topics(vec![request])).await;
@@ -419,6 +407,26 @@ async fn administrators_list_transactions_and_abort_a_hanging_one() {
     assert_eq!(node.committed(0).await, Vec::<String>::new());
     let stable = node.partitions.all().into_iter().find(|handle| handle.topic() == "t").unwrap().bounds();
     assert_eq!(stable.last_stable, stable.log_end);
+}
+
+async fn list_filters_by_state_and_pattern(node: &Node) {
+    let list = |states: &[&str], pattern: Option<&str>| {
+        ListTransactionsRequest::default()
+            .with_state_filters(states.iter().map(|state| StrBytes::from_string((*state).to_owned())).collect())
+            .with_duration_filter(-1)
+            .with_transactional_id_pattern(pattern.map(|pattern| StrBytes::from_string(pattern.to_owned())))
+    };
+    for (states, pattern, count) in [
+        (&["Ongoing"][..], None, 1),
+        (&["Empty"], None, 0),
+        (&[], Some("cop.*"), 1),
+        (&[], Some("cop"), 0),
+        (&["Odd"], None, 0),
+    ] {
+        let listed = node.ask(2, &list(states, pattern)).await;
+        assert_eq!((listed.error_code, listed.transaction_states.len()), (0, count), "{states:?} {pattern:?}");
+    }
+    assert_eq!(node.ask(2, &list(&[], Some("["))).await.error_code, E::InvalidRegularExpression.code());
 }
 
 #[tokio::test(start_paused = true)]

@@ -121,7 +121,7 @@ impl SharePartition {
     /// Acquires records that are available again or were skipped before. Returns whether new records can follow.
     fn acquire_in_flight(&mut self, range: &Range<i64>, acquisition: &mut Acquisition<'_>) -> bool {
         let mut at = range.start;
-        for delivery_range in self.delivery_range.overlapping(range) {
+        for delivery_range in self.delivery_ranges.overlapping(range) {
             let goes_on = self.acquire_skipped(at..delivery_range.start, acquisition);
             if !goes_on || acquisition.left <= 0 || !self.reacquire(&delivery_range, range, acquisition) {
                 return false;
@@ -227,7 +227,7 @@ impl SharePartition {
         let range = range.start..acquisition.end_within(&range);
         if acquisition.request.is_limit_strict {
             let acquired = range.start..range.end.min(range.start.saturating_add(acquisition.left));
-            self.delivery_range.add(&range);
+            self.delivery_ranges.add(&range);
             self.search_from = self.search_from.min(range.start);
             self.lock(&acquired, 1, &acquisition.lock);
             return acquisition.record(&acquired, 1);
@@ -237,12 +237,12 @@ impl SharePartition {
         let batches = acquisition.read.batches;
         for batch in batches.iter().take_while(|batch| batch.start < range.end) {
             if batch.start - first >= acquisition.request.batch_records.max(1) {
-                self.delivery_range.add(&(first..batch.start));
+                self.delivery_ranges.add(&(first..batch.start));
                 acquisition.record(&(first..batch.start), 1);
                 first = batch.start;
             }
         }
-        self.delivery_range.add(&(first..range.end));
+        self.delivery_ranges.add(&(first..range.end));
         acquisition.record(&(first..range.end), 1);
     }
 

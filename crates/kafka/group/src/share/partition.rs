@@ -44,7 +44,7 @@ impl Limits {
 pub struct SharePartition {
     pub(super) limits: Limits,
     pub(super) runs: Runs,
-    pub(super) delivery_range: DeliveryRanges,
+    pub(super) delivery_ranges: DeliveryRanges,
     pub(super) start: i64,
     pub(super) end: i64,
     /// Offset ranges of the writes in progress.
@@ -63,7 +63,7 @@ impl SharePartition {
         Self {
             limits,
             runs: Runs::default(),
-            delivery_range: DeliveryRanges::default(),
+            delivery_ranges: DeliveryRanges::default(),
             start,
             end: start,
             pending: BTreeMap::new(),
@@ -88,7 +88,7 @@ impl SharePartition {
             let end = batch.last + 1;
             partition.runs.push(partition.end..batch.first, 0, Phase::Available);
             partition.runs.push(batch.first..end, batch.count, Phase::settled(batch.delivery));
-            partition.delivery_range.add(&(batch.first..end));
+            partition.delivery_ranges.add(&(batch.first..end));
             partition.end = end;
         }
         partition.advance_start();
@@ -168,7 +168,7 @@ impl SharePartition {
         if self.runs.is_empty() {
             self.start = self.end;
         }
-        self.delivery_range.forget_below(self.start);
+        self.delivery_ranges.forget_below(self.start);
         self.search_from = self.search_from.max(self.start);
     }
 
