@@ -253,11 +253,11 @@ impl FrameReader {
                 waited |= charge.grow(grown - paid).await;
                 paid = grown;
             }
-            let batch_buffer = paid - frame.len();
-            frame.reserve(batch_buffer);
-            self.update_low_water(stream, self.coalescer.low_water_of(batch_buffer));
+            let free_bytes = paid - frame.len();
+            frame.reserve(free_bytes);
+            self.update_low_water(stream, self.coalescer.low_water_of(free_bytes));
             let received = frame.len();
-            let mut buffer = (&mut frame).limit(batch_buffer);
+            let mut buffer = (&mut frame).limit(free_bytes);
             let mut read = None;
             if self.low_water > 1 {
                 read = self.coalescing_timer.within(self.coalescer.wait_max(), stream.read_buf(&mut buffer)).await;
@@ -295,8 +295,8 @@ impl Buffer<'_> {
     async fn read<R: Source>(mut self, stream: &mut R) -> io::Result<usize> {
         poll_fn(move |context| {
             self.make_room();
-            let permit = self.bytes.capacity() - self.bytes.len();
-            let polled = pin!(stream.read_buf(&mut (&mut *self.bytes).limit(permit))).poll(context);
+            let free_bytes = self.bytes.capacity() - self.bytes.len();
+            let polled = pin!(stream.read_buf(&mut (&mut *self.bytes).limit(free_bytes))).poll(context);
             // Other connections can use the buffer until bytes arrive, unless a frame in it is still in use.
             if polled.is_pending()
                 && self.batch_buffer.is_none()
@@ -322,12 +322,12 @@ impl Buffer<'_> {
         if bytes.capacity() == 0 {
             *bytes = self.batch_buffer.map_or_else(memory::take_shared, |memory| memory.take_large(BATCH_BUFFER_BYTES));
         }
-        let (all, place_min) = match self.batch_buffer {
+        let (all, free_min) = match self.batch_buffer {
             // The bytes that the low-water mark waited for must fit into one read.
             Some(_) => (BATCH_BUFFER_BYTES, BATCH_BUFFER_BYTES - bytes.len()),
             None => (SHARED_BYTES, FREE_BYTES_MIN),
         };
-        if bytes.capacity() < self.needed || bytes.capacity() - bytes.len() < place_min {
+        if bytes.capacity() < self.needed || bytes.capacity() - bytes.len() < free_min {
             // `reserve` reclaims the whole buffer if no frame in it is in use, and allocates a new one otherwise.
             bytes.reserve(all - bytes.len());
         }

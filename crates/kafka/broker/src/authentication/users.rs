@@ -25,7 +25,7 @@ impl StaticUsers {
     /// The system has no random numbers.
     pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
         let secret = random::<32>()?;
-        let mut static_users = BTreeMap::new();
+        let mut known = BTreeMap::new();
         for (name, password) in users {
             let tag = hmac::sign(&key(&secret, name), password.as_bytes());
             let mut credentials = Vec::with_capacity(2);
@@ -34,16 +34,16 @@ impl StaticUsers {
                 credentials.push((scram, Credential::of_password(scram, password, salt, Credential::ITERATIONS_MIN)));
             }
             let credentials = credentials.try_into().map_err(|_| Error::Random)?;
-            static_users.insert(name.clone(), User { tag, credentials });
+            known.insert(name.clone(), User { tag, credentials });
         }
-        Ok(Self { secret, users: static_users })
+        Ok(Self { secret, users: known })
     }
 
     /// Returns the SCRAM credential of a user.
     #[must_use]
     pub fn credential(&self, scram: Scram, user: &str) -> Credential {
-        let static_users = self.users.get(user).into_iter().flat_map(|user| &user.credentials);
-        let found = static_users.clone().find(|(other, _)| *other == scram).map(|(_, credential)| credential.clone());
+        let known = self.users.get(user).into_iter().flat_map(|user| &user.credentials);
+        let found = known.clone().find(|(other, _)| *other == scram).map(|(_, credential)| credential.clone());
         found.unwrap_or_else(|| self.decoy_credential(scram, user))
     }
 
@@ -58,10 +58,9 @@ impl StaticUsers {
         let key = key(&self.secret, user);
         // An unknown user is compared with a value that no password produces.
         let nobody = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), b"nobody");
-        let static_users = self.users.get(user);
-        let fits =
-            hmac::verify(&key, password.as_bytes(), static_users.map_or(&nobody, |user| &user.tag).as_ref()).is_ok();
-        fits && static_users.is_some()
+        let known = self.users.get(user);
+        let fits = hmac::verify(&key, password.as_bytes(), known.map_or(&nobody, |user| &user.tag).as_ref()).is_ok();
+        fits && known.is_some()
     }
 }
 
@@ -108,12 +107,12 @@ mod tests {
 
     #[test]
     fn password_matches_only_its_user() {
-        let static_users = StaticUsers::new(&read_users("alice:one\nbob:two").unwrap()).unwrap();
-        assert!(static_users.has_password("alice", "one") && static_users.has_password("bob", "two"));
+        let known = StaticUsers::new(&read_users("alice:one\nbob:two").unwrap()).unwrap();
+        assert!(known.has_password("alice", "one") && known.has_password("bob", "two"));
         for (user, password) in [("alice", "two"), ("alice", ""), ("carol", "one"), ("", ""), ("carol", "nobody")] {
-            assert!(!static_users.has_password(user, password), "{user} {password}");
+            assert!(!known.has_password(user, password), "{user} {password}");
         }
-        let salts: Vec<_> = Scram::ALL.iter().map(|scram| static_users.credential(*scram, "alice").salt).collect();
+        let salts: Vec<_> = Scram::ALL.iter().map(|scram| known.credential(*scram, "alice").salt).collect();
         assert_ne!(salts[0], salts[1]);
     }
 }

@@ -54,7 +54,7 @@ impl Broker {
         let image = self.image();
         let id: Arc<str> = Arc::from(group.group_id.as_str());
         let mut topics = Vec::new();
-        for (name, topic, partitions) in self.requested_topics(group, &image)? {
+        for (name, topic, partitions) in self.requested_share_topics(group, &image)? {
             if is_listing && !call.access.can_describe(Resource::topic(&name)) {
                 continue;
             }
@@ -77,7 +77,7 @@ impl Broker {
         Ok(topics)
     }
 
-    fn requested_topics(
+    fn requested_share_topics(
         &self,
         group: DescribeShareGroupOffsetsRequestGroup,
         image: &Image,

@@ -43,17 +43,17 @@ impl Broker {
             match known {
                 // A missing topic appears in the response even if the request lists no partitions for it.
                 Err(failure) => {
-                    let slot = results.topic(topic, id);
-                    results.fail_all(slot, topic, failure.code);
+                    let topic_index = results.topic(topic, id);
+                    results.fail_all(topic_index, topic, failure.code);
                 }
                 Ok(_) if topic.partitions.is_empty() => {}
                 Ok(known) => {
-                    let slot = results.index_or_add(topic, known.id);
+                    let topic_index = results.index_or_add(topic, known.id);
                     let index = |sent: &OffsetCommitRequestPartition| PartitionIndex(sent.partition_index);
                     let (here, elsewhere): (Vec<_>, Vec<_>) =
                         topic.partitions.iter().cloned().partition(|sent| known.partition(index(sent)).is_some());
                     let unknown = ResponseError::UnknownTopicOrPartition.code();
-                    elsewhere.iter().for_each(|sent| results.add_result(slot, sent.partition_index, unknown));
+                    elsewhere.iter().for_each(|sent| results.add_result(topic_index, sent.partition_index, unknown));
                     let name = TopicName(StrBytes::from_string(known.name.to_string()));
                     topics.extend((!here.is_empty()).then(|| topic_offsets((&name, Some(known.id)), &here, fields)));
                 }
@@ -88,16 +88,18 @@ impl Broker {
                     code => code,
                 };
                 for (name, partitions) in requested {
-                    let slot = results.index_of(&name, place_of(&name));
-                    partitions.into_iter().for_each(|partition| results.add_result(slot, partition, code.code()));
+                    let topic_index = results.index_of(&name, place_of(&name));
+                    partitions
+                        .into_iter()
+                        .for_each(|partition| results.add_result(topic_index, partition, code.code()));
                 }
             }
             Ok(committed) => {
                 for topic in committed {
-                    let slot = results.index_of(&topic.topic, place_of(&topic.topic));
+                    let topic_index = results.index_of(&topic.topic, place_of(&topic.topic));
                     for partition in topic.partitions {
                         let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
-                        results.add_result(slot, partition.partition, code);
+                        results.add_result(topic_index, partition.partition, code);
                     }
                 }
             }
@@ -140,9 +142,9 @@ struct TopicResults {
 impl TopicResults {
     fn topic(&mut self, topic: &OffsetCommitRequestTopic, id: TopicId) -> usize {
         self.topics.push(OffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_topic_id(id.0));
-        let slot = self.topics.len() - 1;
-        self.indexes.entry(id).or_insert(slot);
-        slot
+        let topic_index = self.topics.len() - 1;
+        self.indexes.entry(id).or_insert(topic_index);
+        topic_index
     }
 
     /// Returns the index of a topic's entry, which repeated topics share.
@@ -156,13 +158,16 @@ impl TopicResults {
         self.index_or_add(&OffsetCommitRequestTopic::default().with_name(name), id)
     }
 
-    fn add_result(&mut self, slot: usize, partition: i32, code: i16) {
+    fn add_result(&mut self, topic_index: usize, partition: i32, code: i16) {
         let answer = OffsetCommitResponsePartition::default().with_partition_index(partition).with_error_code(code);
-        self.topics[slot].partitions.push(answer);
+        self.topics[topic_index].partitions.push(answer);
     }
 
-    fn fail_all(&mut self, slot: usize, topic: &OffsetCommitRequestTopic, code: ResponseError) {
-        topic.partitions.iter().for_each(|partition| self.add_result(slot, partition.partition_index, code.code()));
+    fn fail_all(&mut self, topic_index: usize, topic: &OffsetCommitRequestTopic, code: ResponseError) {
+        topic
+            .partitions
+            .iter()
+            .for_each(|partition| self.add_result(topic_index, partition.partition_index, code.code()));
     }
 }
 

@@ -344,7 +344,7 @@ fn session_request(request: &ShareFetchRequest, acks: &PartitionAcknowledgements
         epoch: request.share_session_epoch,
         acknowledges: !acks.is_empty(),
         // The final request of a session lists the partitions that it acknowledges.
-        wanted: wanted.filter(|partition| !ends || !acks.names(*partition)).collect(),
+        wanted: wanted.filter(|partition| !ends || !acks.contains(*partition)).collect(),
         forgotten: forgotten.collect(),
     }
 }

@@ -106,9 +106,9 @@ impl Consumer {
 
     /// Sends the request after its records are written.
     pub(super) fn send_persister_request(&mut self, context: &mut Context<'_>) {
-        if let Some(persister) = self.persister.next.take() {
+        if let Some(request) = self.persister.next.take() {
             self.persister.is_in_flight = true;
-            context.effects.shares.push(persister);
+            context.effects.shares.push(request);
         }
     }
 

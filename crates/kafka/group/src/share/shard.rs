@@ -316,7 +316,7 @@ impl StateShard {
         let reply = match request.operation {
             StateRequest::Snapshot => return self.count_round(outcome, effects),
             StateRequest::Read { .. } => {
-                StateReply::Read(outcome.and_then(|()| self.states.found(key).cloned().map(Box::new)))
+                StateReply::Read(outcome.and_then(|()| self.states.require(key).cloned().map(Box::new)))
             }
             StateRequest::Initialize { .. } | StateRequest::Write(_) | StateRequest::Delete => {
                 StateReply::Stored(outcome)

@@ -175,7 +175,7 @@ impl ShareStates {
     /// State of `key`.
     #[must_use]
     pub fn get(&self, key: &ShareKey) -> Option<&ShareState> {
-        self.states.get(key).map(|states| &states.state)
+        self.states.get(key).map(|stored| &stored.state)
     }
 
     /// Summary of `key`, also for an unknown share partition.
@@ -202,11 +202,11 @@ impl ShareStates {
         now: TimestampMs,
     ) -> Result<StateChange, Error> {
         let before = self.states.get(key);
-        if let Some(states) = before {
-            check_state_epoch(state_epoch, states.newest_state_epoch)?;
+        if let Some(stored) = before {
+            check_state_epoch(state_epoch, stored.newest_state_epoch)?;
         }
         let state = ShareState {
-            snapshot_epoch: before.map_or(0, |states| states.state.snapshot_epoch.saturating_add(1)),
+            snapshot_epoch: before.map_or(0, |stored| stored.state.snapshot_epoch.saturating_add(1)),
             state_epoch,
             leader_epoch: 0,
             start,
@@ -301,8 +301,8 @@ impl ShareStates {
         match change {
             StateChange::Snapshot(key, Some(state)) => {
                 let before = |newest: fn(&StoredShareState) -> i32| self.states.get(&key).map_or(i32::MIN, newest);
-                let newest_leader_epoch = before(|states| states.newest_leader_epoch).max(state.leader_epoch);
-                let newest_state_epoch = before(|states| states.newest_state_epoch).max(state.state_epoch);
+                let newest_leader_epoch = before(|stored| stored.newest_leader_epoch).max(state.leader_epoch);
+                let newest_state_epoch = before(|stored| stored.newest_state_epoch).max(state.state_epoch);
                 self.states
                     .insert(key, StoredShareState { state, newest_leader_epoch, newest_state_epoch, updates: 0 });
             }
@@ -310,10 +310,10 @@ impl ShareStates {
                 self.states.remove(&key);
             }
             StateChange::Update(key, Some(update)) => {
-                if let Some(states) = self.states.get_mut(&key) {
-                    states.newest_leader_epoch = states.newest_leader_epoch.max(update.leader_epoch);
-                    states.state = states.state.with(&update);
-                    states.updates = states.updates.saturating_add(1);
+                if let Some(stored) = self.states.get_mut(&key) {
+                    stored.newest_leader_epoch = stored.newest_leader_epoch.max(update.leader_epoch);
+                    stored.state = stored.state.with(&update);
+                    stored.updates = stored.updates.saturating_add(1);
                 }
             }
             StateChange::Update(_, None) | StateChange::Other(_) => {}

@@ -87,12 +87,12 @@ async fn an_idle_peer_is_disconnected() {
 async fn one_shared_buffer_serves_many_small_frames() {
     let (mut near, mut far) = tokio::io::duplex(1 << 20);
     let mut reader = FrameReader::new(1_000, NO_IDLE_LIMIT, memory());
-    let mut quota = Vec::new();
+    let mut addresses = Vec::new();
     for _ in 0..10_000 {
         far.write_all(&framed(&[1; 100])).await.expect("written");
-        quota.push(reader.next(&mut near).await.expect("a frame").as_ptr() as usize);
+        addresses.push(reader.next(&mut near).await.expect("a frame").as_ptr() as usize);
     }
-    let (first, last) = (quota.iter().min().expect("some"), quota.iter().max().expect("some"));
+    let (first, last) = (addresses.iter().min().expect("some"), addresses.iter().max().expect("some"));
     assert!(last - first < SHARED_BYTES, "all frames lie within one buffer, which is taken back when it is full");
 }
 
@@ -118,19 +118,19 @@ async fn large_buffer_is_reused() {
     let (mut near, mut far) = tokio::io::duplex(1 << 20);
     let memory = memory();
     let mut reader = FrameReader::new(1 << 20, NO_IDLE_LIMIT, memory.clone());
-    let mut quota = Vec::new();
+    let mut addresses = Vec::new();
     for len in [100_000, 90_000, 110_000] {
         far.write_all(&framed(&vec![7; len])).await.expect("written");
         let frame = reader.next(&mut near).await.expect("a frame");
         assert_eq!(frame.len(), len);
-        quota.push(frame.as_ptr());
+        addresses.push(frame.as_ptr());
         memory.recycle(frame);
     }
-    assert!(quota.iter().all(|permit| *permit == quota[0]), "{quota:?}");
+    assert!(addresses.iter().all(|address| *address == addresses[0]), "{addresses:?}");
     far.write_all(&framed(&[8; 50_000])).await.expect("written");
     let held = reader.next(&mut near).await.expect("a frame");
     memory.recycle(held.clone());
-    assert_ne!(memory.take_large(1).as_ptr(), quota[0], "a part of it is still held");
+    assert_ne!(memory.take_large(1).as_ptr(), addresses[0], "a part of it is still held");
     assert!(held.iter().all(|byte| *byte == 8));
 }
 
