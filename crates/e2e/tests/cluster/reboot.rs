@@ -42,7 +42,7 @@ fn start_machine(settings: &[&str]) -> Node {
         words.map(str::to_owned).into()
     };
     let listener = format!("cluster.listener={}", reserved_address());
-    Node::start_through(runner, &[settings, &[listener.as_str()]].concat())
+    Node::start_with_runner(runner, &[settings, &[listener.as_str()]].concat())
 }
 
 /// Kills the node, changes its boot id, and removes the newer half of its records, which were never synced.
