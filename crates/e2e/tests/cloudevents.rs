@@ -114,7 +114,7 @@ fn sdk_events_round_trip_and_are_routed() {
         "{rows}"
     );
     let routed = routed_events(&node);
-    let lying: Vec<Value> = records.iter().map(value_of).map(normalized).collect();
+    let stored: Vec<Value> = records.iter().map(value_of).map(normalized).collect();
     let by_python: Vec<Value> = run_script("events.py", &["read"], &records).into_iter().map(normalized).collect();
     let scripted: Vec<Record> = records.iter().filter(|record| is_for_javascript(&value_of(record))).cloned().collect();
     let by_javascript: Vec<Value> = run_script("events.js", &["read"], &scripted).into_iter().map(normalized).collect();
@@ -122,7 +122,7 @@ fn sdk_events_round_trip_and_are_routed() {
         for mode in Mode::ALL {
             let expected: Vec<Value> = events(program, mode).iter().map(|event| expected_event(mode, event)).collect();
             let source = &expected[0]["source"];
-            assert_eq!(of_source(&lying, source), expected, "{program} {mode:?}: as it lies in the topic");
+            assert_eq!(of_source(&stored, source), expected, "{program} {mode:?}: as it lies in the topic");
             assert_eq!(of_source(&by_python, source), expected, "{program} {mode:?}: as the Python SDK reads it");
             let readable: Vec<Value> = expected.iter().filter(|event| is_for_javascript(event)).cloned().collect();
             assert_eq!(

@@ -97,14 +97,14 @@ impl Quotas {
         let (quota_type, amount) = what;
         let Some(limit) = client.limit(image, quota_type) else { return Charge::None };
         let mut sensors = self.sensors.lock();
-        let whose = quota_entity(quota_type, client, limit);
-        if !sensors.contains_key(&whose) && sensors.len() >= SENSORS_MAX {
+        let entity = quota_entity(quota_type, client, limit);
+        if !sensors.contains_key(&entity) && sensors.len() >= SENSORS_MAX {
             sensors.retain(|_, sensor| !sensor.is_idle(now));
             if sensors.len() >= SENSORS_MAX {
                 return Charge::Unmeasured;
             }
         }
-        let sensor = sensors.entry(whose).or_default();
+        let sensor = sensors.entry(entity).or_default();
         sensor.add(amount, now);
         let throttle = sensor.throttle(limit.value, now);
         match quota_type {

@@ -79,8 +79,8 @@ impl Instance {
         if std::mem::replace(&mut self.terminated, terminating) {
             return Err(Refused::Terminated);
         }
-        let has_asked = self.requested_at > self.pushed_at;
-        if has_asked || !self.is_within_interval(now) {
+        let has_requested = self.requested_at > self.pushed_at;
+        if has_requested || !self.is_within_interval(now) {
             self.pushed_at = Some(now);
         } else if !terminating {
             return Err(Refused::Throttled);
@@ -204,7 +204,7 @@ mod tests {
         for version in [1, 1, 2, 2] {
             instances.client(&metrics, ID, version, || {
                 times += 1;
-                subscription_for()
+                subscription()
             });
         }
         assert_eq!(times, 2);

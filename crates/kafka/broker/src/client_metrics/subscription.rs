@@ -61,7 +61,7 @@ pub(crate) fn version(image: &Image) -> u64 {
 }
 
 /// Computes the subscription of a client from the current metadata.
-pub(crate) fn subscription(image: &Image, client: &Client<'_>) -> ClientSubscription {
+pub(crate) fn subscription_for(image: &Image, client: &Client<'_>) -> ClientSubscription {
     let mut metrics = BTreeSet::new();
     let mut interval_ms = None;
     for options in image.client_metrics().values() {
@@ -156,14 +156,17 @@ mod tests {
             ("b", "producer.x", "client_software_name=librdkafka,client_source_address=10\\..*", "1000"),
             ("c", "*", "client_id=other", "100"),
         ]);
-        let asked_of = |id| subscription_for(&image, &client(id));
-        let shop = asked_of("shop-1");
+        let subscription_of = |id| subscription_for(&image, &client(id));
+        let shop = subscription_of("shop-1");
         assert_eq!(
             (shop.metrics, shop.interval_ms),
             (vec!["consumer.".into(), "producer.".into(), "producer.x".into()], 1000)
         );
-        assert_eq!(asked_of("shop").metrics, ["producer.x"]);
-        assert_eq!((asked_of("other").metrics, asked_of("other").interval_ms), (vec!["*".to_owned()], 100));
+        assert_eq!(subscription_of("shop").metrics, ["producer.x"]);
+        assert_eq!(
+            (subscription_of("other").metrics, subscription_of("other").interval_ms),
+            (vec!["*".to_owned()], 100)
+        );
     }
 
     #[test]

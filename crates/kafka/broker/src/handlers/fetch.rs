@@ -10,7 +10,7 @@
 use crate::codes::Failure;
 use crate::endpoints;
 use crate::fetch::pass::{self, Budget, PartitionRead, Target};
-use crate::fetch::response::{FetchResponseBuilder, outcome};
+use crate::fetch::response::{FetchResponseBuilder, session_outcome};
 use crate::fetch::session::{Context, Key, PartitionFetch, Refused, Request, TopicKey};
 use crate::quotas::{Client, QuotaType};
 use crate::service::{Broker, Call};
@@ -245,7 +245,7 @@ impl Broker {
             if let Ok(handle) = &target.handle {
                 handle.meter().bytes_out.add(found.bytes() as u64);
             }
-            if sessions.record_response(context, &target.key, outcome(&found)) {
+            if sessions.record_response(context, &target.key, session_outcome(&found)) {
                 builder.add(&target.key, found);
             }
         }

@@ -153,11 +153,11 @@ impl Broker {
         acks: PartitionAcknowledgements,
         renews: bool,
     ) -> BTreeMap<Partition, Result<(), Failure>> {
-        let understood = |(partition, batches): (Partition, Vec<AcknowledgementBatch>)| {
+        let parse = |(partition, batches): (Partition, Vec<AcknowledgementBatch>)| {
             let parsed = self.parse_acknowledgements(call, partition, &batches, renews);
             (partition, parsed)
         };
-        let parsed: Vec<_> = acks.0.into_iter().map(understood).collect();
+        let parsed: Vec<_> = acks.0.into_iter().map(parse).collect();
         let has_any = parsed.iter().any(|(_, acks)| acks.as_ref().is_ok_and(|acks| !acks.is_empty()));
         // Partitions listed without acknowledgements are in the response only if some existing partition has
         // acknowledgements.

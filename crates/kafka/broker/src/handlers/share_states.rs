@@ -145,7 +145,7 @@ impl Broker {
                     Ok(state) => result
                         .with_state_epoch(state.state_epoch)
                         .with_start_offset(state.start)
-                        .with_state_batches(state.batches.iter().map(summary).collect()),
+                        .with_state_batches(state.batches.iter().map(wire_batch).collect()),
                     Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
                 }
             });

@@ -57,15 +57,15 @@ impl Quotas {
     /// balance is negative.
     fn mutate(&self, image: &Image, client: Client<'_>, (partitions, is_strict): (f64, bool), now: Duration) -> Charge {
         let Some(limit) = client.limit(image, QuotaType::Mutations) else { return Charge::None };
-        let whose = quota_entity(QuotaType::Mutations, client, limit);
+        let entity = quota_entity(QuotaType::Mutations, client, limit);
         let mut buckets = self.buckets.lock();
-        if !buckets.contains_key(&whose) && buckets.len() >= SENSORS_MAX {
+        if !buckets.contains_key(&entity) && buckets.len() >= SENSORS_MAX {
             buckets.retain(|_, bucket| !bucket.is_full(now));
             if buckets.len() >= SENSORS_MAX {
                 return Charge::Unmeasured;
             }
         }
-        let bucket = buckets.entry(whose).or_insert_with(|| Bucket::full(limit.value, now));
+        let bucket = buckets.entry(entity).or_insert_with(|| Bucket::full(limit.value, now));
         bucket.refill(limit.value, now);
         let wait = bucket.wait(limit.value);
         if is_strict && !wait.is_zero() {

@@ -95,20 +95,20 @@ async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Fai
     registry.quorum.image().topic_named(name).cloned().ok_or_else(gone)
 }
 
-/// Writes a dead letter for each record of `dead_letters` that still exists. The dead letter of an unreadable record contains
+/// Writes a dead letter for each record of `archived` that still exists. The dead letter of an unreadable record contains
 /// only its position.
 async fn write(
     letters: &mut DeadLetterWriter<'_>,
     log: &PartitionHandle,
-    dead_letters: &DeadLetterRange,
+    archived: &DeadLetterRange,
     copies: bool,
 ) -> Outcome {
-    let mut next = Offset(dead_letters.first).max(log.bounds().log_start);
-    while next.0 <= dead_letters.last {
+    let mut next = Offset(archived.first).max(log.bounds().log_start);
+    while next.0 <= archived.last {
         let batches = match read(log, next).await {
             Ok(batches) => batches,
             Err(failure) if failure.code == ResponseError::CorruptMessage => {
-                without_records(letters, next..Offset(dead_letters.last + 1), dead_letters).await?;
+                without_records(letters, next..Offset(archived.last + 1), archived).await?;
                 break;
             }
             Err(failure) => return Err(failure),
@@ -122,12 +122,12 @@ async fn write(
                 continue;
             }
             let Ok(records) = batch.records(&Limits::default()) else {
-                without_records(letters, batch.base_offset()..next, dead_letters).await?;
+                without_records(letters, batch.base_offset()..next, archived).await?;
                 continue;
             };
             for (at, offset) in records.offsets.iter().enumerate() {
-                if (dead_letters.first..=dead_letters.last).contains(offset) {
-                    letters.add(*offset, copies.then_some((&records, at)), dead_letters).await?;
+                if (archived.first..=archived.last).contains(offset) {
+                    letters.add(*offset, copies.then_some((&records, at)), archived).await?;
                 }
             }
         }
@@ -139,10 +139,10 @@ async fn write(
 async fn without_records(
     letters: &mut DeadLetterWriter<'_>,
     range: Range<Offset>,
-    dead_letters: &DeadLetterRange,
+    archived: &DeadLetterRange,
 ) -> Outcome {
-    for offset in range.start.0.max(dead_letters.first)..range.end.0.min(dead_letters.last + 1) {
-        letters.add(offset, None, dead_letters).await?;
+    for offset in range.start.0.max(archived.first)..range.end.0.min(archived.last + 1) {
+        letters.add(offset, None, archived).await?;
     }
     Ok(())
 }

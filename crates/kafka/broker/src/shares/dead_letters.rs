@@ -43,10 +43,10 @@ impl<'a> DeadLetterWriter<'a> {
         &mut self,
         offset: i64,
         copy: Option<(&Columns, usize)>,
-        dead_letters: &DeadLetterRange,
+        archived: &DeadLetterRange,
     ) -> Outcome {
         let partition = self.opened.key.partition.to_string();
-        let (place, count) = (offset.to_string(), dead_letters.count.to_string());
+        let (place, count) = (offset.to_string(), archived.count.to_string());
         // Header names and values of Kafka 4.4.
         let origin: [(&str, &str); ORIGIN] = [
             ("__dlq.errors.topic", self.opened.log.topic()),
@@ -54,7 +54,7 @@ impl<'a> DeadLetterWriter<'a> {
             ("__dlq.errors.offset", &place),
             ("__dlq.errors.group", &self.opened.key.group),
             ("__dlq.errors.delivery.count", &count),
-            ("__dlq.errors.message", reason(dead_letters.cause)),
+            ("__dlq.errors.message", reason(archived.cause)),
         ];
         let origin = origin.into_iter().map(|(name, value)| (name, Some(value.as_bytes())));
         let mut letter = Columns::default();

@@ -81,7 +81,7 @@ impl Registry {
             _ => Isolation::ReadUncommitted,
         };
         let initial_position =
-            options.text("share.auto.offset.reset", None).map_or(InitialPosition::Latest, initial_position);
+            options.text("share.auto.offset.reset", None).map_or(InitialPosition::Latest, parse_initial_position);
         let renews = options.number("share.renew.acknowledge.enable", None).unwrap_or(true);
         ShareOptions { limits, renews, isolation, initial_position, dead_letters }
     }

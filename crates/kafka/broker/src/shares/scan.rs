@@ -70,13 +70,13 @@ impl Scanned {
 
     /// Returns the offset ranges of batches that belong to the aborted `transactions`, without control batches.
     pub(super) fn aborted(&self, transactions: &[AbortedTxn]) -> Vec<Range<i64>> {
-        let mut initial_position: BTreeMap<ProducerId, Vec<(Offset, Offset)>> = BTreeMap::new();
+        let mut starts: BTreeMap<ProducerId, Vec<(Offset, Offset)>> = BTreeMap::new();
         for transaction in transactions {
-            let of = initial_position.entry(transaction.producer).or_default();
+            let of = starts.entry(transaction.producer).or_default();
             of.push((transaction.first_offset, transaction.last_offset));
         }
         let is_aborted = |seen: &&ScannedBatch| {
-            let of = initial_position.get(&seen.producer);
+            let of = starts.get(&seen.producer);
             let within = |(first, last): &(Offset, Offset)| first.0 <= seen.first && seen.first <= last.0;
             seen.is_transactional && !seen.is_control && of.is_some_and(|of| of.iter().any(within))
         };

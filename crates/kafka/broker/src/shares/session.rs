@@ -186,8 +186,8 @@ impl Session {
     /// Rotates the partitions, so that each is read first in its turn.
     fn rotated(&self, epoch: i32) -> Vec<Partition> {
         let mut partitions: Vec<Partition> = self.partitions.iter().map(|(partition, _)| *partition).collect();
-        let read_lock = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
-        partitions.rotate_left(read_lock);
+        let rotation = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
+        partitions.rotate_left(rotation);
         partitions
     }
 }
