@@ -161,7 +161,7 @@ fn offload_and_drop_local(node: &Node) {
     assert_eq!(states_of_segments(node), ["both", "hot"]);
     node.ok(&["tier", "offload", "history", "--drop-local"]);
     assert_eq!(states_of_segments(node), ["cold", "hot"]);
-    let status = rows(node.ok(&["tier", "status", "history", "-o", "json"]));
+    let status = rows(&node.ok(&["tier", "status", "history", "-o", "json"]));
     assert!(status.iter().all(|row| row["local_start"] == row["high_watermark"]), "{status:?}");
     assert!(status.iter().all(|row| row["segments_cold"].as_u64() > Some(1) && row["bytes_hot"] == 0), "{status:?}");
 }

@@ -369,7 +369,7 @@ mod tests {
             ),
             (E::UnknownScram { number: 9 }.into(), "Unknown SCRAM mechanism"),
         ] {
-            assert_phrase(&failure, phrase);
+            assert_phrase(failure, phrase);
         }
     }
 
@@ -381,11 +381,11 @@ mod tests {
             (group(millstream_group::Error::GroupIdNotFound { group: "g".into() }), "The group id does not exist."),
             (Failure::new(ResponseError::ElectionNotNeeded, "x"), "Leader election not needed for topic partition."),
         ] {
-            assert_phrase(&failure, phrase);
+            assert_phrase(failure, phrase);
         }
     }
 
-    fn assert_phrase(failure: &Failure, phrase: &str) {
+    fn assert_phrase(failure: Failure, phrase: &str) {
         let text = failure.text().unwrap().to_string();
         assert!(text.contains(phrase), "{text:?} has no {phrase:?}");
     }

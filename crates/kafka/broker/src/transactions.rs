@@ -1,7 +1,7 @@
 //! Shared parts of the transaction handlers: producer identity, error codes for older clients, and adding partitions on
 //! produce.
 
-use crate::codes::{Failure, producer};
+use crate::codes::{Failure, producer_code};
 use crate::service::{Broker, Call};
 use crate::topics;
 use bytes::Bytes;
@@ -152,7 +152,9 @@ impl Broker {
                         guard,
                         identity,
                     })),
-                    Err(error) => drop(refused.insert(key, Err(Failure::new(producer(&error), error.to_string())))),
+                    Err(error) => {
+                        drop(refused.insert(key, Err(Failure::new(producer_code(&error), error.to_string()))))
+                    }
                 }
             }
         }
