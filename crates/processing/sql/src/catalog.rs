@@ -3,13 +3,14 @@
 
 use crate::query::Context;
 use crate::system::SystemSchema;
-use crate::topic::latest::{LATEST, LatestTable};
+use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, QUARANTINE, Rows};
 use crate::topic::table::TopicTable;
 use crate::view::table::ViewTable;
 use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
+use millstream_sql_dialect::LATEST;
 use std::sync::Arc;
 
 /// Name of the catalog.

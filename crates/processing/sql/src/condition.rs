@@ -1,9 +1,7 @@
 //! A condition over the records of one topic, such as `amount > 100`. It has the semantics of `WHERE` and serves
 //! readers that do not run a query.
 
-use crate::guard::{check_depth, tokens};
 use crate::query::Context;
-use crate::statement::refused;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::prune::Scope;
 use crate::topic::rows::Maker;
@@ -24,6 +22,7 @@ use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
+use millstream_sql_dialect::{check_depth, refused, tokens};
 use std::sync::Arc;
 
 /// A compiled condition.

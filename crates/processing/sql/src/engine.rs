@@ -1,23 +1,20 @@
 //! The SQL engine: plans statements and runs queries. Each query has its own session, which sees the current topics.
 
 use crate::admission::Admission;
-use crate::bounded::{Bounds, bounded, constant_bytes_max, watch_joins};
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
-use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
 use crate::counters::Counters;
 use crate::guarded::{ROWS_OF_ENDS, guarded, reads_ends};
 use crate::limits::{CONSTANTS_BYTES_MAX, ROWS_TOGETHER_MAX, SMALL_ROWS_TOGETHER_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
 use crate::memory_pool::QueryPool;
 use crate::query::{Context, QueryStream, Threads};
-use crate::statement::parse_query;
 use crate::stream::{StreamSpec, compile};
 use crate::topic::latest::LatestTable;
 use crate::topic::partial::physical_rules;
 use crate::topic::table::TopicTable;
 use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
-use crate::{Error, Limits, SystemTables, functions};
+use crate::{Error, Limits, SystemTables};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::config::Dialect;
@@ -25,15 +22,15 @@ use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::execution::{FunctionRegistry, SendableRecordBatchStream, SessionState, SessionStateBuilder};
+use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
-use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
 use millstream_runtime::Runtime;
 use millstream_schema::{SchemaLookup, UTC};
+use millstream_sql_dialect::{build_session, constant_bytes_max, logical_plan, optimize, parse_query};
 use millstream_task::{Deployment, Topics};
 use std::any::Any;
 use std::pin::pin;
@@ -240,20 +237,11 @@ fn base(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
     options.sql_parser.enable_subquery_sort_elimination = false;
     options.execution.time_zone = Some(UTC.to_owned());
     options.execution.enforce_batch_size_in_joins = true;
-    let bounds = Arc::new(Bounds { bytes_max: memory_bytes_max });
-    let mut state = SessionStateBuilder::new_with_default_features()
+    let builder = SessionStateBuilder::new_with_default_features()
         .with_config(session)
-        .with_type_planner(Arc::new(functions::PostgresTypes))
         .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])
-        .with_analyzer_rule(bounds)
-        .with_physical_optimizer_rules(physical_rules())
-        .build();
-    functions::register(&mut state)?;
-    // The arguments of table functions are evaluated before any rule runs, so their functions must be wrapped here.
-    for function in state.scalar_functions().values().cloned().collect::<Vec<_>>() {
-        state.register_udf(bounded(function, memory_bytes_max))?;
-    }
-    Ok(state)
+        .with_physical_optimizer_rules(physical_rules());
+    build_session(builder, memory_bytes_max)
 }
 
 /// Returns whether a plan reads a topic, whose records can be large.
@@ -271,31 +259,15 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
 }
 
 async fn start(state: SessionState, sql: &str, context: &Arc<Context>) -> Result<SendableRecordBatchStream, Error> {
-    let plan = logical(&state, parse_query(sql)?).await.map_err(|error| context.explain(error))?;
+    let plan = logical_plan(&state, parse_query(sql)?).await.map_err(|error| context.explain(error))?;
     physical(state, plan).await.map_err(|error| context.explain(error))
-}
-
-pub(crate) async fn logical(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan, DataFusionError> {
-    crate::syntax::rewrite(&mut statement)?;
-    let mut planned = state.statement_to_plan(statement.clone()).await;
-    if planned.as_ref().is_err_and(is_repeated_name) {
-        number_columns(&mut statement);
-        planned = state.statement_to_plan(statement.clone()).await;
-    }
-    if planned.as_ref().is_err_and(needs_labels) {
-        label_expressions(&mut statement);
-        planned = state.statement_to_plan(statement).await.or(planned);
-    }
-    let planned = planned?;
-    crate::plan_size::check(&planned)?;
-    crate::subqueries::rewrite(crate::lateral::rewrite(planned)?)
 }
 
 pub(crate) async fn physical(
     mut state: SessionState,
     logical: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
-    let optimized = watch_joins(functions::parse_json_once(state.optimize(&logical)?)?)?;
+    let optimized = optimize(&state, &logical)?;
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
     let most = if reads_topics(&optimized)? { ROWS_TOGETHER_MAX } else { SMALL_ROWS_TOGETHER_MAX };
     let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, most);

@@ -3,9 +3,7 @@
 //! Tokio can only abort a task that yields, and DataFusion's operators yield when they read input. A join can produce billions of rows from
 //! a small input within one poll. The wrapper checks for cancellation at every batch that such an operator produces.
 
-use crate::bounded::volume;
 use crate::topic::exec::TopicExec;
-use crate::watch::Watch;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::record_batch::RecordBatch;
 use datafusion::common::internal_err;
@@ -25,6 +23,7 @@ use datafusion::physical_plan::unnest::UnnestExec;
 use datafusion::physical_plan::windows::WindowAggExec;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::StreamExt;
+use millstream_sql_dialect::{Watch, volume};
 use std::fmt;
 use std::sync::Arc;
 

@@ -5,53 +5,42 @@
 //! record that does not match the schema never fails a query: it is counted in [`Stats::bad_rows`] and is a row of
 //! `"topic$quarantine"`. A tombstone is a row whose fields are all null. All reads go through
 //! [`millstream_task::Topics`], so this crate does not depend on the location of records.
+//!
+//! Parsing and PostgreSQL's semantics are in [`millstream_sql_dialect`], whose [`Error`] is also the error of this crate.
 
 mod admission;
-mod bounded;
 mod catalog;
-mod column_names;
 mod condition;
 mod counters;
 mod dataflow;
-mod dialect;
 mod engine;
-mod error;
-mod error_messages;
-mod functions;
-mod guard;
 mod guarded;
-mod lateral;
 mod limits;
 mod log;
 mod memory_pool;
 mod output;
-mod plan_size;
 mod query;
-mod rows_of_arrays;
 mod session;
-mod statement;
 mod stream;
-mod subqueries;
-mod syntax;
 mod system;
 mod topic;
 mod view;
-mod watch;
 mod windows;
 
 pub use condition::{Condition, Matches};
 pub use counters::{LeftOut, Stats};
 pub use engine::{Engine, EngineConfig};
-pub use error::Error;
-pub use guard::split_statements;
 pub use limits::Limits;
+pub use millstream_sql_dialect::{Error, split_statements};
 pub use output::{Format, encode};
 pub use query::QueryStream;
 pub use session::{
     Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter, RecordWriter, Relation,
     RelationKind, Relations, Request, Right, Rows, SavedViews, Session, Words, parameter_count, table_schema,
 };
-pub use statement::{StatementKind, drop_stream_name, drops_view, is_statement_ddl, statement_kind};
-pub use stream::{Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream};
+pub use stream::{
+    Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream, drop_stream_name,
+    drops_view,
+};
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
 pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, check_unread, decide as decide_view};

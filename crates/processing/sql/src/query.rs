@@ -1,13 +1,10 @@
 //! A running query: a stream of rows with time and memory limits, computed on dedicated threads.
 
 use crate::admission::Permit;
-use crate::bounded::volume;
 use crate::counters::{Counters, LeftOut, Stats};
-use crate::error_messages::{ErrorContext, rewrite};
 use crate::limits::{BATCHES_AHEAD, RESULT_BYTES_MAX};
 use crate::log::Log;
 use crate::view::index::MaterializedViews;
-use crate::watch::Watch;
 use crate::{Error, Limits, SystemTables};
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
@@ -17,6 +14,7 @@ use futures::future::{BoxFuture, FutureExt, select};
 use futures::{Stream, StreamExt};
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
+use millstream_sql_dialect::{ErrorContext, Watch, explain_error, volume};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll};
@@ -41,7 +39,10 @@ impl std::fmt::Debug for Context {
 impl Context {
     /// Converts an error of DataFusion.
     pub(crate) fn explain(&self, error: DataFusionError) -> Error {
-        rewrite(error, &ErrorContext { tables: &|| self.table_names(), memory_bytes_max: self.limits.memory_bytes_max })
+        explain_error(
+            error,
+            &ErrorContext { tables: &|| self.table_names(), memory_bytes_max: self.limits.memory_bytes_max },
+        )
     }
 }
 

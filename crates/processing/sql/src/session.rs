@@ -24,10 +24,10 @@ pub use words::Words;
 use self::access::VisibleRows;
 use self::planner::{Goal, Planner};
 use crate::query::Context;
-use crate::statement::refused;
 use crate::{Engine, Error, Follower, QueryStream, StreamSpec};
 use arrow::datatypes::{DataType, SchemaRef};
 use futures::future::BoxFuture;
+use millstream_sql_dialect::refused;
 use std::sync::Arc;
 
 /// One statement with the values of its parameters.

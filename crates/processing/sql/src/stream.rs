@@ -1,6 +1,7 @@
 //! Continuous queries: `CREATE STREAM name AS SELECT ...` becomes a task that reads one topic and writes to another.
 
 pub(crate) mod compile;
+mod drop_statement;
 pub(crate) mod header;
 mod kind;
 mod operator;
@@ -9,6 +10,7 @@ pub(crate) mod rekey;
 mod spec;
 mod wildcard;
 
+pub use drop_statement::{drop_stream_name, drops_view};
 pub use kind::StreamKind;
 pub use ownership::{Creation, ExistingNames, ExistingTopic, decide};
 pub use spec::StreamSpec;

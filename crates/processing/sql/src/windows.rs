@@ -6,7 +6,6 @@
 
 mod hop;
 mod session;
-pub(crate) mod syntax;
 
 pub(crate) use hop::HopStarts;
 pub(crate) use session::{Edge, SessionEdge};

@@ -1,13 +1,13 @@
 //! Rows as bytes that can be hashed, compared and stored, in Arrow's row format.
 
 use super::delta::conform;
-use crate::statement::refused;
 use arrow::array::ArrayRef;
 use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType, Schema};
 use arrow::row::{RowConverter, Rows, SortField};
 use datafusion::common::utils::normalize_float_zero;
 use datafusion::common::{HashMap, Result};
+use millstream_sql_dialect::refused;
 
 pub(crate) struct Codec {
     converter: RowConverter,

@@ -1,13 +1,13 @@
 //! Rows with weights: the change of a relation.
 
 use super::codec::{Codec, Groups};
-use crate::bounded::volume;
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{CastOptions, cast_with_options, concat_batches, take_arrays};
 use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::{Result, exec_err};
 use datafusion::physical_expr::PhysicalExpr;
+use millstream_sql_dialect::volume;
 use std::sync::Arc;
 
 /// Maximum memory for the copies of rows whose weight is above one.

@@ -1,8 +1,8 @@
 //! Classifies statements, and parses those that change topics and views up to the query that they contain.
 
 use super::Words;
-use crate::statement::refused;
-use crate::{Error, StatementKind, statement_kind};
+use crate::Error;
+use millstream_sql_dialect::{StatementKind, refused, statement_kind};
 use std::collections::BTreeMap;
 
 /// A statement by its effect.

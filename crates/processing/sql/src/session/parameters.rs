@@ -3,7 +3,6 @@
 
 use super::Words;
 use crate::Error;
-use crate::dialect::Postgres;
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
@@ -11,6 +10,7 @@ use datafusion::logical_expr::{Expr as Planned, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{Array, CastKind, Expr, Statement, Value, visit_expressions_mut};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use millstream_sql_dialect::Postgres;
 use serde_json::Value as Json;
 use std::ops::ControlFlow;
 

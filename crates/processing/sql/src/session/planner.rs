@@ -4,9 +4,8 @@ use super::saved_views::WithViews;
 use super::{Relations, Request, Right, Session, parameters, show};
 use crate::Error;
 use crate::catalog::CATALOG;
-use crate::engine::{logical, physical};
+use crate::engine::physical;
 use crate::query::Context;
-use crate::statement::parse_query;
 use arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
@@ -14,6 +13,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::EmptyRecordBatchStream;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
+use millstream_sql_dialect::{logical_plan, parse_query};
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,7 +68,7 @@ impl Planner {
         inner.views.push(name.to_owned());
         let mut statement = parse_query(query)?;
         standard(&mut statement).map(|sql| parameters::bind(sql, &[], false)).transpose()?;
-        let plan = logical(&inner.state()?, statement).await?;
+        let plan = logical_plan(&inner.state()?, statement).await?;
         let mut names = HashSet::new();
         if let Some(repeated) = plan.schema().fields().iter().find(|field| !names.insert(field.name())) {
             return invalid(&format!("has the column {:?} twice; name its columns with AS", repeated.name()));
@@ -127,7 +127,7 @@ impl Planner {
         {
             state.config_mut().options_mut().sql_parser.enable_subquery_sort_elimination = false;
         }
-        let plan = logical(state, statement).await?;
+        let plan = logical_plan(state, statement).await?;
         self.context.log.require_named(right)?;
         Ok(plan)
     }

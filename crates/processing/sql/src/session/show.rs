@@ -2,8 +2,8 @@
 
 use super::Words;
 use crate::query::Context;
-use crate::statement::refused;
 use crate::{Error, SystemTable};
+use millstream_sql_dialect::refused;
 
 const LISTS: [(&str, &str); 5] = [
     ("TOPICS", "name, partitions, records, bytes FROM system.topics WHERE NOT internal"),

@@ -2,8 +2,8 @@
 
 use crate::Error;
 use crate::catalog::{CATALOG, PUBLIC};
-use crate::guard::{Placed, tokens};
 use datafusion::sql::sqlparser::tokenizer::Token;
+use millstream_sql_dialect::{Placed, tokens};
 
 /// A position in the tokens of a statement, without white space and comments.
 pub struct Words<'a> {

@@ -3,15 +3,13 @@
 use super::header::Header;
 use super::spec::StreamSpec;
 use super::wildcard;
-use crate::guard::{check_depth, tokens};
 use crate::query::Context;
-use crate::statement::{check_set_operations, parse, refused};
 use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
 use crate::view::compile::Census;
 use crate::view::options::StateOptions;
 use crate::view::table::ViewTable;
-use crate::{Error, rows_of_arrays, view};
+use crate::{Error, view};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::datasource::source_as_provider;
@@ -21,6 +19,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
+use millstream_sql_dialect::{logical_plan, parse_continuous_query, refused};
 use std::any::Any;
 use std::sync::Arc;
 
@@ -78,11 +77,7 @@ pub(crate) async fn logical(
     context: &Context,
     is_view: bool,
 ) -> Result<LogicalPlan, Error> {
-    let tokens = tokens(query)?;
-    check_depth(&tokens)?;
-    check_set_operations(&tokens)?;
-    let mut statement = parse(query)?;
-    rows_of_arrays::rewrite(&mut statement)?;
+    let mut statement = parse_continuous_query(query)?;
     wildcard::narrow(&mut statement, context, is_view);
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {
         return Err(refused(
@@ -90,7 +85,7 @@ pub(crate) async fn logical(
             "write AS SELECT ... FROM topic",
         ));
     }
-    crate::engine::logical(state, statement).await.map_err(|error| context.explain(error))
+    logical_plan(state, statement).await.map_err(|error| context.explain(error))
 }
 
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {

@@ -6,14 +6,13 @@
 //! ```
 
 use super::rekey;
-use crate::guard::{Placed, check_depth, split_statements, tokens};
-use crate::statement::{identifier, refused};
 use crate::view::options::{OF_VIEWS, RecordFormat, StateOptions};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::json_schema;
+use millstream_sql_dialect::{Placed, check_depth, identifier, refused, split_statements, tokens};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 
 /// Name, options and query.

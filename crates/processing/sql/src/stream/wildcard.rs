@@ -1,14 +1,13 @@
 //! `*` in a continuous query selects only the fields of topics, without their metadata columns.
 
 use crate::query::Context;
-use crate::statement::identifier;
-use crate::topic::latest::LATEST;
 use crate::topic::layout::{HEADERS, KEY, OFFSET, PARTITION, QUARANTINE, TIMESTAMP, TYPED_KEY, key_schema};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     ExceptSelectItem, Ident, ObjectName, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql,
     TableFactor, WildcardAdditionalOptions,
 };
+use millstream_sql_dialect::{LATEST, identifier};
 
 /// A topic after FROM.
 struct Relation {

@@ -2,11 +2,8 @@
 //!
 //! Within a partition the higher offset is newer. If a key occurs in several partitions, the timestamps decide.
 
-pub(crate) mod syntax;
-
 use super::layout::{Layout, Part};
 use super::table::TopicTable;
-use crate::bounded::volume;
 use crate::limits::ROWS_TOGETHER_MAX;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::interleave_record_batch;
@@ -21,11 +18,9 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use futures::{TryFutureExt, TryStreamExt, stream};
+use millstream_sql_dialect::volume;
 use std::collections::HashMap;
 use std::sync::Arc;
-
-/// Suffix of the table name that stands for `latest(topic)`.
-pub(crate) const LATEST: &str = "$latest";
 
 /// Columns that the scan reads before those of the query.
 const LEADING: [Part; 3] = [Part::Key, Part::Timestamp, Part::Tombstone];

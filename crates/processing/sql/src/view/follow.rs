@@ -9,7 +9,6 @@
 use super::encoding::{RowEncoder, unwritable};
 use super::index::{Entry, FOLLOWERS_MAX, Snapshot, decode, next_records};
 use crate::query::Context;
-use crate::statement::refused;
 use crate::stream::compile::Program;
 use crate::topic::rows::Maker;
 use crate::{Engine, Error};
@@ -19,6 +18,7 @@ use futures::{Stream, stream};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Runtime;
 use millstream_schema::{Decoder, SchemaType};
+use millstream_sql_dialect::refused;
 use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use std::collections::{HashSet, VecDeque};

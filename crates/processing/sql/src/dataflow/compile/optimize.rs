@@ -1,11 +1,11 @@
 //! Optimizes the plan of a continuous query, and refuses expressions that do not depend on their row alone.
 
-use crate::statement::refused;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::optimizer::Optimizer;
+use millstream_sql_dialect::refused;
 
 /// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
 const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";

@@ -9,6 +9,7 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
+use millstream_sql_dialect::{logical_plan, parse_continuous_query};
 use millstream_task::Topics;
 use millstream_task::memory::MemoryTopics;
 use serde_json::{Map, Value, json};
@@ -79,7 +80,7 @@ impl Database {
         let context = self.engine.context();
         let (state, sql) = (self.engine.session(&context)?, sql.to_owned());
         let compiled = self.engine.runtime().compute.run(async move {
-            let plan = crate::engine::logical(&state, crate::statement::parse(&sql)?).await;
+            let plan = logical_plan(&state, parse_continuous_query(&sql)?).await;
             plan.and_then(|plan| compile(&state, &plan, options)).map_err(|error| context.explain(error))
         });
         let program: Arc<Program> = Arc::new(compiled.await.unwrap()?);

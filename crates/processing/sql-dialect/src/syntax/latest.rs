@@ -1,7 +1,6 @@
 //! Rewrites `latest(orders)` to `"orders$latest" AS orders`, which the catalog resolves. A table function of DataFusion
 //! would read its argument as a column.
 
-use super::LATEST;
 use crate::Error;
 use crate::statement::identifier;
 use datafusion::sql::parser::Statement;
@@ -9,6 +8,9 @@ use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, TableAlias, TableFactor, VisitMut, VisitorMut,
 };
 use std::ops::ControlFlow;
+
+/// Suffix of the table name that stands for `latest(topic)`.
+pub const LATEST: &str = "$latest";
 
 /// Rewrites all calls in a statement.
 pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {

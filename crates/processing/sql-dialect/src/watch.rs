@@ -22,7 +22,7 @@ thread_local! {
 
 /// Cancellation flag and memory counter of one query.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub struct Watch {
     stopped: AtomicBool,
     bytes_max: usize,
     /// Total size of the function results that are currently in memory.
@@ -30,22 +30,22 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    pub(crate) const fn new(bytes_max: usize) -> Self {
+    pub const fn new(bytes_max: usize) -> Self {
         Self { stopped: AtomicBool::new(false), bytes_max, bytes: AtomicUsize::new(0) }
     }
 
     /// Sets the watch of the current thread.
-    pub(crate) fn enter(self: Arc<Self>) {
+    pub fn enter(self: Arc<Self>) {
         CURRENT.set(Some(self));
     }
 
     /// Returns the watch of the current thread, or `None` on a thread that does not belong to a query.
-    pub(crate) fn current() -> Option<Arc<Self>> {
+    pub fn current() -> Option<Arc<Self>> {
         CURRENT.with_borrow(Clone::clone)
     }
 
     /// Cancels the query: every later check fails.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
@@ -58,12 +58,12 @@ impl Watch {
     }
 
     /// Fails if the query of the current thread was cancelled.
-    pub(crate) fn check_current() -> Result<(), DataFusionError> {
+    pub fn check_current() -> Result<(), DataFusionError> {
         CURRENT.with_borrow(|watch| watch.as_ref().map_or(Ok(()), |watch| watch.check()))
     }
 
     /// Maximum size of a single value.
-    pub(crate) const fn value_bytes_max(&self) -> usize {
+    pub const fn value_bytes_max(&self) -> usize {
         self.bytes_max / VALUE_SHARE
     }
 

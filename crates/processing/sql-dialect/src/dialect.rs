@@ -6,8 +6,9 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use std::any::TypeId;
 
+/// The dialect for `sqlparser`.
 #[derive(Debug)]
-pub(crate) struct Postgres;
+pub struct Postgres;
 
 const INNER: PostgreSqlDialect = PostgreSqlDialect {};
 

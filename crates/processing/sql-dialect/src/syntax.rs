@@ -1,9 +1,11 @@
 //! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands differently.
 
 mod calls;
+pub(crate) mod latest;
 mod named_windows;
 mod row_values;
 mod sort_keys;
+pub(crate) mod time_windows;
 mod using;
 
 use crate::Error;

@@ -31,7 +31,7 @@ impl AnalyzerRule for Bounds {
 }
 
 /// Returns the size of the largest constant in a plan.
-pub(crate) fn constant_bytes_max(plan: &LogicalPlan) -> Result<usize, DataFusionError> {
+pub fn constant_bytes_max(plan: &LogicalPlan) -> Result<usize, DataFusionError> {
     let mut most = 0;
     plan.apply_with_subqueries(|node| {
         node.apply_expressions(|expr| {

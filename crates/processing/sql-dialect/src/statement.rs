@@ -4,20 +4,21 @@
 use crate::dialect::Postgres;
 use crate::guard::{Placed, check_depth, check_tables, split_statements, tokens};
 use crate::limits::PARSER_DEPTH_MAX;
+use crate::syntax::{latest, time_windows};
 use crate::{Error, rows_of_arrays};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-/// Kind of a statement, which determines the function to call.
+/// Kind of a statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatementKind {
-    /// Returns rows: `Engine::query`.
+    /// Any other statement.
     Query,
-    /// `CREATE STREAM` or `CREATE MATERIALIZED VIEW`: `Engine::create_stream_spec`.
+    /// `CREATE STREAM` or `CREATE MATERIALIZED VIEW`.
     CreateStream,
-    /// `DROP STREAM` or `DROP MATERIALIZED VIEW`: `drop_stream_name`.
+    /// `DROP STREAM` or `DROP MATERIALIZED VIEW`.
     DropStream,
 }
 
@@ -27,7 +28,7 @@ pub enum StatementKind {
 /// The statement is too large, or a string in it is not terminated.
 pub fn statement_kind(sql: &str) -> Result<StatementKind, Error> {
     let tokens = tokens(sql)?;
-    let words = words(&tokens);
+    let words = first_words(&tokens);
     Ok(match words.iter().take(4).map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["create", "stream", ..] | ["create", "or", "replace", "stream"] => StatementKind::CreateStream,
         ["create", "materialized", ..] | ["create", "or", "replace", "materialized"] => StatementKind::CreateStream,
@@ -36,16 +37,8 @@ pub fn statement_kind(sql: &str) -> Result<StatementKind, Error> {
     })
 }
 
-/// Returns whether a statement creates or drops something. `Engine::query` does not accept such statements.
-///
-/// # Errors
-/// As for [`statement_kind`].
-pub fn is_statement_ddl(sql: &str) -> Result<bool, Error> {
-    Ok(statement_kind(sql)? != StatementKind::Query)
-}
-
 /// Returns the first words of a statement in lower case.
-fn words(tokens: &[Placed]) -> Vec<String> {
+pub fn first_words(tokens: &[Placed]) -> Vec<String> {
     let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
     solid
         .map_while(|token| match token {
@@ -56,51 +49,13 @@ fn words(tokens: &[Placed]) -> Vec<String> {
         .collect()
 }
 
-/// Returns whether a statement is `DROP MATERIALIZED VIEW`.
-///
-/// # Errors
-/// As for [`statement_kind`].
-pub fn drops_view(sql: &str) -> Result<bool, Error> {
-    Ok(words(&tokens(sql)?).iter().take(3).eq(["drop", "materialized", "view"]))
-}
-
-/// Parses `DROP STREAM | MATERIALIZED VIEW [IF EXISTS] name`. Returns the name, and true with `IF EXISTS`.
-///
-/// # Errors
-/// The statement has another form.
-pub fn drop_stream_name(sql: &str) -> Result<(String, bool), Error> {
-    let tokens = tokens(sql)?;
-    let solid: Vec<&Token> = tokens
-        .iter()
-        .map(|placed| &placed.token)
-        .filter(|token| !matches!(token, Token::Whitespace(_) | Token::SemiColon))
-        .collect();
-    let is = |token: &Token, text: &str| matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(text));
-    let expected = || Error::Syntax {
-        reason: "expected DROP STREAM [IF EXISTS] name, or the same with MATERIALIZED VIEW".to_owned(),
-    };
-    let rest = match solid.as_slice() {
-        [drop, stream, rest @ ..] if is(drop, "drop") && is(stream, "stream") => rest,
-        [_, _, _, rest @ ..] if drops_view(sql)? => rest,
-        _ => return Err(expected()),
-    };
-    let (rest, if_exists) = match rest {
-        [yes, exists, rest @ ..] if is(yes, "if") && is(exists, "exists") => (rest, true),
-        _ => (rest, false),
-    };
-    match rest {
-        [Token::Word(name)] => Ok((identifier(&name.value, name.quote_style.is_some()), if_exists)),
-        _ => Err(expected()),
-    }
-}
-
 /// Normalizes an identifier as in PostgreSQL: quoted ones stay unchanged, others become lower case.
-pub(crate) fn identifier(value: &str, quoted: bool) -> String {
+pub fn identifier(value: &str, quoted: bool) -> String {
     if quoted { value.replace("\"\"", "\"") } else { value.to_ascii_lowercase() }
 }
 
 /// Parses one statement that returns rows. Call this on a thread with a large stack.
-pub(crate) fn parse_query(sql: &str) -> Result<Statement, Error> {
+pub fn parse_query(sql: &str) -> Result<Statement, Error> {
     let statements = split_statements(sql)?;
     let statement = match statements.as_slice() {
         [] => return Err(Error::Empty),
@@ -111,7 +66,7 @@ pub(crate) fn parse_query(sql: &str) -> Result<Statement, Error> {
     check_depth(&tokens)?;
     if statement_kind(statement)? != StatementKind::Query {
         return Err(refused(
-            &words(&tokens).join(" ").to_ascii_uppercase(),
+            &first_words(&tokens).join(" ").to_ascii_uppercase(),
             "it changes deployments: send it as a separate statement",
         ));
     }
@@ -123,8 +78,18 @@ pub(crate) fn parse_query(sql: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
+/// Parses the text after `AS` of a stream or materialized view. Call this on a thread with a large stack.
+pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
+    let tokens = tokens(sql)?;
+    check_depth(&tokens)?;
+    check_set_operations(&tokens)?;
+    let mut statement = parse(sql)?;
+    rows_of_arrays::rewrite(&mut statement)?;
+    Ok(statement)
+}
+
 /// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many copies of a row.
-pub(crate) fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
+fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
     let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
     let keywords: Vec<Keyword> =
         solid.map(|token| if let Token::Word(word) = token { word.keyword } else { Keyword::NoKeyword }).collect();
@@ -140,7 +105,7 @@ pub(crate) fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
 }
 
 /// Parses any statement that has passed [`check_depth`].
-pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
+fn parse(sql: &str) -> Result<Statement, Error> {
     let parsed = DFParserBuilder::new(sql)
         .with_dialect(&Postgres)
         .with_recursion_limit(PARSER_DEPTH_MAX)
@@ -148,9 +113,9 @@ pub(crate) fn parse(sql: &str) -> Result<Statement, Error> {
         .and_then(|mut parser| parser.parse_statements());
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
-    crate::windows::syntax::rewrite(&mut statement);
+    time_windows::rewrite(&mut statement);
     check_tables(&statement)?;
-    crate::topic::latest::syntax::rewrite(&mut statement)?;
+    latest::rewrite(&mut statement)?;
     Ok(statement)
 }
 
@@ -221,7 +186,8 @@ fn check(statement: &Statement) -> Result<(), Error> {
     }
 }
 
-pub(crate) fn refused(what: &str, instead: &str) -> Error {
+/// Creates the error for an unsupported feature, with its alternative.
+pub fn refused(what: &str, instead: &str) -> Error {
     Error::Unsupported { what: what.to_owned(), instead: instead.to_owned() }
 }
 
@@ -241,14 +207,6 @@ mod tests {
         ] {
             assert_eq!(statement_kind(sql), Ok(kind), "{sql}");
         }
-    }
-
-    #[test]
-    fn a_dropped_stream_is_named() {
-        assert_eq!(drop_stream_name("DROP STREAM Late_Flights;"), Ok(("late_flights".to_owned(), false)));
-        assert_eq!(drop_stream_name("drop stream if exists \"Late\""), Ok(("Late".to_owned(), true)));
-        assert!(drop_stream_name("drop stream").is_err());
-        assert!(drop_stream_name("drop stream a b").is_err());
     }
 
     #[test]

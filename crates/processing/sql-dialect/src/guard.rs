@@ -47,13 +47,13 @@ const OPERATORS: &[Keyword] = &[
 ];
 
 /// A token with the byte offset of its start.
-pub(crate) struct Placed {
-    pub(crate) token: Token,
-    pub(crate) at: usize,
+pub struct Placed {
+    pub token: Token,
+    pub at: usize,
 }
 
 /// Splits a text into tokens, including white space and comments.
-pub(crate) fn tokens(text: &str) -> Result<Vec<Placed>, Error> {
+pub fn tokens(text: &str) -> Result<Vec<Placed>, Error> {
     if text.len() > STATEMENT_BYTES_MAX {
         return Err(Error::TooComplex { what: "a size in bytes of", value: text.len(), limit: STATEMENT_BYTES_MAX });
     }
@@ -99,7 +99,7 @@ pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
 }
 
 /// Checks the nesting depth and the numbers of operators and tokens of one statement.
-pub(crate) fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
+pub fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
     let mut depth = Depth::default();
     let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
     let mut previous = None;

@@ -179,7 +179,7 @@ fn scalar(value: &ScalarValue) -> usize {
 }
 
 /// Returns the size of an array's rows. Buffers that a slice shares with other rows do not count.
-pub(crate) fn volume(array: &dyn Array) -> usize {
+pub fn volume(array: &dyn Array) -> usize {
     let between =
         |offsets: &[i32]| offsets.last().zip(offsets.first()).map_or(0, |(last, first)| (last - first) as usize);
     let rows = array.len();

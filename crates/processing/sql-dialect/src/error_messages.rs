@@ -5,11 +5,11 @@ use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
 
 /// Context for error messages.
-pub(crate) struct ErrorContext<'a> {
+pub struct ErrorContext<'a> {
     /// Names of the existing tables.
-    pub(crate) tables: &'a dyn Fn() -> Vec<String>,
+    pub tables: &'a dyn Fn() -> Vec<String>,
     /// Memory limit of the query.
-    pub(crate) memory_bytes_max: usize,
+    pub memory_bytes_max: usize,
 }
 
 /// Maximum number of suggestions in a message.
@@ -17,18 +17,19 @@ const CANDIDATES_MAX: usize = 5;
 /// Catalog and schema prefix of table names in DataFusion's messages.
 const PREFIX: &str = "millstream.public.";
 
-pub(crate) fn rewrite(error: DataFusionError, around: &ErrorContext<'_>) -> Error {
+/// Converts an error of DataFusion.
+pub fn explain_error(error: DataFusionError, around: &ErrorContext<'_>) -> Error {
     match error {
-        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => rewrite(*inner, around),
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => explain_error(*inner, around),
         DataFusionError::Shared(inner) => of_ref(inner.as_ref(), around),
         DataFusionError::Collection(errors) => match errors.into_iter().next() {
-            Some(first) => rewrite(first, around),
+            Some(first) => explain_error(first, around),
             None => Error::Internal { reason: "an empty list of errors".to_owned() },
         },
         DataFusionError::External(inner) => match inner.downcast::<Error>() {
             Ok(ours) => *ours,
             Err(other) => match other.downcast::<DataFusionError>() {
-                Ok(inner) => rewrite(*inner, around),
+                Ok(inner) => explain_error(*inner, around),
                 Err(other) => Error::Invalid { reason: other.to_string() },
             },
         },
@@ -155,7 +156,7 @@ fn plan(reason: &str, around: &ErrorContext<'_>) -> Error {
         return Error::Invalid { reason };
     };
     let table = table.strip_prefix(PREFIX).or_else(|| table.strip_prefix("millstream.")).unwrap_or(table);
-    let table = table.trim_end_matches(crate::topic::latest::LATEST);
+    let table = table.trim_end_matches(crate::LATEST);
     Error::UnknownTable { table: table.to_owned(), hint: hint(table, &(around.tables)(), "topics") }
 }
 

@@ -12,5 +12,6 @@ mod window;
 
 pub(crate) use function::bounded;
 pub(crate) use joins::watch_joins;
-pub(crate) use rule::{Bounds, constant_bytes_max};
-pub(crate) use size::volume;
+pub(crate) use rule::Bounds;
+pub use rule::constant_bytes_max;
+pub use size::volume;
