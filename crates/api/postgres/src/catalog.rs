@@ -1,9 +1,9 @@
 //! `pg_catalog` and `information_schema` as PostgreSQL's clients expect them. A statement gets only the tables and
 //! functions that it names, made from the topics and views that its caller may describe.
 
-mod emptiness;
 mod functions;
 mod rewrite;
+mod simplify;
 mod snapshot;
 mod syntax;
 mod tables;
@@ -58,7 +58,7 @@ impl Frontend for PostgresFrontend {
         // The rewriter never stops early.
         let _ = query.visit(&mut used);
         if !used.tables.is_empty() {
-            emptiness::simplify(query, state);
+            simplify::simplify(query, state);
         }
         let mut snapshot = Snapshot::new(self.settings.clone());
         if !used.tables.is_empty() || used.functions.iter().any(|name| functions::reads_relations(name)) {

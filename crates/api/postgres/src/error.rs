@@ -74,12 +74,12 @@ impl From<std::io::Error> for Error {
 impl From<Sql> for Error {
     fn from(error: Sql) -> Self {
         let code = match &error {
-            Sql::Syntax { .. } | Sql::Empty | Sql::Several { .. } => code::SYNTAX,
+            Sql::Syntax { .. } | Sql::Empty | Sql::MultipleStatements { .. } => code::SYNTAX,
             Sql::TooComplex { .. } => code::TOO_COMPLEX,
             Sql::Unsupported { .. } => code::NOT_SUPPORTED,
             Sql::UnknownColumn { .. } => code::UNDEFINED_COLUMN,
             Sql::UnknownTable { .. } => code::UNDEFINED_TABLE,
-            Sql::Memory { .. } => code::OUT_OF_MEMORY,
+            Sql::MemoryLimit { .. } => code::OUT_OF_MEMORY,
             Sql::Cancelled { .. } => code::CANCELLED,
             Sql::Stopping => code::SHUTDOWN,
             Sql::Invalid { reason } if reason.starts_with("division by zero") => code::DIVISION_BY_ZERO,

@@ -43,7 +43,7 @@ impl Login<'_> {
     }
 
     fn startup(&mut self, mut packet: Fields) -> Result<BTreeMap<String, String>, Error> {
-        let version = packet.signed()?;
+        let version = packet.int32()?;
         if version >> 16 != VERSION >> 16 {
             return Err(Error::protocol(&format!("the client asks for version {}", version >> 16)));
         }
@@ -60,17 +60,17 @@ impl Login<'_> {
 
     async fn scram(&mut self, user: &str, from: IpAddr) -> Result<Arc<dyn Statements>, Error> {
         // psql disconnects here to prompt for the password, so a login attempt counts only once the first SASL message arrives.
-        let mut first = Fields(self.ask(Authentication::SASL(vec![MECHANISM.to_owned()])).await?);
+        let mut first = Fields(self.challenge_client(Authentication::SASL(vec![MECHANISM.to_owned()])).await?);
         if first.text()? != MECHANISM {
             return Err(Error::new(code::INVALID_AUTHORIZATION, format!("the only SASL mechanism is {MECHANISM}")));
         }
-        let credential = OneUser(self.logins.begin(user, from)?);
+        let credential = StartupUser(self.logins.begin(user, from)?);
         let mut exchange = Exchange::of_user(Scram::Sha256, hex::encode(random::<18>()?), user.to_owned());
         let mut token = first.value()?.unwrap_or_default();
         let signature = loop {
             match exchange.step(&token, &credential) {
                 Ok(Step::Challenge(challenge)) => {
-                    token = self.ask(Authentication::SASLContinue(challenge.into())).await?
+                    token = self.challenge_client(Authentication::SASLContinue(challenge.into())).await?
                 }
                 Ok(Step::Done { token, .. }) => break Some(token),
                 Err(_) => break None,
@@ -84,7 +84,7 @@ impl Login<'_> {
         Ok(statements)
     }
 
-    async fn ask(&mut self, request: Authentication) -> Result<Bytes, Error> {
+    async fn challenge_client(&mut self, request: Authentication) -> Result<Bytes, Error> {
         self.writer.send(&request)?;
         self.writer.flush().await?;
         match self.reader.next(LOGIN_BYTES_MAX).await? {
@@ -102,9 +102,9 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
 }
 
 /// The user of the startup message.
-struct OneUser(Credential);
+struct StartupUser(Credential);
 
-impl Users for OneUser {
+impl Users for StartupUser {
     fn credential(&self, _scram: Scram, _user: &str) -> Credential {
         self.0.clone()
     }

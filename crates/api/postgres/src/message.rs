@@ -64,7 +64,7 @@ impl Message {
         let body = &mut Fields(body);
         Ok(match tag {
             Self::QUERY => Self::Query(body.text()?),
-            b'P' => Self::Parse { name: body.text()?, sql: body.text()?, types: body.list(Fields::unsigned)? },
+            b'P' => Self::Parse { name: body.text()?, sql: body.text()?, types: body.list(Fields::uint32)? },
             b'B' => Self::Bind(Bind {
                 portal: body.text()?,
                 statement: body.text()?,
@@ -73,7 +73,7 @@ impl Message {
                 result_formats: body.formats()?,
             }),
             b'D' => Self::Describe(body.target()?),
-            b'E' => Self::Execute { portal: body.text()?, rows_max: body.signed()?.try_into().unwrap_or(0) },
+            b'E' => Self::Execute { portal: body.text()?, rows_max: body.int32()?.try_into().unwrap_or(0) },
             b'C' => Self::Close(body.target()?),
             b'H' => Self::Flush,
             Self::SYNC => Self::Sync,
@@ -86,31 +86,31 @@ impl Message {
 pub(crate) struct Fields(pub(crate) Bytes);
 
 impl Fields {
-    pub(crate) fn signed(&mut self) -> Result<i32, Error> {
-        self.0.try_get_i32().map_err(|_| short())
+    pub(crate) fn int32(&mut self) -> Result<i32, Error> {
+        self.0.try_get_i32().map_err(|_| truncated())
     }
 
-    pub(crate) fn unsigned(&mut self) -> Result<u32, Error> {
-        self.0.try_get_u32().map_err(|_| short())
+    pub(crate) fn uint32(&mut self) -> Result<u32, Error> {
+        self.0.try_get_u32().map_err(|_| truncated())
     }
 
     pub(crate) fn text(&mut self) -> Result<String, Error> {
-        let length = self.0.iter().position(|byte| *byte == 0).ok_or_else(short)?;
+        let length = self.0.iter().position(|byte| *byte == 0).ok_or_else(truncated)?;
         let text = String::from_utf8(self.0.split_to(length + 1)[..length].to_vec());
         text.map_err(|_| Error::new(code::NOT_IN_ENCODING, "a message has text that is not UTF-8; send UTF-8"))
     }
 
     /// Reads a length-prefixed value. A negative length stands for null.
     pub(crate) fn value(&mut self) -> Result<Option<Bytes>, Error> {
-        match usize::try_from(self.signed()?) {
+        match usize::try_from(self.int32()?) {
             Ok(length) if length <= self.0.len() => Ok(Some(self.0.split_to(length))),
-            Ok(_) => Err(short()),
+            Ok(_) => Err(truncated()),
             Err(_) => Ok(None),
         }
     }
 
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        (0..self.0.try_get_u16().map_err(|_| short())?).map(|_| item(self)).collect()
+        (0..self.0.try_get_u16().map_err(|_| truncated())?).map(|_| item(self)).collect()
     }
 
     fn formats(&mut self) -> Result<Formats, Error> {
@@ -130,6 +130,6 @@ impl Fields {
     }
 }
 
-fn short() -> Error {
+fn truncated() -> Error {
     Error::protocol("a message ends inside of a field")
 }

@@ -55,8 +55,8 @@ impl Server {
         address_max: usize,
     ) -> Result<(), Error> {
         let mut packet = Fields(hello.packet.clone().into());
-        if packet.unsigned()? == CANCEL_REQUEST {
-            self.cancel((packet.signed()?, packet.signed()?));
+        if packet.uint32()? == CANCEL_REQUEST {
+            self.cancel((packet.int32()?, packet.int32()?));
             return Ok(());
         }
         let from = hello.from;
@@ -81,7 +81,7 @@ impl Server {
                 error = self.expired(timeout) => Err(error),
                 error = reader.closed() => Err(error),
             };
-            session.conclude(tag, handled).await?;
+            session.finish_message(tag, handled).await?;
         }
     }
 

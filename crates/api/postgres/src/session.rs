@@ -80,7 +80,7 @@ impl<'a> Session<'a> {
         self.settings.statement_timeout()
     }
 
-    /// Handles one message. Dropping the future cancels its statement. [`Self::conclude`] must follow in either case.
+    /// Handles one message. Dropping the future cancels its statement. [`Self::finish_message`] must follow in either case.
     pub(crate) async fn handle(&mut self, tag: u8, body: Bytes) -> Result<(), Error> {
         if self.is_skipping {
             return Ok(());
@@ -98,7 +98,7 @@ impl<'a> Session<'a> {
     }
 
     /// Sends the error of a message, and `ReadyForQuery` where the protocol requires it.
-    pub(crate) async fn conclude(&mut self, tag: u8, handled: Result<(), Error>) -> Result<(), Error> {
+    pub(crate) async fn finish_message(&mut self, tag: u8, handled: Result<(), Error>) -> Result<(), Error> {
         match handled {
             Ok(()) => {}
             Err(error) if error.is_fatal => return Err(error),
@@ -156,7 +156,7 @@ impl<'a> Session<'a> {
     }
 
     async fn run(&mut self, statement: &Statement, parameters: Vec<Parameter>) -> Result<Response, Error> {
-        if self.transaction == TransactionStatus::Error && !statement.ends_failure() {
+        if self.transaction == TransactionStatus::Error && !statement.ends_failed_transaction() {
             return Err(Error::new(
                 code::FAILED_TRANSACTION,
                 "a statement since BEGIN has failed; send ROLLBACK to go on",
@@ -176,7 +176,7 @@ impl<'a> Session<'a> {
         match self.statements.execute(request).await? {
             Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(frontend.columns(&rows.schema), rows)))),
             Outcome::Done { tag, left_out, .. } => {
-                cursor::warn_of(&left_out, self.writer)?;
+                cursor::warn_left_out(&left_out, self.writer)?;
                 self.has_changed = true;
                 Ok(Response::Done(tag))
             }

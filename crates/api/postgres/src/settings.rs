@@ -14,31 +14,31 @@ const VALUE_BYTES_MAX: usize = 256;
 #[derive(Clone, Copy)]
 enum Rule {
     /// Any value is stored.
-    Free,
+    Any,
     /// The setting cannot change. `SET` accepts only its current value, or a list that contains one of these alternative spellings.
     Fixed(&'static [&'static str]),
 }
 
-use Rule::{Fixed, Free};
+use Rule::{Any, Fixed};
 
 /// Name, default and rule of each setting.
 const DEFINITIONS: &[(&str, &str, Rule)] = &[
-    ("application_name", "", Free),
+    ("application_name", "", Any),
     ("bytea_output", "hex", Fixed(&[])),
     ("client_encoding", "UTF8", Fixed(&["utf-8", "unicode"])),
-    ("client_min_messages", "notice", Free),
+    ("client_min_messages", "notice", Any),
     ("DateStyle", "ISO, MDY", Fixed(&["iso"])),
     ("default_table_access_method", "heap", Fixed(&[])),
     ("default_transaction_isolation", "read committed", Fixed(&[])),
-    ("default_transaction_read_only", "off", Free),
-    ("extra_float_digits", "1", Free),
-    ("idle_in_transaction_session_timeout", "0", Free),
+    ("default_transaction_read_only", "off", Any),
+    ("extra_float_digits", "1", Any),
+    ("idle_in_transaction_session_timeout", "0", Any),
     ("in_hot_standby", "off", Fixed(&[])),
     ("integer_datetimes", "on", Fixed(&[])),
     ("IntervalStyle", "postgres", Fixed(&[])),
-    ("jit", "off", Free),
+    ("jit", "off", Any),
     ("lc_collate", "C", Fixed(&[])),
-    ("lock_timeout", "0", Free),
+    ("lock_timeout", "0", Any),
     ("max_identifier_length", "249", Fixed(&[])),
     ("max_index_keys", "32", Fixed(&[])),
     ("search_path", "public", Fixed(&["public"])),
@@ -46,10 +46,10 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("server_version", VERSION, Fixed(&[])),
     ("server_version_num", "150000", Fixed(&[])),
     ("standard_conforming_strings", "on", Fixed(&["true"])),
-    ("statement_timeout", "0", Free),
+    ("statement_timeout", "0", Any),
     ("TimeZone", "UTC", Fixed(&["etc/utc", "gmt", "z", "0", "+00:00"])),
     ("transaction_isolation", "read committed", Fixed(&[])),
-    ("transaction_read_only", "off", Free),
+    ("transaction_read_only", "off", Any),
 ];
 
 /// Settings that a client receives at the start and after every change.
@@ -123,7 +123,7 @@ impl Settings {
             let message = format!("{name} is always {default:?} and can't be set to {value:?}");
             return if is_same { Ok(()) } else { Err(Error::new(code::NOT_SUPPORTED, message)) };
         }
-        let value = checked(name, value)
+        let value = check_value(name, value)
             .map_err(|expected| {
                 Error::new(
                     code::INVALID_PARAMETER_VALUE,
@@ -161,7 +161,7 @@ fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {
 }
 
 /// Returns the value to store, or the expected form.
-fn checked<'a>(name: &str, value: &'a str) -> Result<&'a str, &'static str> {
+fn check_value<'a>(name: &str, value: &'a str) -> Result<&'a str, &'static str> {
     match name {
         _ if value.len() > VALUE_BYTES_MAX || value.contains('\0') => Err("a short text"),
         "statement_timeout" => duration(value).map(|_| value).ok_or("a duration such as 500ms, 30s or 5min"),

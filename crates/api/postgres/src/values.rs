@@ -73,7 +73,7 @@ impl Values {
         }
         let array = match array.data_type().is_nested() {
             true => Arc::new(Encoder::new().texts(field, array.as_ref()).map_err(|error| failed(&error))?),
-            false => cast(&encoded_from(&data_type))?,
+            false => cast(&arrow_type(&data_type))?,
         };
         Ok(Self { data_type, array, nulls, elements: None })
     }
@@ -182,7 +182,7 @@ impl Values {
     }
 }
 
-fn encoded_from(data_type: &Type) -> DataType {
+fn arrow_type(data_type: &Type) -> DataType {
     match *data_type {
         Type::BOOL => DataType::Boolean,
         Type::INT2 | Type::INT4 | Type::INT8 => DataType::Int64,

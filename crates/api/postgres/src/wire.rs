@@ -129,13 +129,13 @@ impl Writer {
 }
 
 /// Replaces the zero bytes of a text, because they end a string of the protocol.
-pub(crate) fn without_zeros(text: &str) -> String {
+pub(crate) fn replace_nul_bytes(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }
 
 fn fields(severity: &str, code: &str, message: &str) -> Vec<(u8, String)> {
     let message: String = message.chars().take(TEXT_CHARS_MAX).collect();
     [(b'S', severity), (b'V', severity), (b'C', code), (b'M', &message)]
-        .map(|(tag, text)| (tag, without_zeros(text)))
+        .map(|(tag, text)| (tag, replace_nul_bytes(text)))
         .into()
 }

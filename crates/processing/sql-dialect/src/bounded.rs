@@ -1,6 +1,6 @@
 //! Wrappers that make functions cancellable and limit the size of their results.
 //!
-//! The analyzer rule [`Bounds`] wraps every function of a plan. A call that could return a large result is split into calls for fewer rows.
+//! The analyzer rule [`BoundFunctions`] wraps every function of a plan. A call that could return a large result is split into calls for fewer rows.
 
 mod concat;
 mod function;
@@ -11,7 +11,7 @@ mod size;
 mod window;
 
 pub(crate) use function::bounded;
-pub(crate) use joins::watch_joins;
-pub(crate) use rule::Bounds;
+pub(crate) use joins::cancellable_joins;
+pub(crate) use rule::BoundFunctions;
 pub use rule::constant_bytes_max;
-pub use size::volume;
+pub use size::array_bytes;

@@ -2,7 +2,7 @@
 //! both columns have the name `at`.
 
 use crate::functions::LABEL;
-use crate::rows_of_arrays::call_with;
+use crate::set_returning::call_with;
 use crate::statement::identifier;
 use crate::syntax::normalized;
 use datafusion::error::DataFusionError;
@@ -26,35 +26,35 @@ pub(crate) fn number_columns(statement: &mut Statement) {
         Statement::Explain(explain) => number_columns(&mut explain.statement),
         Statement::Statement(sql) => {
             if let Sql::Query(query) = sql.as_mut() {
-                of_query(query);
+                number_in_query(query);
             }
         }
         _ => {}
     }
 }
 
-fn of_query(query: &mut Query) {
+fn number_in_query(query: &mut Query) {
     for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-        of_query(&mut table.query);
+        number_in_query(&mut table.query);
     }
     let mut bodies = vec![query.body.as_mut()];
     while let Some(body) = bodies.pop() {
         match body {
-            SetExpr::Select(select) => of_select(select),
-            SetExpr::Query(query) => of_query(query),
+            SetExpr::Select(select) => number_in_select(select),
+            SetExpr::Query(query) => number_in_query(query),
             SetExpr::SetOperation { left, right, .. } => bodies.extend([left.as_mut(), right.as_mut()]),
             _ => {}
         }
     }
 }
 
-fn of_select(select: &mut Select) {
+fn number_in_select(select: &mut Select) {
     let tables = select.from.iter_mut().flat_map(|from| {
         std::iter::once(&mut from.relation).chain(from.joins.iter_mut().map(|join| &mut join.relation))
     });
     for table in tables {
         if let TableFactor::Derived { subquery, .. } = table {
-            of_query(subquery);
+            number_in_query(subquery);
         }
     }
     let is_star = |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));

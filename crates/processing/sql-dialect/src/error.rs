@@ -24,7 +24,7 @@ pub enum Error {
     Empty,
     /// The text contains several statements instead of one.
     #[error("the request has {count} statements, expected one; send them one by one")]
-    Several { count: usize },
+    MultipleStatements { count: usize },
     /// The kind of statement is not supported.
     #[error("{what} is not supported: {instead}")]
     Unsupported {
@@ -53,7 +53,7 @@ pub enum Error {
     Invalid { reason: String },
     /// A name is already in use.
     #[error("{reason}")]
-    Taken {
+    AlreadyExists {
         /// Current use of the name, and possible solutions.
         reason: String,
     },
@@ -61,7 +61,7 @@ pub enum Error {
     #[error(
         "the query needs more than its {limit} bytes of memory ({reason}); narrow it by WHERE or LIMIT, or raise sql.memory.bytes"
     )]
-    Memory {
+    MemoryLimit {
         limit: usize,
         /// Operator that needed more memory.
         reason: String,
@@ -70,17 +70,17 @@ pub enum Error {
     #[error(
         "the running queries together need more than {limit} bytes of memory; run this one later, or raise sql.memory.total.bytes"
     )]
-    TotalMemory { limit: usize },
+    TotalMemoryLimit { limit: usize },
     /// The state of a continuous query exceeded its limit.
     #[error(
         "{view:?} needs more than its limit of {limit} bytes of state; use fewer groups or keys, let windows close with the option lateness, or raise the limit: WITH (state_bytes = ...)"
     )]
-    State { view: String, limit: usize },
+    StateLimit { view: String, limit: usize },
     /// A query exceeded its time limit.
     #[error(
         "the query ran longer than {limit_ms} ms and was stopped; narrow it by _timestamp or _offset, or raise sql.time.ms"
     )]
-    Time { limit_ms: u128 },
+    TimeLimit { limit_ms: u128 },
     /// `CANCEL QUERY` ended the query.
     #[error("query {id} was cancelled by CANCEL QUERY")]
     Cancelled { id: u64 },
@@ -89,16 +89,16 @@ pub enum Error {
     Stopping,
     /// Too many queries are running.
     #[error("{limit} queries are running, which is the limit; wait for one to end, or raise sql.concurrency")]
-    Busy { limit: usize },
-    /// The log could not be read.
+    TooManyQueries { limit: usize },
+    /// Another service failed or refused: the log, the metadata, the task host or the authorizer.
     #[error("{message}")]
-    Log { kind: ErrorKind, message: String },
+    Service { kind: ErrorKind, message: String },
     /// The registered schema of a topic is not usable.
     #[error("the schema registered for the topic {topic:?} can't be used: {reason}")]
     Schema { topic: String, reason: String },
     /// The node is stopping, or a computation was aborted.
     #[error("the query was cut off: {reason}")]
-    Lost { reason: String },
+    Aborted { reason: String },
     /// An internal error, which is a bug.
     #[error("{reason}; this is a bug in Millstream")]
     Internal { reason: String },
@@ -111,18 +111,18 @@ impl Error {
             Self::Syntax { .. }
             | Self::TooComplex { .. }
             | Self::Empty
-            | Self::Several { .. }
+            | Self::MultipleStatements { .. }
             | Self::Unsupported { .. }
             | Self::UnknownColumn { .. }
             | Self::Invalid { .. }
             | Self::Schema { .. } => ErrorKind::Invalid,
-            Self::Taken { .. } | Self::Cancelled { .. } => ErrorKind::Conflict,
+            Self::AlreadyExists { .. } | Self::Cancelled { .. } => ErrorKind::Conflict,
             Self::UnknownTable { .. } => ErrorKind::NotFound,
-            Self::Memory { .. } | Self::TotalMemory { .. } | Self::State { .. } => ErrorKind::Exhausted,
-            Self::Time { .. } => ErrorKind::Timeout,
-            Self::Busy { .. } => ErrorKind::Throttled,
-            Self::Log { kind, .. } => *kind,
-            Self::Lost { .. } | Self::Stopping => ErrorKind::Unavailable,
+            Self::MemoryLimit { .. } | Self::TotalMemoryLimit { .. } | Self::StateLimit { .. } => ErrorKind::Exhausted,
+            Self::TimeLimit { .. } => ErrorKind::Timeout,
+            Self::TooManyQueries { .. } => ErrorKind::Throttled,
+            Self::Service { kind, .. } => *kind,
+            Self::Aborted { .. } | Self::Stopping => ErrorKind::Unavailable,
             Self::Internal { .. } => ErrorKind::Internal,
         }
     }
@@ -130,7 +130,7 @@ impl Error {
 
 impl From<millstream_task::Error> for Error {
     fn from(error: millstream_task::Error) -> Self {
-        Self::Log { kind: error.kind, message: error.message }
+        Self::Service { kind: error.kind, message: error.message }
     }
 }
 

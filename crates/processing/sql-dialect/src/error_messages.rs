@@ -15,47 +15,47 @@ pub struct ErrorContext<'a> {
 /// Maximum number of suggestions in a message.
 const CANDIDATES_MAX: usize = 5;
 /// Catalog and schema prefix of table names in DataFusion's messages.
-const PREFIX: &str = "millstream.public.";
+const TABLE_PREFIX: &str = "millstream.public.";
 
 /// Converts an error of DataFusion.
-pub fn explain_error(error: DataFusionError, around: &ErrorContext<'_>) -> Error {
+pub fn explain_error(error: DataFusionError, context: &ErrorContext<'_>) -> Error {
     match error {
-        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => explain_error(*inner, around),
-        DataFusionError::Shared(inner) => of_ref(inner.as_ref(), around),
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => explain_error(*inner, context),
+        DataFusionError::Shared(inner) => explain_ref(inner.as_ref(), context),
         DataFusionError::Collection(errors) => match errors.into_iter().next() {
-            Some(first) => explain_error(first, around),
+            Some(first) => explain_error(first, context),
             None => Error::Internal { reason: "an empty list of errors".to_owned() },
         },
         DataFusionError::External(inner) => match inner.downcast::<Error>() {
             Ok(ours) => *ours,
             Err(other) => match other.downcast::<DataFusionError>() {
-                Ok(inner) => explain_error(*inner, around),
+                Ok(inner) => explain_error(*inner, context),
                 Err(other) => Error::Invalid { reason: other.to_string() },
             },
         },
-        other => of_ref(&other, around),
+        other => explain_ref(&other, context),
     }
 }
 
-fn of_ref(error: &DataFusionError, around: &ErrorContext<'_>) -> Error {
+fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
     match error {
-        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => of_ref(inner, around),
-        DataFusionError::Shared(inner) => of_ref(inner, around),
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => explain_ref(inner, context),
+        DataFusionError::Shared(inner) => explain_ref(inner, context),
         DataFusionError::External(inner) => match inner.downcast_ref::<Error>() {
             Some(ours) => ours.clone(),
             None => Error::Invalid { reason: inner.to_string() },
         },
-        DataFusionError::SQL(..) => syntax(error),
+        DataFusionError::SQL(..) => syntax_error(error),
         DataFusionError::SchemaError(schema, _) => schema_error(schema),
-        DataFusionError::Plan(reason) => plan(reason, around),
+        DataFusionError::Plan(reason) => plan_error(reason, context),
         DataFusionError::ResourcesExhausted(reason) => {
             let reason = reason.lines().next().unwrap_or_default().to_owned();
-            Error::Memory { limit: around.memory_bytes_max, reason }
+            Error::MemoryLimit { limit: context.memory_bytes_max, reason }
         }
         DataFusionError::NotImplemented(reason)
             if ["Subquery(", "Exists(", "OuterReferenceColumn("].iter().any(|node| reason.contains(node)) =>
         {
-            crate::statement::refused(
+            crate::statement::unsupported(
                 "this form of subquery",
                 "write it as a join; DISTINCT ON selects one row per key",
             )
@@ -71,14 +71,14 @@ fn of_ref(error: &DataFusionError, around: &ErrorContext<'_>) -> Error {
         DataFusionError::Internal(reason) => {
             Error::Internal { reason: reason.lines().next().unwrap_or_default().to_owned() }
         }
-        DataFusionError::ExecutionJoin(lost) => Error::Lost { reason: lost.to_string() },
-        DataFusionError::ArrowError(error, _) => Error::Invalid { reason: plain(&error.to_string()) },
-        other => Error::Invalid { reason: plain(&other.strip_backtrace()) },
+        DataFusionError::ExecutionJoin(error) => Error::Aborted { reason: error.to_string() },
+        DataFusionError::ArrowError(error, _) => Error::Invalid { reason: strip_prefixes(&error.to_string()) },
+        other => Error::Invalid { reason: strip_prefixes(&other.strip_backtrace()) },
     }
 }
 
 /// Prefixes that DataFusion and Arrow add to messages.
-const LAYERS: [&str; 9] = [
+const MESSAGE_PREFIXES: [&str; 9] = [
     "External error: ",
     "Execution error: ",
     "Internal error: ",
@@ -91,11 +91,11 @@ const LAYERS: [&str; 9] = [
 ];
 
 /// Removes the prefixes of a message.
-fn plain(text: &str) -> String {
+fn strip_prefixes(text: &str) -> String {
     // The message is from a function that checks its own arguments.
     let ours = text.split_once("user-defined coercion failed with: ").map(|(_, ours)| ours);
     let mut text = ours.map_or(text, |ours| ours.split(". No function matches").next().unwrap_or(ours));
-    while let Some(rest) = LAYERS.iter().find_map(|layer| text.strip_prefix(layer)) {
+    while let Some(rest) = MESSAGE_PREFIXES.iter().find_map(|prefix| text.strip_prefix(prefix)) {
         text = rest;
     }
     match text.lines().next().unwrap_or_default() {
@@ -107,7 +107,7 @@ fn plain(text: &str) -> String {
 }
 
 /// Converts an error of the SQL parser.
-pub(crate) fn syntax(error: &DataFusionError) -> Error {
+pub(crate) fn syntax_error(error: &DataFusionError) -> Error {
     let text = error.strip_backtrace();
     let inner = ["SQL error: ", "ParserError(", "TokenizerError("]
         .iter()
@@ -136,7 +136,7 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
     let tables: Vec<String> =
         valid.iter().filter_map(|column| column.relation.as_ref().map(|table| table.table().to_owned())).collect();
     let only = tables.first().filter(|first| tables.iter().all(|table| table == *first));
-    let table = relation.map(|relation| relation.trim_start_matches(PREFIX).to_owned()).or_else(|| only.cloned());
+    let table = relation.map(|relation| relation.trim_start_matches(TABLE_PREFIX).to_owned()).or_else(|| only.cloned());
     let names: Vec<String> = valid.iter().map(|column| column.name.clone()).collect();
     Error::UnknownColumn {
         column: name.to_owned(),
@@ -145,19 +145,19 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
     }
 }
 
-fn plan(reason: &str, around: &ErrorContext<'_>) -> Error {
+fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
     let named = reason.strip_prefix("table '").and_then(|rest| rest.split_once("' not found"));
     let Some((table, _)) = named else {
         let function = reason.strip_prefix("Invalid function '").and_then(|rest| rest.split_once('\''));
         let reason = function.map_or_else(
-            || plain(reason),
+            || strip_prefixes(reason),
             |(name, _)| format!("function {name:?} does not exist; SHOW FUNCTIONS lists all functions"),
         );
         return Error::Invalid { reason };
     };
-    let table = table.strip_prefix(PREFIX).or_else(|| table.strip_prefix("millstream.")).unwrap_or(table);
-    let table = table.trim_end_matches(crate::LATEST);
-    Error::UnknownTable { table: table.to_owned(), hint: hint(table, &(around.tables)(), "topics") }
+    let table = table.strip_prefix(TABLE_PREFIX).or_else(|| table.strip_prefix("millstream.")).unwrap_or(table);
+    let table = table.trim_end_matches(crate::LATEST_SUFFIX);
+    Error::UnknownTable { table: table.to_owned(), hint: hint(table, &(context.tables)(), "topics") }
 }
 
 /// Suggests existing names that are similar to `name`.
@@ -169,7 +169,7 @@ fn hint(name: &str, candidates: &[String], what: &str) -> String {
         return format!("there are no {what}");
     }
     let mut ranked: Vec<(usize, &String)> =
-        candidates.iter().map(|candidate| (distance(name, candidate), candidate)).collect();
+        candidates.iter().map(|candidate| (edit_distance(name, candidate), candidate)).collect();
     ranked.sort();
     ranked.dedup();
     let shown: Vec<String> =
@@ -179,7 +179,7 @@ fn hint(name: &str, candidates: &[String], what: &str) -> String {
 }
 
 /// Levenshtein distance of two names, ignoring case.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) =
         (a.to_lowercase().chars().take(64).collect(), b.to_lowercase().chars().take(64).collect());
     let mut row: Vec<usize> = (0..=b.len()).collect();
@@ -207,11 +207,11 @@ mod tests {
     }
 
     #[test]
-    fn distances_are_edits() {
+    fn distance_counts_edits() {
         for (a, b, expected) in
             [("", "", 0), ("abc", "abc", 0), ("kitten", "sitting", 3), ("", "ab", 2), ("AB", "ab", 0)]
         {
-            assert_eq!(distance(a, b), expected, "{a} {b}");
+            assert_eq!(edit_distance(a, b), expected, "{a} {b}");
         }
     }
 }

@@ -36,12 +36,12 @@ use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo};
 use std::sync::Arc;
 
 /// PostgreSQL's names of functions that have another name in DataFusion.
-const SCALAR_NAMES: [(&str, &[&str]); 3] = [
+const SCALAR_ALIASES: [(&str, &[&str]); 3] = [
     ("signum", &["sign"]),
     ("uuid", &["gen_random_uuid"]),
     ("json_length", &["json_array_length", "jsonb_array_length"]),
 ];
-const AGGREGATE_NAMES: [(&str, &[&str]); 2] = [("var", &["variance"]), ("bool_and", &["every"])];
+const AGGREGATE_ALIASES: [(&str, &[&str]); 2] = [("var", &["variance"]), ("bool_and", &["every"])];
 
 /// Registers the functions, operators and rewrites of this module. They replace those of DataFusion.
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
@@ -68,15 +68,15 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     for name in ["arrow_cast", "arrow_try_cast"] {
         state.deregister_udf(name)?;
     }
-    for name in finite::PARTIAL {
+    for name in finite::PARTIAL_FUNCTIONS {
         let function = finite::Finite(state.udf(name)?);
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }
-    for (name, aliases) in SCALAR_NAMES {
+    for (name, aliases) in SCALAR_ALIASES {
         let function = state.udf(name)?.as_ref().clone();
         state.register_udf(Arc::new(function.with_aliases(aliases.iter().copied())))?;
     }
-    for (name, aliases) in AGGREGATE_NAMES {
+    for (name, aliases) in AGGREGATE_ALIASES {
         let function = state.udaf(name)?.as_ref().clone();
         state.register_udaf(Arc::new(function.with_aliases(aliases.iter().copied())))?;
     }

@@ -5,34 +5,34 @@
 //! ```
 //!
 //! Each step limits the size of its input, and rewrites or rejects what DataFusion would understand differently.
-//! [`build_session`] registers PostgreSQL's functions and wraps all functions, so that they obey the [`Watch`] of
+//! [`build_session`] registers PostgreSQL's functions and wraps all functions, so that they obey the [`QueryBudget`] of
 //! their query.
 
 mod bounded;
+mod budget;
 mod column_names;
-mod dialect;
+mod complexity;
 mod error;
 mod error_messages;
 mod functions;
-mod guard;
+mod grammar;
 mod lateral;
 mod limits;
 mod plan;
 mod plan_size;
-mod rows_of_arrays;
+mod set_returning;
 mod statement;
 mod subqueries;
 mod syntax;
-mod watch;
 
-pub use bounded::{constant_bytes_max, volume};
-pub use dialect::Postgres;
+pub use bounded::{array_bytes, constant_bytes_max};
+pub use budget::QueryBudget;
+pub use complexity::{PositionedToken, check_depth, split_statements, tokens};
 pub use error::Error;
 pub use error_messages::{ErrorContext, explain_error};
-pub use guard::{Placed, check_depth, split_statements, tokens};
+pub use grammar::Postgres;
 pub use plan::{build_session, logical_plan, optimize};
 pub use statement::{
-    StatementKind, first_words, identifier, parse_continuous_query, parse_query, refused, statement_kind,
+    StatementKind, first_words, identifier, parse_continuous_query, parse_query, statement_kind, unsupported,
 };
-pub use syntax::latest::LATEST;
-pub use watch::Watch;
+pub use syntax::latest::LATEST_SUFFIX;

@@ -15,7 +15,7 @@ pub(crate) const RESULT_FIELDS_MAX: usize = 100_000;
 /// Maximum nesting depth of parentheses, brackets and CASE.
 pub(crate) const NESTING_MAX: usize = 64;
 /// Maximum nesting depth of subqueries. Each level at least doubles the planner's work.
-pub(crate) const SUBQUERIES_DEEP_MAX: usize = 8;
+pub(crate) const SUBQUERY_DEPTH_MAX: usize = 8;
 /// Maximum number of operators in a statement. A chain of operators becomes an equally deep tree.
 pub(crate) const OPERATORS_MAX: usize = 1000;
 /// Maximum number of tables and subqueries after `FROM` or `JOIN` in a statement.

@@ -1,6 +1,6 @@
 //! Sets up a DataFusion session with this dialect, and plans statements in it.
 
-use crate::bounded::{Bounds, bounded, watch_joins};
+use crate::bounded::{BoundFunctions, bounded, cancellable_joins};
 use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
 use crate::{functions, lateral, plan_size, subqueries, syntax};
 use datafusion::common::Result;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub fn build_session(builder: SessionStateBuilder, memory_bytes_max: usize) -> Result<SessionState> {
     let mut state = builder
         .with_type_planner(Arc::new(functions::PostgresTypes))
-        .with_analyzer_rule(Arc::new(Bounds { bytes_max: memory_bytes_max }))
+        .with_analyzer_rule(Arc::new(BoundFunctions { bytes_max: memory_bytes_max }))
         .build();
     functions::register(&mut state)?;
     // The arguments of table functions are evaluated before any rule runs, so their functions must be wrapped here.
@@ -42,5 +42,5 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
 
 /// Optimizes the plan of a batch query, and makes its joins cancellable.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    watch_joins(functions::parse_json_once(state.optimize(plan)?)?)
+    cancellable_joins(functions::parse_json_once(state.optimize(plan)?)?)
 }

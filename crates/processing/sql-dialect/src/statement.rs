@@ -1,11 +1,11 @@
 //! Classifies and parses statements. Queries run in the engine, the host creates and drops streams, and all other
 //! statements are rejected with an explanation.
 
-use crate::dialect::Postgres;
-use crate::guard::{Placed, check_depth, check_tables, split_statements, tokens};
+use crate::complexity::{PositionedToken, check_depth, check_tables, split_statements, tokens};
+use crate::grammar::Postgres;
 use crate::limits::PARSER_DEPTH_MAX;
 use crate::syntax::{latest, time_windows};
-use crate::{Error, rows_of_arrays};
+use crate::{Error, set_returning};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -38,9 +38,10 @@ pub fn statement_kind(sql: &str) -> Result<StatementKind, Error> {
 }
 
 /// Returns the first words of a statement in lower case.
-pub fn first_words(tokens: &[Placed]) -> Vec<String> {
-    let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
-    solid
+pub fn first_words(tokens: &[PositionedToken]) -> Vec<String> {
+    let significant =
+        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)));
+    significant
         .map_while(|token| match token {
             Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_ascii_lowercase()),
             _ => None,
@@ -60,12 +61,12 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
     let statement = match statements.as_slice() {
         [] => return Err(Error::Empty),
         [one] => one,
-        several => return Err(Error::Several { count: several.len() }),
+        several => return Err(Error::MultipleStatements { count: several.len() }),
     };
     let tokens = tokens(statement)?;
     check_depth(&tokens)?;
     if statement_kind(statement)? != StatementKind::Query {
-        return Err(refused(
+        return Err(unsupported(
             &first_words(&tokens).join(" ").to_ascii_uppercase(),
             "it changes deployments: send it as a separate statement",
         ));
@@ -74,7 +75,7 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
     let mut statement = parse(statement)?;
     check(&statement)?;
     check_show(&statement, &tokens)?;
-    rows_of_arrays::rewrite(&mut statement)?;
+    set_returning::rewrite(&mut statement)?;
     Ok(statement)
 }
 
@@ -84,15 +85,17 @@ pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
     check_depth(&tokens)?;
     check_set_operations(&tokens)?;
     let mut statement = parse(sql)?;
-    rows_of_arrays::rewrite(&mut statement)?;
+    set_returning::rewrite(&mut statement)?;
     Ok(statement)
 }
 
 /// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many copies of a row.
-fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
-    let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
-    let keywords: Vec<Keyword> =
-        solid.map(|token| if let Token::Word(word) = token { word.keyword } else { Keyword::NoKeyword }).collect();
+fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
+    let significant =
+        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)));
+    let keywords: Vec<Keyword> = significant
+        .map(|token| if let Token::Word(word) = token { word.keyword } else { Keyword::NoKeyword })
+        .collect();
     let name = keywords.windows(2).find_map(|pair| match pair {
         [Keyword::EXCEPT, Keyword::ALL] => Some("EXCEPT"),
         [Keyword::INTERSECT, Keyword::ALL] => Some("INTERSECT"),
@@ -100,7 +103,7 @@ fn check_set_operations(tokens: &[Placed]) -> Result<(), Error> {
     });
     name.map_or(Ok(()), |name| {
         let instead = format!("use {name} for distinct rows, and add row_number() to both sides to keep repeated ones");
-        Err(refused(&format!("{name} ALL"), &instead))
+        Err(unsupported(&format!("{name} ALL"), &instead))
     })
 }
 
@@ -111,7 +114,7 @@ fn parse(sql: &str) -> Result<Statement, Error> {
         .with_recursion_limit(PARSER_DEPTH_MAX)
         .build()
         .and_then(|mut parser| parser.parse_statements());
-    let mut statements = parsed.map_err(|error| crate::error_messages::syntax(&error))?;
+    let mut statements = parsed.map_err(|error| crate::error_messages::syntax_error(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
     time_windows::rewrite(&mut statement);
     check_tables(&statement)?;
@@ -120,9 +123,9 @@ fn parse(sql: &str) -> Result<Statement, Error> {
 }
 
 /// DataFusion pastes the names and patterns of `SHOW` into a query without escaping them. SQL after a quote would run
-/// without the checks of `guard`.
-fn check_show(statement: &Statement, tokens: &[Placed]) -> Result<(), Error> {
-    let is_plain = |placed: &Placed| match &placed.token {
+/// without the checks of `complexity`.
+fn check_show(statement: &Statement, tokens: &[PositionedToken]) -> Result<(), Error> {
+    let is_plain = |positioned: &PositionedToken| match &positioned.token {
         Token::Whitespace(_) => true,
         Token::SingleQuotedString(text) => !text.contains('\''),
         other => !other.to_string().contains('\''),
@@ -130,7 +133,7 @@ fn check_show(statement: &Statement, tokens: &[Placed]) -> Result<(), Error> {
     match statement {
         Statement::Explain(explain) => check_show(&explain.statement, tokens),
         Statement::Statement(sql) if !matches!(sql.as_ref(), Sql::Query(_)) && !tokens.iter().all(is_plain) => {
-            Err(refused("a quote within a name or pattern of SHOW or DESCRIBE", "query information_schema"))
+            Err(unsupported("a quote within a name or pattern of SHOW or DESCRIBE", "query information_schema"))
         }
         _ => Ok(()),
     }
@@ -140,12 +143,12 @@ fn check(statement: &Statement) -> Result<(), Error> {
     let sql = match statement {
         Statement::Explain(explain) => return check(&explain.statement),
         Statement::CopyTo(_) => {
-            return Err(refused("COPY TO", "ask for the rows with --output csv, or use an object-store connector"));
+            return Err(unsupported("COPY TO", "ask for the rows with --output csv, or use an object-store connector"));
         }
         Statement::CreateExternalTable(_) => {
-            return Err(refused("CREATE EXTERNAL TABLE", "bring the data into a topic with a file connector"));
+            return Err(unsupported("CREATE EXTERNAL TABLE", "bring the data into a topic with a file connector"));
         }
-        Statement::Reset(_) => return Err(refused("RESET", "settings are the node's: see millstream config")),
+        Statement::Reset(_) => return Err(unsupported("RESET", "settings are the node's: see millstream config")),
         Statement::Statement(sql) => sql.as_ref(),
     };
     match sql {
@@ -156,29 +159,31 @@ fn check(statement: &Statement) -> Result<(), Error> {
         | Sql::ShowFunctions { .. }
         | Sql::ShowVariable { .. } => Ok(()),
         Sql::Explain { statement, .. } => check(&Statement::Statement(statement.clone())),
-        Sql::Insert(_) | Sql::Copy { .. } => Err(refused(
+        Sql::Insert(_) | Sql::Copy { .. } => Err(unsupported(
             "writing into a topic in this form",
             "use INSERT INTO topic (columns) VALUES ..., or produce with a Kafka client",
         )),
-        Sql::Update(_) | Sql::Delete(_) | Sql::Merge(_) | Sql::Truncate(_) => {
-            Err(refused("changing records", "a log is only appended to; produce a new record, or delete by retention"))
-        }
-        Sql::CreateTable(_) => {
-            Err(refused("CREATE TABLE in this form", "a topic is a table: CREATE TABLE name AS SELECT ... creates one"))
-        }
+        Sql::Update(_) | Sql::Delete(_) | Sql::Merge(_) | Sql::Truncate(_) => Err(unsupported(
+            "changing records",
+            "a log is only appended to; produce a new record, or delete by retention",
+        )),
+        Sql::CreateTable(_) => Err(unsupported(
+            "CREATE TABLE in this form",
+            "a topic is a table: CREATE TABLE name AS SELECT ... creates one",
+        )),
         Sql::CreateView(_) => {
-            Err(refused("CREATE VIEW in this form", "use CREATE VIEW name AS SELECT ..., or CREATE STREAM"))
+            Err(unsupported("CREATE VIEW in this form", "use CREATE VIEW name AS SELECT ..., or CREATE STREAM"))
         }
         Sql::Drop { .. } => {
-            Err(refused("DROP", "use DROP STREAM, DROP [MATERIALIZED] VIEW, or millstream topic delete"))
+            Err(unsupported("DROP", "use DROP STREAM, DROP [MATERIALIZED] VIEW, or millstream topic delete"))
         }
         Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => {
-            Err(refused("a session setting", "settings are the node's: see millstream config"))
+            Err(unsupported("a session setting", "settings are the node's: see millstream config"))
         }
         other => {
             let text = other.to_string();
             let first: Vec<&str> = text.split_whitespace().take(2).collect();
-            Err(refused(
+            Err(unsupported(
                 &first.join(" "),
                 "use SELECT, EXPLAIN, SHOW, DESCRIBE, INSERT, CREATE or DROP; see docs/reference/sql.md",
             ))
@@ -187,7 +192,7 @@ fn check(statement: &Statement) -> Result<(), Error> {
 }
 
 /// Creates the error for an unsupported feature, with its alternative.
-pub fn refused(what: &str, instead: &str) -> Error {
+pub fn unsupported(what: &str, instead: &str) -> Error {
     Error::Unsupported { what: what.to_owned(), instead: instead.to_owned() }
 }
 
@@ -259,7 +264,7 @@ mod tests {
             assert!(parse_query(sql).is_ok(), "{sql}: {:?}", parse_query(sql));
         }
         assert_eq!(parse_query(" ; "), Err(Error::Empty));
-        assert_eq!(parse_query("SELECT 1; SELECT 2"), Err(Error::Several { count: 2 }));
+        assert_eq!(parse_query("SELECT 1; SELECT 2"), Err(Error::MultipleStatements { count: 2 }));
         assert!(matches!(parse_query("SELEC 1"), Err(Error::Syntax { .. })));
     }
 }

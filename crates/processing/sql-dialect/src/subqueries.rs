@@ -52,7 +52,7 @@ fn condition(expr: Expr, is_required: bool, schema: &DFSchema) -> Result<Transfo
         _ => expr.transform_up(|inner| match inner {
             Expr::InSubquery(test) if can_be_null(&test, schema) => {
                 let negated = test.negated;
-                let found = three_valued(InSubquery { negated: false, ..test })?;
+                let found = three_valued_in(InSubquery { negated: false, ..test })?;
                 Ok(Transformed::yes(if negated { !found } else { found }))
             }
             other => Ok(Transformed::no(other)),
@@ -65,7 +65,7 @@ fn can_be_null(test: &InSubquery, schema: &DFSchema) -> bool {
     field.is_nullable() || test.expr.nullable(schema).unwrap_or(true)
 }
 
-fn three_valued(test: InSubquery) -> Result<Expr> {
+fn three_valued_in(test: InSubquery) -> Result<Expr> {
     let InSubquery { expr, subquery, .. } = test.clone();
     if !subquery.outer_ref_columns.is_empty() {
         return Ok(Expr::SetComparison(SetComparison {

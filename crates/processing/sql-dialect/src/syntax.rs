@@ -9,8 +9,8 @@ pub(crate) mod time_windows;
 mod using;
 
 use crate::Error;
-use crate::rows_of_arrays::call_with;
-use crate::statement::{identifier, refused};
+use crate::set_returning::call_with;
+use crate::statement::{identifier, unsupported};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
@@ -88,7 +88,7 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
         if let TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } = table {
-            return ControlFlow::Break(refused("TABLESAMPLE", "use a filter such as WHERE _offset % 10 = 0"));
+            return ControlFlow::Break(unsupported("TABLESAMPLE", "use a filter such as WHERE _offset % 10 = 0"));
         }
         // The alias of a series also names its column, which is `value` otherwise.
         if let TableFactor::Table { name, args: Some(_), alias: Some(alias), .. } = table
@@ -114,10 +114,13 @@ impl VisitorMut for Rewriter {
             Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right }
                 if is_json_cast(left) || is_json_cast(right) =>
             {
-                return ControlFlow::Break(refused("|| on JSON", "select the members with -> and ->>"));
+                return ControlFlow::Break(unsupported("|| on JSON", "select the members with -> and ->>"));
             }
             Expr::Function(call) if has_row_argument(call) => {
-                return ControlFlow::Break(refused("table.* as an argument", "name a column, as in count(table.id)"));
+                return ControlFlow::Break(unsupported(
+                    "table.* as an argument",
+                    "name a column, as in count(table.id)",
+                ));
             }
             Expr::Function(call) => {
                 if let Some(replacement) = calls::replacement(call) {

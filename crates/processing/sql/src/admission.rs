@@ -35,7 +35,7 @@ impl Admission {
         if running.len() >= self.queries_max {
             let idlest = running.iter().filter_map(Weak::upgrade).max_by_key(|permit| permit.idle_time());
             let evicted = idlest.filter(|permit| permit.idle_time() >= Some(self.idle_max));
-            evicted.ok_or(Error::Busy { limit: self.queries_max })?.is_evicted.send_replace(true);
+            evicted.ok_or(Error::TooManyQueries { limit: self.queries_max })?.is_evicted.send_replace(true);
         }
         let is_evicted = watch::Sender::new(false);
         let permit = Arc::new(Permit { clock: self.clock.clone(), idle_since: Mutex::default(), is_evicted });
@@ -57,7 +57,7 @@ impl Permit {
             // The channel closes when the query is dropped, and then nobody reads the error.
             let _ = is_evicted.wait_for(|is_evicted| *is_evicted).await;
             let reason = "its client stopped reading while other queries needed its slot; read the rows without pauses, or raise sql.concurrency";
-            Error::Lost { reason: reason.to_owned() }
+            Error::Aborted { reason: reason.to_owned() }
         }
     }
 

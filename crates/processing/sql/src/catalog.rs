@@ -4,13 +4,13 @@
 use crate::query::Context;
 use crate::system::SystemSchema;
 use crate::topic::latest::LatestTable;
-use crate::topic::layout::{Layout, QUARANTINE, Rows};
+use crate::topic::layout::{Layout, QUARANTINE_SUFFIX, Rows};
 use crate::topic::table::TopicTable;
 use crate::view::table::ViewTable;
 use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
-use millstream_sql_dialect::LATEST;
+use millstream_sql_dialect::LATEST_SUFFIX;
 use std::sync::Arc;
 
 /// Name of the catalog.
@@ -19,7 +19,7 @@ pub(crate) const CATALOG: &str = "millstream";
 pub(crate) const PUBLIC: &str = "public";
 const SYSTEM: &str = "system";
 /// Prefix of internal topics, which can be queried but are not listed.
-const INTERNAL: &str = "__";
+const INTERNAL_PREFIX: &str = "__";
 
 #[derive(Debug)]
 pub(crate) struct Catalog(pub(crate) Arc<Context>);
@@ -31,7 +31,7 @@ impl CatalogProvider for Catalog {
 
     fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
         match name {
-            PUBLIC => Some(Arc::new(Public(self.0.clone()))),
+            PUBLIC => Some(Arc::new(PublicSchema(self.0.clone()))),
             SYSTEM => Some(Arc::new(SystemSchema(self.0.clone()))),
             _ => None,
         }
@@ -39,17 +39,17 @@ impl CatalogProvider for Catalog {
 }
 
 #[derive(Debug)]
-struct Public(Arc<Context>);
+struct PublicSchema(Arc<Context>);
 
-impl Public {
+impl PublicSchema {
     fn split(name: &str) -> (&str, Rows) {
-        let name = name.strip_suffix(LATEST).unwrap_or(name);
-        name.strip_suffix(QUARANTINE).map_or((name, Rows::Good), |topic| (topic, Rows::Bad))
+        let name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
+        name.strip_suffix(QUARANTINE_SUFFIX).map_or((name, Rows::Valid), |topic| (topic, Rows::Quarantined))
     }
 }
 
 #[async_trait]
-impl SchemaProvider for Public {
+impl SchemaProvider for PublicSchema {
     fn table_names(&self) -> Vec<String> {
         self.0.table_names()
     }
@@ -62,7 +62,7 @@ impl SchemaProvider for Public {
         }
         let layout = Arc::new(Layout::of(topic, rows, self.0.schemas.as_ref())?);
         let table = TopicTable { context: self.0.clone(), topic: view, layout };
-        Ok(Some(if name.ends_with(LATEST) { Arc::new(LatestTable { table }) } else { Arc::new(table) }))
+        Ok(Some(if name.ends_with(LATEST_SUFFIX) { Arc::new(LatestTable { table }) } else { Arc::new(table) }))
     }
 
     fn table_exist(&self, name: &str) -> bool {
@@ -73,6 +73,11 @@ impl SchemaProvider for Public {
 impl Context {
     /// Names of the topics that are listed as tables.
     pub(crate) fn table_names(&self) -> Vec<String> {
-        self.log.topics().into_iter().map(|topic| topic.name).filter(|name| !name.starts_with(INTERNAL)).collect()
+        self.log
+            .topics()
+            .into_iter()
+            .map(|topic| topic.name)
+            .filter(|name| !name.starts_with(INTERNAL_PREFIX))
+            .collect()
     }
 }

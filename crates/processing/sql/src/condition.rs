@@ -4,7 +4,7 @@
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::prune::Scope;
-use crate::topic::rows::Maker;
+use crate::topic::rows::RowBuilder;
 use crate::{Engine, Error};
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
@@ -22,7 +22,7 @@ use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{check_depth, refused, tokens};
+use millstream_sql_dialect::{check_depth, tokens, unsupported};
 use std::sync::Arc;
 
 /// A compiled condition.
@@ -58,7 +58,7 @@ impl Engine {
             let context = self.context();
             let (state, topic, text) = (self.session(&context)?, topic.to_owned(), text.to_owned());
             let compiled = self.runtime().compute.run(async move { compile(state, &context, &topic, &text) });
-            let program = compiled.await.map_err(|lost| Error::Lost { reason: lost.to_string() })??;
+            let program = compiled.await.map_err(|error| Error::Aborted { reason: error.to_string() })??;
             Ok(Condition { program: Arc::new(program), compute: self.runtime().compute.clone() })
         })
     }
@@ -72,7 +72,7 @@ impl Condition {
     pub async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, Error> {
         let program = self.program.clone();
         let run = self.compute.run(async move { program.run(partition, &records) });
-        run.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+        run.await.map_err(|error| Error::Aborted { reason: error.to_string() })?
     }
 }
 
@@ -80,17 +80,17 @@ fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> R
     let tokens = tokens(text)?;
     check_depth(&tokens)?;
     if tokens.iter().any(|one| matches!(&one.token, Token::Word(word) if word.keyword == Keyword::SELECT)) {
-        return Err(refused("a query within a condition on records", "write the whole query with millstream sql"));
+        return Err(unsupported("a query within a condition on records", "write the whole query with millstream sql"));
     }
-    let layout = Layout::of(topic, Rows::Good, context.schemas.as_ref())?;
+    let layout = Layout::of(topic, Rows::Valid, context.schemas.as_ref())?;
     let explain = |error: DataFusionError| context.explain(error);
     let named = |schema: &SchemaRef| DFSchema::try_from_qualified_schema(topic, schema).map_err(explain);
     let table = named(&layout.schema)?;
-    let condition = state.create_logical_expr(text, &table).map_err(|error| name_fields(explain(error), &layout))?;
+    let condition = state.create_logical_expr(text, &table).map_err(|error| add_field_hint(explain(error), &layout))?;
     let has_aggregate = |one: &Expr| matches!(one, Expr::AggregateFunction(_) | Expr::WindowFunction(_));
     if condition.exists(|one| Ok(has_aggregate(one))).map_err(explain)? {
         let what = "an aggregate such as count in a condition on records";
-        return Err(refused(what, "write the whole query with millstream sql"));
+        return Err(unsupported(what, "write the whole query with millstream sql"));
     }
     let mut projection: Vec<usize> = condition
         .column_refs()
@@ -108,7 +108,7 @@ fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> R
             .with_query_execution_start_time(state.execution_props().query_execution_start_time)
             .build(),
     );
-    let condition = rewritten(&state, condition, &narrow).map_err(explain)?;
+    let condition = apply_rewrites(&state, condition, &narrow).map_err(explain)?;
     let condition = simplifier.coerce(condition, &narrow).and_then(|one| simplifier.simplify(one)).map_err(explain)?;
     let kind = condition.get_type(&narrow).map_err(explain)?;
     if !matches!(kind, DataType::Boolean | DataType::Null) {
@@ -120,7 +120,7 @@ fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> R
 }
 
 /// Applies the rewrites that give a query PostgreSQL's semantics. They precede type coercion.
-fn rewritten(state: &SessionState, mut condition: Expr, schema: &DFSchema) -> Result<Expr, DataFusionError> {
+fn apply_rewrites(state: &SessionState, mut condition: Expr, schema: &DFSchema) -> Result<Expr, DataFusionError> {
     for rewrite in state.analyzer().function_rewrites() {
         condition = condition.transform_up(|one| rewrite.rewrite(one, schema, state.config_options()))?.data;
     }
@@ -128,7 +128,7 @@ fn rewritten(state: &SessionState, mut condition: Expr, schema: &DFSchema) -> Re
 }
 
 /// Explains in the error message how to access the fields of a topic without a schema.
-fn name_fields(error: Error, layout: &Layout) -> Error {
+fn add_field_hint(error: Error, layout: &Layout) -> Error {
     match error {
         Error::UnknownColumn { column, place, .. } if layout.values.is_none() => {
             let hint = format!(
@@ -143,20 +143,23 @@ fn name_fields(error: Error, layout: &Layout) -> Error {
 
 impl Program {
     fn run(&self, partition: i32, records: &Columns) -> Result<Matches, Error> {
-        let made =
-            Maker::new(&self.layout, &self.projection, self.schemas.clone()).make(records, partition, &Scope::ALL)?;
+        let converted = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone()).build(
+            records,
+            partition,
+            &Scope::ALL,
+        )?;
         let failed = |error: DataFusionError| Error::Invalid { reason: error.strip_backtrace() };
-        let count = made.batch.num_rows();
-        let verdicts =
-            self.predicate.evaluate(&made.batch).and_then(|value| value.into_array(count)).map_err(failed)?;
-        let Some(verdicts) = verdicts.as_boolean_opt() else {
-            return Ok(Matches { rows: Vec::new(), unfit: made.bad.len() });
+        let count = converted.batch.num_rows();
+        let results =
+            self.predicate.evaluate(&converted.batch).and_then(|value| value.into_array(count)).map_err(failed)?;
+        let Some(results) = results.as_boolean_opt() else {
+            return Ok(Matches { rows: Vec::new(), unfit: converted.bad.len() });
         };
-        let is_met = |row: &usize| verdicts.is_valid(*row) && verdicts.value(*row);
-        let index = |row: usize| match &made.records {
+        let is_met = |row: &usize| results.is_valid(*row) && results.value(*row);
+        let index = |row: usize| match &converted.records {
             Some(records) => records.get(row).copied(),
             None => u32::try_from(row).ok(),
         };
-        Ok(Matches { rows: (0..count).filter(is_met).filter_map(index).collect(), unfit: made.bad.len() })
+        Ok(Matches { rows: (0..count).filter(is_met).filter_map(index).collect(), unfit: converted.bad.len() })
     }
 }

@@ -47,11 +47,11 @@ impl Counters {
     }
 
     /// Updates the number of records that one scan of a partition has skipped so far.
-    pub(crate) fn leave_out(&self, topic: &str, partition: i32, records: u64) {
+    pub(crate) fn set_left_out(&self, topic: &str, partition: i32, records: u64) {
         if records > 0 {
             let mut left_out = self.left_out.lock();
-            let most = left_out.entry((topic.to_owned(), partition)).or_default();
-            *most = records.max(*most);
+            let maximum = left_out.entry((topic.to_owned(), partition)).or_default();
+            *maximum = records.max(*maximum);
         }
     }
 

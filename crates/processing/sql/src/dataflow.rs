@@ -18,7 +18,7 @@ mod watermark;
 pub(crate) use changes::Changes;
 pub(crate) use compile::compile;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
-pub(crate) use watermark::Late;
+pub(crate) use watermark::LateRow;
 
 use crate::Error;
 use arrow::array::RecordBatch;
@@ -43,8 +43,8 @@ pub(crate) struct Input<'a> {
 }
 
 /// Result of [`Dataflow::push`].
-pub(crate) struct Pushed {
-    pub(crate) late: Vec<Late>,
+pub(crate) struct PushOutput {
+    pub(crate) late: Vec<LateRow>,
     /// With [`Emit::Stream`]: the result rows, and the index of the input row of each.
     pub(crate) appended: Option<(RecordBatch, Vec<u32>)>,
 }
@@ -79,8 +79,8 @@ impl Dataflow {
     /// Processes rows. A call that fails changes nothing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the query fails on one of the rows, [`Error::State`] if the state exceeds its limit.
-    pub(crate) fn push(&mut self, input: Input<'_>) -> Result<Pushed, Error> {
+    /// [`Error::Invalid`] if the query fails on one of the rows, [`Error::StateLimit`] if the state exceeds its limit.
+    pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
         let (late, delta) = self.atomically(|program, store| {
             let (rows, late) = watermark::admit(program, store, input)?;
             let delta = program.run(store, Event::Rows(Input { rows: &rows, ..input }))?;
@@ -88,10 +88,10 @@ impl Dataflow {
             Ok((late, if is_stream { delta.expanded()? } else { delta }))
         })?;
         if self.program.options.emit == Emit::Stream {
-            return Ok(Pushed { late, appended: Some((delta.rows, delta.origins)) });
+            return Ok(PushOutput { late, appended: Some((delta.rows, delta.origins)) });
         }
         self.pending.extend((!delta.is_empty()).then_some(delta));
-        Ok(Pushed { late, appended: None })
+        Ok(PushOutput { late, appended: None })
     }
 
     /// Moves the watermark, closes windows and frees their state. If all partitions are idle, event time moves on to
@@ -164,7 +164,7 @@ impl Dataflow {
         let options = &self.program.options;
         let error = match work(&self.program, &mut self.store) {
             Ok(done) if self.store.bytes() <= options.state_bytes_max.max(bytes_before) => return Ok(done),
-            Ok(_) => Error::State { view: options.name.clone(), limit: options.state_bytes_max },
+            Ok(_) => Error::StateLimit { view: options.name.clone(), limit: options.state_bytes_max },
             Err(DataFusionError::Internal(reason)) => Error::Internal { reason },
             Err(error) => Error::Invalid { reason: error.find_root().message().into_owned() },
         };

@@ -3,14 +3,14 @@
 use crate::admission::Admission;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::counters::Counters;
-use crate::guarded::{ROWS_OF_ENDS, guarded, reads_ends};
-use crate::limits::{CONSTANTS_BYTES_MAX, ROWS_TOGETHER_MAX, SMALL_ROWS_TOGETHER_MAX, THREADS_MAX};
+use crate::limits::{BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
 use crate::memory_pool::QueryPool;
+use crate::operator_guard::{TWO_ENDED_BATCH_ROWS, guard_operators, is_two_ended};
 use crate::query::{Context, QueryStream, Threads};
 use crate::stream::{StreamSpec, compile};
 use crate::topic::latest::LatestTable;
-use crate::topic::partial::physical_rules;
+use crate::topic::optimizer_rules::physical_rules;
 use crate::topic::table::TopicTable;
 use crate::view::index::MaterializedViews;
 use crate::view::table::ViewTable;
@@ -65,7 +65,7 @@ impl Engine {
     /// # Errors
     /// DataFusion cannot be set up, which is a bug.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let base = base(config.limits.memory_bytes_max)
+        let base = base_session(config.limits.memory_bytes_max)
             .map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
         let admission = Admission::new(config.runtime.clock.clone(), config.limits.queries_max, config.limits.idle_max);
         let materialized = Arc::new(MaterializedViews::new(config.runtime.clock.clone()));
@@ -91,7 +91,7 @@ impl Engine {
         plan: impl Future<Output = Result<SendableRecordBatchStream, Error>> + Send + 'static,
     ) -> Result<QueryStream, Error> {
         let permit = self.admission.admit()?;
-        let mut end = self.end().boxed();
+        let mut end = self.interruption().boxed();
         let threads = Threads::new(&self.config.runtime.compute, threads_max(), self.config.limits.memory_bytes_max);
         let planned = threads.run(plan);
         let plan = match select(planned.boxed(), &mut end).await {
@@ -102,14 +102,14 @@ impl Engine {
     }
 
     /// Returns the error that ends a running query: its time is over, or the node stops.
-    fn end(&self) -> impl Future<Output = Error> + Send + 'static {
+    fn interruption(&self) -> impl Future<Output = Error> + Send + 'static {
         let (clock, time_max) = (self.config.runtime.clock.clone(), self.config.limits.time_max);
         let shutdown = self.config.runtime.tasks.shutdown();
         async move {
             let (stop, time) = (pin!(shutdown.requested()), pin!(clock.sleep(time_max)));
             match select(stop, time).await {
                 futures::future::Either::Left(_) => Error::Stopping,
-                futures::future::Either::Right(_) => Error::Time { limit_ms: time_max.as_millis() },
+                futures::future::Either::Right(_) => Error::TimeLimit { limit_ms: time_max.as_millis() },
             }
         }
     }
@@ -131,7 +131,7 @@ impl Engine {
         Box::pin(async move {
             let (state, sql) = (self.session(&context)?, sql.to_owned());
             let planned = self.config.runtime.compute.run(async move { compile::spec(&state, &sql, &context).await });
-            planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+            planned.await.map_err(|error| Error::Aborted { reason: error.to_string() })?
         })
     }
 
@@ -155,7 +155,7 @@ impl Engine {
             let (state, query) = (self.session(&context)?, query.to_owned());
             let planned =
                 self.config.runtime.compute.run(async move { compile::program(&state, &query, &context).await });
-            planned.await.map_err(|lost| Error::Lost { reason: lost.to_string() })?
+            planned.await.map_err(|error| Error::Aborted { reason: error.to_string() })?
         })
     }
 
@@ -223,12 +223,12 @@ fn threads_max() -> usize {
     std::thread::available_parallelism().map_or(2, usize::from).min(THREADS_MAX)
 }
 
-fn base(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
+fn base_session(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
     let mut session = SessionConfig::new()
         .with_default_catalog_and_schema(CATALOG, PUBLIC)
         .with_create_default_catalog_and_schema(false)
         .with_information_schema(true)
-        .with_batch_size(ROWS_TOGETHER_MAX)
+        .with_batch_size(BATCH_ROWS_MAX)
         .with_target_partitions(threads_max());
     let options = session.options_mut();
     options.sql_parser.dialect = Dialect::PostgreSQL;
@@ -260,21 +260,22 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
 
 async fn start(state: SessionState, sql: &str, context: &Arc<Context>) -> Result<SendableRecordBatchStream, Error> {
     let plan = logical_plan(&state, parse_query(sql)?).await.map_err(|error| context.explain(error))?;
-    physical(state, plan).await.map_err(|error| context.explain(error))
+    execute_plan(state, plan).await.map_err(|error| context.explain(error))
 }
 
-pub(crate) async fn physical(
+/// Optimizes a plan and starts it.
+pub(crate) async fn execute_plan(
     mut state: SessionState,
     logical: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
     let optimized = optimize(&state, &logical)?;
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
-    let most = if reads_topics(&optimized)? { ROWS_TOGETHER_MAX } else { SMALL_ROWS_TOGETHER_MAX };
-    let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, most);
+    let rows_max = if reads_topics(&optimized)? { BATCH_ROWS_MAX } else { SMALL_BATCH_ROWS_MAX };
+    let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
     *state.config_mut() = state.config().clone().with_batch_size(rows);
     let physical = state.query_planner().create_physical_plan(&optimized, &state).await?;
-    if rows == ROWS_TOGETHER_MAX && reads_ends(&physical)? {
-        *state.config_mut() = state.config().clone().with_batch_size(ROWS_OF_ENDS);
+    if rows == BATCH_ROWS_MAX && is_two_ended(&physical)? {
+        *state.config_mut() = state.config().clone().with_batch_size(TWO_ENDED_BATCH_ROWS);
     }
-    execute_stream(guarded(physical)?, state.task_ctx())
+    execute_stream(guard_operators(physical)?, state.task_ctx())
 }

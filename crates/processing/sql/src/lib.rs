@@ -14,10 +14,10 @@ mod condition;
 mod counters;
 mod dataflow;
 mod engine;
-mod guarded;
 mod limits;
 mod log;
 mod memory_pool;
+mod operator_guard;
 mod output;
 mod query;
 mod session;
@@ -43,4 +43,4 @@ pub use stream::{
     drops_view,
 };
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
-pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, check_unread, decide as decide_view};
+pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read};

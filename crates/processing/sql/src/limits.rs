@@ -34,13 +34,13 @@ impl Default for Limits {
 }
 
 /// Number of batches buffered between a plan and its reader.
-pub(crate) const BATCHES_AHEAD: usize = 2;
+pub(crate) const BUFFERED_BATCHES_MAX: usize = 2;
 /// Maximum number of threads of one query.
 pub(crate) const THREADS_MAX: usize = 8;
 /// Maximum rows of a batch. DataFusion limits batches by rows only, and a record can have a size of 1 MiB.
-pub(crate) const ROWS_TOGETHER_MAX: usize = 1024;
+pub(crate) const BATCH_ROWS_MAX: usize = 1024;
 /// Maximum rows of a batch in queries that read no topic. Their rows are small, and some aggregates need time for each batch.
-pub(crate) const SMALL_ROWS_TOGETHER_MAX: usize = 8192;
+pub(crate) const SMALL_BATCH_ROWS_MAX: usize = 8192;
 /// Maximum size of all copies of a constant in one batch.
 pub(crate) const CONSTANTS_BYTES_MAX: usize = 16 << 20;
 /// Maximum size of a batch of results, unless a single row is larger.

@@ -22,12 +22,12 @@ pub(crate) struct Log {
     /// Permissions of the caller; `None` for the node itself.
     access: Option<Arc<dyn Access>>,
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
-    named: Arc<parking_lot::Mutex<BTreeSet<String>>>,
+    referenced: Arc<parking_lot::Mutex<BTreeSet<String>>>,
 }
 
 impl Log {
     pub(crate) fn new(topics: Arc<dyn Topics>, compute: Compute) -> Self {
-        Self { topics, compute, bounds: Arc::default(), access: None, named: Arc::default() }
+        Self { topics, compute, bounds: Arc::default(), access: None, referenced: Arc::default() }
     }
 
     /// Hides the topics that a caller may not describe.
@@ -36,14 +36,14 @@ impl Log {
     }
 
     /// Checks a right on all topics that the plan has named so far.
-    pub(crate) fn require_named(&self, right: Right) -> Result<(), Error> {
+    pub(crate) fn require_on_referenced(&self, right: Right) -> Result<(), Error> {
         let Some(access) = &self.access else { return Ok(()) };
-        self.named.lock().iter().try_for_each(|topic| access.require(right, topic))
+        self.referenced.lock().iter().try_for_each(|topic| access.require(right, topic))
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<TopicView> {
         let topic = self.topics.topic(name).filter(|topic| self.is_visible(topic))?;
-        self.named.lock().insert(topic.name.clone());
+        self.referenced.lock().insert(topic.name.clone());
         Some(topic)
     }
 
@@ -88,7 +88,7 @@ impl Log {
     }
 
     async fn run<T: Send + 'static>(&self, read: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
-        self.compute.run(read).await.map_err(|lost| Error::Lost { reason: lost.to_string() })
+        self.compute.run(read).await.map_err(|error| Error::Aborted { reason: error.to_string() })
     }
 }
 
@@ -103,6 +103,6 @@ impl SystemTables for SharedSystem {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
         let inner = self.inner.clone();
         let rows = self.compute.run(async move { inner.rows(table).await }).await;
-        rows.map_err(|lost| TaskError::new(ErrorKind::Unavailable, lost.to_string()))?
+        rows.map_err(|error| TaskError::new(ErrorKind::Unavailable, error.to_string()))?
     }
 }

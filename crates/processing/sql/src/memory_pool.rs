@@ -51,7 +51,7 @@ impl MemoryPool for QueryPool {
         let total = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if total > self.total_bytes_max && self.own.reserved() > GUARANTEED_BYTES {
             self.shrink(reservation, bytes);
-            return Err(Error::TotalMemory { limit: self.total_bytes_max }.into());
+            return Err(Error::TotalMemoryLimit { limit: self.total_bytes_max }.into());
         }
         Ok(())
     }

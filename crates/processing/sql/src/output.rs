@@ -114,11 +114,11 @@ fn numbered(schema: &SchemaRef) -> Option<SchemaRef> {
 
 fn renamed(batch: RecordBatch, schema: Option<&SchemaRef>) -> Result<RecordBatch, Error> {
     let Some(schema) = schema else { return Ok(batch) };
-    RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(|error| unwritable(&error))
+    RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(|error| encoding_error(&error))
 }
 
 enum Writer {
-    Table { schema: SchemaRef, held: Vec<RecordBatch>, rows: usize, drawn: bool },
+    Table { schema: SchemaRef, buffered: Vec<RecordBatch>, rows: usize, has_output: bool },
     Json(Encoder),
     Csv { header: Option<SchemaRef> },
     Arrow(Option<Box<StreamWriter<Vec<u8>>>>, SchemaRef),
@@ -127,7 +127,7 @@ enum Writer {
 impl Writer {
     fn new(format: Format, schema: SchemaRef) -> Self {
         match format {
-            Format::Table => Self::Table { schema, held: Vec::new(), rows: 0, drawn: false },
+            Format::Table => Self::Table { schema, buffered: Vec::new(), rows: 0, has_output: false },
             Format::Json => Self::Json(Encoder::for_results()),
             Format::Csv => Self::Csv { header: Some(schema) },
             Format::Arrow => Self::Arrow(None, schema),
@@ -141,20 +141,20 @@ impl Writer {
                 let mut from = 0;
                 while from < batch.num_rows() {
                     let count = (batch.num_rows() - from).min(TABLE_ROWS_MAX - self.table_rows());
-                    if let Self::Table { held, rows, .. } = self {
-                        held.push(batch.slice(from, count));
+                    if let Self::Table { buffered, rows, .. } = self {
+                        buffered.push(batch.slice(from, count));
                         *rows += count;
                     }
                     from += count;
                     if self.table_rows() >= TABLE_ROWS_MAX {
-                        self.draw(&mut out)?;
+                        self.flush_table(&mut out)?;
                     }
                 }
                 Ok(out.into())
             }
             Self::Json(encoder) => {
                 let mut out = Vec::new();
-                encoder.lines(batch, &mut out).map_err(|error| unwritable(&error))?;
+                encoder.lines(batch, &mut out).map_err(|error| encoding_error(&error))?;
                 Ok(out.into())
             }
             Self::Csv { header } => {
@@ -165,7 +165,7 @@ impl Writer {
             }
             Self::Arrow(writer, schema) => {
                 let mut open = open(writer.take(), schema)?;
-                open.write(batch).map_err(|error| unwritable(&error))?;
+                open.write(batch).map_err(|error| encoding_error(&error))?;
                 let out = std::mem::take(open.get_mut());
                 *writer = Some(open);
                 Ok(out.into())
@@ -176,9 +176,9 @@ impl Writer {
     /// Returns the output after the last row.
     fn finish(&mut self) -> Result<Bytes, Error> {
         match self {
-            Self::Table { drawn, rows, .. } if *rows > 0 || !*drawn => {
+            Self::Table { has_output, rows, .. } if *rows > 0 || !*has_output => {
                 let mut out = Vec::new();
-                self.draw(&mut out)?;
+                self.flush_table(&mut out)?;
                 Ok(out.into())
             }
             Self::Csv { header } => {
@@ -190,7 +190,7 @@ impl Writer {
             }
             Self::Arrow(writer, schema) => {
                 let mut open = open(writer.take(), schema)?;
-                open.finish().map_err(|error| unwritable(&error))?;
+                open.finish().map_err(|error| encoding_error(&error))?;
                 Ok(std::mem::take(open.get_mut()).into())
             }
             Self::Table { .. } | Self::Json(_) => Ok(Bytes::new()),
@@ -204,13 +204,14 @@ impl Writer {
         }
     }
 
-    fn draw(&mut self, out: &mut Vec<u8>) -> Result<(), Error> {
-        let Self::Table { schema, held, rows, drawn } = self else { return Ok(()) };
-        let table = pretty_format_batches_with_schema(schema.clone(), held).map_err(|error| unwritable(&error))?;
+    fn flush_table(&mut self, out: &mut Vec<u8>) -> Result<(), Error> {
+        let Self::Table { schema, buffered, rows, has_output } = self else { return Ok(()) };
+        let table =
+            pretty_format_batches_with_schema(schema.clone(), buffered).map_err(|error| encoding_error(&error))?;
         out.extend_from_slice(table.to_string().as_bytes());
         out.push(b'\n');
-        held.clear();
-        (*rows, *drawn) = (0, true);
+        buffered.clear();
+        (*rows, *has_output) = (0, true);
         Ok(())
     }
 }
@@ -218,14 +219,14 @@ impl Writer {
 fn open(writer: Option<Box<StreamWriter<Vec<u8>>>>, schema: &SchemaRef) -> Result<Box<StreamWriter<Vec<u8>>>, Error> {
     match writer {
         Some(open) => Ok(open),
-        None => StreamWriter::try_new(Vec::new(), schema).map(Box::new).map_err(|error| unwritable(&error)),
+        None => StreamWriter::try_new(Vec::new(), schema).map(Box::new).map_err(|error| encoding_error(&error)),
     }
 }
 
 /// CSV has no nested values, so such columns are written as JSON text.
 fn csv(batch: &RecordBatch, with_header: bool, out: &mut Vec<u8>) -> Result<(), Error> {
     let flat = flatten(batch)?;
-    WriterBuilder::new().with_header(with_header).build(out).write(&flat).map_err(|error| unwritable(&error))
+    WriterBuilder::new().with_header(with_header).build(out).write(&flat).map_err(|error| encoding_error(&error))
 }
 
 fn flatten(batch: &RecordBatch) -> Result<RecordBatch, Error> {
@@ -240,14 +241,14 @@ fn flatten(batch: &RecordBatch) -> Result<RecordBatch, Error> {
             columns.push(column.clone());
             continue;
         }
-        let texts = Encoder::for_results().texts(field, column.as_ref()).map_err(|error| unwritable(&error))?;
+        let texts = Encoder::for_results().texts(field, column.as_ref()).map_err(|error| encoding_error(&error))?;
         fields.push(Arc::new(Field::new(field.name(), DataType::Utf8, true)));
         columns.push(Arc::new(texts));
     }
-    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(|error| unwritable(&error))
+    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(|error| encoding_error(&error))
 }
 
-fn unwritable(error: &dyn std::fmt::Display) -> Error {
+fn encoding_error(error: &dyn std::fmt::Display) -> Error {
     Error::Invalid {
         reason: format!(
             "the rows can't be written in this format: {error}; cast the column to TEXT or choose another format"

@@ -2,7 +2,7 @@
 
 use crate::admission::Permit;
 use crate::counters::{Counters, LeftOut, Stats};
-use crate::limits::{BATCHES_AHEAD, RESULT_BYTES_MAX};
+use crate::limits::{BUFFERED_BATCHES_MAX, RESULT_BYTES_MAX};
 use crate::log::Log;
 use crate::view::index::MaterializedViews;
 use crate::{Error, Limits, SystemTables};
@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, FutureExt, select};
 use futures::{Stream, StreamExt};
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{ErrorContext, Watch, explain_error, volume};
+use millstream_sql_dialect::{ErrorContext, QueryBudget, array_bytes, explain_error};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll};
@@ -49,14 +49,14 @@ impl Context {
 /// Dedicated threads of one query. Dropping them cancels the query; a thread that is busy ends after its current batch.
 pub(crate) struct Threads {
     compute: Compute,
-    watch: Arc<Watch>,
+    budget: Arc<QueryBudget>,
 }
 
 impl Threads {
     pub(crate) fn new(shared: &Compute, count: usize, memory_bytes_max: usize) -> Self {
-        let watch = Arc::new(Watch::new(memory_bytes_max));
-        let entered = watch.clone();
-        Self { compute: shared.dedicated("query", count, move || entered.clone().enter()), watch }
+        let budget = Arc::new(QueryBudget::new(memory_bytes_max));
+        let thread_budget = budget.clone();
+        Self { compute: shared.dedicated("query", count, move || thread_budget.clone().enter()), budget }
     }
 
     /// Runs `part` on the threads of the query.
@@ -65,13 +65,13 @@ impl Threads {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let compute = self.compute.clone();
-        async move { compute.run(part).await.map_err(|lost| Error::Lost { reason: lost.to_string() }) }
+        async move { compute.run(part).await.map_err(|error| Error::Aborted { reason: error.to_string() }) }
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.watch.stop();
+        self.budget.cancel();
     }
 }
 
@@ -83,8 +83,8 @@ pub struct QueryStream {
     /// Moves batches from the plan to this stream; `None` after its end.
     pump: Option<BoxFuture<'static, Result<(), Error>>>,
     /// Returns the error that ends the query early.
-    end: BoxFuture<'static, Error>,
-    ended: bool,
+    interruption: BoxFuture<'static, Error>,
+    is_finished: bool,
     threads: Threads,
     permit: Arc<Permit>,
 }
@@ -94,17 +94,17 @@ impl QueryStream {
         threads: Threads,
         context: Arc<Context>,
         plan: SendableRecordBatchStream,
-        end: BoxFuture<'static, Error>,
+        interruption: BoxFuture<'static, Error>,
         permit: Arc<Permit>,
     ) -> Self {
-        let (sender, batches) = mpsc::channel(BATCHES_AHEAD);
+        let (sender, batches) = mpsc::channel(BUFFERED_BATCHES_MAX);
         let schema = plan.schema();
-        let pump = pump(plan, sender, context.clone(), threads.watch.value_bytes_max()).map(Ok).boxed();
+        let pump = pump(plan, sender, context.clone(), threads.budget.value_bytes_max()).map(Ok).boxed();
         // The eviction runs on the threads of the query, so that it frees the memory of the plan even if the client never polls again.
         let pump = select(permit.evicted().map(Err).boxed(), pump).map(|first| first.factor_first().0);
         let pump = threads.run(pump).map(Result::flatten).boxed();
         permit.set_idle(true);
-        Self { schema, context, batches, pump: Some(pump), end, ended: false, threads, permit }
+        Self { schema, context, batches, pump: Some(pump), interruption, is_finished: false, threads, permit }
     }
 
     #[must_use]
@@ -144,11 +144,11 @@ impl QueryStream {
     }
 
     fn finish<T>(&mut self, last: T) -> Poll<T> {
-        self.ended = true;
+        self.is_finished = true;
         self.permit.set_idle(true);
         self.pump = None;
         self.batches.close();
-        self.threads.watch.stop();
+        self.threads.budget.cancel();
         Poll::Ready(last)
     }
 }
@@ -160,12 +160,13 @@ async fn pump(
     row_bytes_max: usize,
 ) {
     while let Some(batch) = plan.next().await {
-        let pieces = batch.and_then(|batch| pieces(&batch, row_bytes_max)).map_err(|error| context.explain(error));
-        let (pieces, failed) = match pieces {
-            Ok(pieces) => (pieces.into_iter().map(Ok).collect(), false),
+        let split_batch =
+            batch.and_then(|batch| split_batch(&batch, row_bytes_max)).map_err(|error| context.explain(error));
+        let (split_batch, failed) = match split_batch {
+            Ok(split_batch) => (split_batch.into_iter().map(Ok).collect(), false),
             Err(error) => (vec![Err(error)], true),
         };
-        for piece in pieces {
+        for piece in split_batch {
             if sender.send(piece).await.is_err() {
                 return;
             }
@@ -177,8 +178,8 @@ async fn pump(
 }
 
 /// Splits a batch, because its rows are encoded on the I/O thread of the client's connection.
-fn pieces(batch: &RecordBatch, row_bytes_max: usize) -> Result<Vec<RecordBatch>, DataFusionError> {
-    let (rows, bytes) = (batch.num_rows(), volume_of(batch));
+fn split_batch(batch: &RecordBatch, row_bytes_max: usize) -> Result<Vec<RecordBatch>, DataFusionError> {
+    let (rows, bytes) = (batch.num_rows(), batch_bytes(batch));
     if bytes <= RESULT_BYTES_MAX || rows == 0 {
         return Ok(vec![batch.clone()]);
     }
@@ -191,23 +192,23 @@ fn pieces(batch: &RecordBatch, row_bytes_max: usize) -> Result<Vec<RecordBatch>,
         };
     }
     let half = rows / 2;
-    let mut all = pieces(&batch.slice(0, half), row_bytes_max)?;
-    all.extend(pieces(&batch.slice(half, rows - half), row_bytes_max)?);
+    let mut all = split_batch(&batch.slice(0, half), row_bytes_max)?;
+    all.extend(split_batch(&batch.slice(half, rows - half), row_bytes_max)?);
     Ok(all)
 }
 
-fn volume_of(batch: &RecordBatch) -> usize {
-    batch.columns().iter().map(|column| volume(column)).sum()
+fn batch_bytes(batch: &RecordBatch) -> usize {
+    batch.columns().iter().map(|column| array_bytes(column)).sum()
 }
 
 impl Stream for QueryStream {
     type Item = Result<RecordBatch, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, task: &mut task::Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.ended {
+        if self.is_finished {
             return Poll::Ready(None);
         }
-        if let Poll::Ready(error) = self.end.poll_unpin(task) {
+        if let Poll::Ready(error) = self.interruption.poll_unpin(task) {
             return self.finish(Some(Err(error)));
         }
         if let Some(pump) = &mut self.pump

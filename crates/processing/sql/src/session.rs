@@ -27,7 +27,7 @@ use crate::query::Context;
 use crate::{Engine, Error, Follower, QueryStream, StreamSpec};
 use arrow::datatypes::{DataType, SchemaRef};
 use futures::future::BoxFuture;
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 use std::sync::Arc;
 
 /// One statement with the values of its parameters.
@@ -118,7 +118,7 @@ impl Session {
     pub async fn create_stream_spec(&self, sql: &str) -> Result<StreamSpec, Error> {
         let context = self.context();
         let spec = self.engine.stream_spec_in(context.clone(), sql).await.map_err(|error| self.without_views(error))?;
-        context.log.require_named(Right::Read).map(|()| spec)
+        context.log.require_on_referenced(Right::Read).map(|()| spec)
     }
 
     /// Follows a topic or materialized view that the caller may read.
@@ -136,7 +136,7 @@ impl Session {
             Error::UnknownTable { table, .. }
                 if self.views.query(&table).is_some() && self.access.may(Right::Describe, &table) =>
             {
-                refused(&format!("reading the view {table:?} continuously"), "write its query in its place")
+                unsupported(&format!("reading the view {table:?} continuously"), "write its query in its place")
             }
             other => other,
         }

@@ -1,10 +1,10 @@
 //! Topics as tables: their columns, the selection of the records that a query needs, and the scan.
 
+mod dynamic_filter;
 pub(crate) mod exec;
 pub(crate) mod latest;
 pub(crate) mod layout;
-mod needed;
-pub(crate) mod partial;
+pub(crate) mod optimizer_rules;
 pub(crate) mod prune;
 pub(crate) mod rows;
 mod scan;

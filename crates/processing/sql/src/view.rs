@@ -16,5 +16,5 @@ mod spec;
 pub(crate) mod table;
 
 pub use follow::Follower;
-pub use ownership::{ViewCreation, check_unread, decide};
+pub use ownership::{ViewCreation, decide, refuse_if_read};
 pub use spec::{OwnedSchema, StateSpec, ViewSpec};

@@ -63,13 +63,13 @@ impl Call {
     fn new(usage: &'static str, arguments: &[FunctionArg], context: &mut dyn RelationPlannerContext) -> Result<Self> {
         let mut arguments = arguments.iter().map(|argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr.clone()),
-            other => Err(misuse(usage, &format!("the argument {other} is not an expression"))),
+            other => Err(usage_error(usage, &format!("the argument {other} is not an expression"))),
         });
         let (Some(table), Some(time)) = (arguments.next(), arguments.next()) else {
-            return Err(misuse(usage, "arguments are missing"));
+            return Err(usage_error(usage, "arguments are missing"));
         };
         let SqlExpr::Subquery(subquery) = table? else {
-            return Err(misuse(usage, "the first argument is neither a table nor a subquery"));
+            return Err(usage_error(usage, "the first argument is neither a table nor a subquery"));
         };
         let table = context.plan(TableFactor::Derived { lateral: false, subquery, alias: None, sample: None })?;
         let time = timestamp(usage, context.sql_to_expr(time?, table.schema())?, &table)?;
@@ -81,7 +81,7 @@ impl Call {
     fn length_ms(&self, index: usize, name: &str) -> Result<i64> {
         let length = self.rest.get(index).and_then(interval_ms).filter(|ms| (1..=LENGTH_MS_MAX).contains(ms));
         let problem = format!("the {name} is not a positive constant interval of whole milliseconds, without months");
-        length.ok_or_else(|| misuse(self.usage, &problem))
+        length.ok_or_else(|| usage_error(self.usage, &problem))
     }
 
     fn columns(&self) -> Vec<Expr> {
@@ -122,10 +122,10 @@ fn timestamp(usage: &str, time: Expr, table: &LogicalPlan) -> Result<Expr> {
             time.cast_to(&DataType::Timestamp(TimeUnit::Millisecond, zone), table.schema())
         }
         DataType::Timestamp(..) => Ok(time),
-        other => Err(misuse(usage, &format!("the time {time} has the type {other}, expected a timestamp"))),
+        other => Err(usage_error(usage, &format!("the time {time} has the type {other}, expected a timestamp"))),
     }
 }
 
-fn misuse(usage: &str, problem: &str) -> DataFusionError {
+fn usage_error(usage: &str, problem: &str) -> DataFusionError {
     Error::Invalid { reason: format!("{problem}; write {usage}") }.into()
 }

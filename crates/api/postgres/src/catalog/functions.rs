@@ -28,7 +28,7 @@ type Body = fn(&Snapshot, &Arguments<'_>) -> Option<String>;
 
 /// Returns whether a function needs the list of tables.
 pub(super) fn reads_relations(name: &str) -> bool {
-    of_relations(name).is_some()
+    relation_function(name).is_some()
 }
 
 /// Registers the functions in `names` that this module implements.
@@ -40,7 +40,7 @@ pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snaps
         state.register_udtf("generate_series", Arc::new(Series(series)));
     }
     for name in names {
-        let function = match (name.as_str(), of_relations(name).or_else(|| of_session(name))) {
+        let function = match (name.as_str(), relation_function(name).or_else(|| session_function(name))) {
             ("parse_ident", _) => quote_ident_udf::create_parse_ident_udf(),
             ("array_lower", _) => array_bounds_udf::create_array_lower_udf(),
             ("array_upper", _) => array_bounds_udf::create_array_upper_udf(),
@@ -62,20 +62,20 @@ pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snaps
     Ok(())
 }
 
-fn of_relations(name: &str) -> Option<(DataType, Body)> {
+fn relation_function(name: &str) -> Option<(DataType, Body)> {
     match name {
-        "to_regclass" => integer(|all, given| Some(all.table(given.get(0)?)?.oid.to_string())),
-        "regclassout" => text(|all, given| {
-            let relation = &all.table(given.get(0)?)?.relation;
+        "to_regclass" => integer(|all, args| Some(all.table(args.get(0)?)?.oid.to_string())),
+        "regclassout" => text(|all, args| {
+            let relation = &all.table(args.get(0)?)?.relation;
             let name = quote_ident(&relation.name);
             Some(if relation.schema == PUBLIC { name } else { format!("{}.{name}", relation.schema) })
         }),
         "pg_table_is_visible" => {
-            boolean(|all, given| Some((all.table(given.get(0)?)?.relation.schema == PUBLIC).to_string()))
+            boolean(|all, args| Some((all.table(args.get(0)?)?.relation.schema == PUBLIC).to_string()))
         }
-        "pg_get_viewdef" => text(|all, given| all.table(given.get(0)?)?.relation.definition.clone()),
-        "has_table_privilege" | "has_any_column_privilege" => boolean(|all, given| {
-            let [.., table, privileges] = given.0[..] else { return None };
+        "pg_get_viewdef" => text(|all, args| all.table(args.get(0)?)?.relation.definition.clone()),
+        "has_table_privilege" | "has_any_column_privilege" => boolean(|all, args| {
+            let [.., table, privileges] = args.0[..] else { return None };
             let (relation, wanted) = (&all.table(table?)?.relation, privileges?.to_ascii_lowercase());
             Some(
                 ((relation.is_readable && wanted.contains("select"))
@@ -87,33 +87,33 @@ fn of_relations(name: &str) -> Option<(DataType, Body)> {
     }
 }
 
-fn of_session(name: &str) -> Option<(DataType, Body)> {
+fn session_function(name: &str) -> Option<(DataType, Body)> {
     match name {
         "version" => text(|_, _| Some(format!("PostgreSQL {VERSION} (Millstream {})", env!("CARGO_PKG_VERSION")))),
         "current_database" | "current_catalog" => text(|_, _| Some(DATABASE.to_owned())),
         "current_schema" => text(|_, _| Some(PUBLIC.to_owned())),
         "current_user" | "session_user" | "pg_get_userbyid" => text(|all, _| Some(all.settings.user.clone())),
-        "current_setting" => text(|all, given| Some(all.settings.get(given.get(0)?).ok()?.1.to_owned())),
+        "current_setting" => text(|all, args| Some(all.settings.get(args.get(0)?).ok()?.1.to_owned())),
         "pg_backend_pid" => integer(|all, _| Some(all.settings.process.to_string())),
         "pg_encoding_to_char" => text(|_, _| Some("UTF8".to_owned())),
         "pg_is_in_recovery" => boolean(|_, _| Some(false.to_string())),
         "pg_type_is_visible" | "has_schema_privilege" | "has_database_privilege" => {
             boolean(|_, _| Some(true.to_string()))
         }
-        "format_type" | "regtypeout" => text(|_, given| {
-            let modifier = given.get(1).and_then(|modifier| modifier.parse().ok()).unwrap_or(-1);
-            Some(types::sql_name(&Type::from_oid(given.get(0)?.parse().ok()?)?, modifier))
+        "format_type" | "regtypeout" => text(|_, args| {
+            let modifier = args.get(1).and_then(|modifier| modifier.parse().ok()).unwrap_or(-1);
+            Some(types::sql_name(&Type::from_oid(args.get(0)?.parse().ok()?)?, modifier))
         }),
-        "to_regtype" => integer(|_, given| {
-            let name = given.get(0)?.trim_start_matches("pg_catalog.");
+        "to_regtype" => integer(|_, args| {
+            let name = args.get(0)?.trim_start_matches("pg_catalog.");
             Some(name.parse().ok().or_else(|| types::named(name).map(Type::oid))?.to_string())
         }),
-        "to_regnamespace" => integer(|_, given| Some(namespace(given.get(0)?)?.0.to_string())),
-        "regnamespaceout" => text(|_, given| Some(namespace(given.get(0)?)?.1.to_owned())),
-        "quote_ident" => text(|_, given| given.get(0).map(quote_ident)),
-        "format" => text(|_, given| format(given)),
-        "like_escape" => text(|_, given| like_escape(given.get(0)?, given.get(1)?.chars().next())),
-        "pg_size_pretty" => text(|_, given| size_pretty(given.get(0)?.parse().ok()?)),
+        "to_regnamespace" => integer(|_, args| Some(namespace(args.get(0)?)?.0.to_string())),
+        "regnamespaceout" => text(|_, args| Some(namespace(args.get(0)?)?.1.to_owned())),
+        "quote_ident" => text(|_, args| args.get(0).map(quote_ident)),
+        "format" => text(|_, args| format(args)),
+        "like_escape" => text(|_, args| like_escape(args.get(0)?, args.get(1)?.chars().next())),
+        "pg_size_pretty" => text(|_, args| size_pretty(args.get(0)?.parse().ok()?)),
         // Topics have no comments, defaults, constraints or locks, and `system.topics` has their sizes.
         "obj_description" | "col_description" | "shobj_description" | "pg_get_expr" => text(|_, _| None),
         "pg_get_constraintdef" | "pg_get_partkeydef" | "pg_advisory_unlock_all" => text(|_, _| None),
@@ -144,9 +144,8 @@ fn quote_ident(name: &str) -> String {
 }
 
 /// Supports `%s`, `%I`, `%L` and `%%`.
-fn format(given: &Arguments<'_>) -> Option<String> {
-    let (mut template, mut values, mut result) =
-        (given.get(0)?.chars(), given.0.iter().copied().skip(1), String::new());
+fn format(args: &Arguments<'_>) -> Option<String> {
+    let (mut template, mut values, mut result) = (args.get(0)?.chars(), args.0.iter().copied().skip(1), String::new());
     while let Some(character) = template.next() {
         match (character == '%').then(|| template.next()) {
             None | Some(Some('%')) => result.push(character),

@@ -66,7 +66,7 @@ pub(super) fn is_null(expr: &Expr) -> bool {
     matches!(expr, Expr::Value(literal) if literal.value == Value::Null)
 }
 
-pub(super) fn truth(value: bool) -> Expr {
+pub(super) fn boolean(value: bool) -> Expr {
     Expr::value(Value::Boolean(value))
 }
 

@@ -57,14 +57,14 @@ impl Cursor {
                 self.unsent = 0..batch.num_rows();
                 continue;
             }
-            warn_of(&(rows.left_out)(), writer)?;
+            warn_left_out(&(rows.left_out)(), writer)?;
             (self.rows, self.batch) = (None, Vec::new());
         }
         Ok(self.unsent.next())
     }
 }
 
-pub(super) fn warn_of(left_out: &[LeftOut], writer: &mut Writer) -> Result<(), Error> {
+pub(super) fn warn_left_out(left_out: &[LeftOut], writer: &mut Writer) -> Result<(), Error> {
     for LeftOut { topic, records } in left_out {
         writer.warn(&format!(
             "records of {topic:?} that do not match its schema were left out: {records}; they are in \"{topic}$quarantine\""

@@ -37,7 +37,7 @@ impl Session<'_> {
     pub(super) async fn parse(&mut self, name: String, text: &str, declared: &[u32]) -> Result<(), Error> {
         let mut statements = split_statements(text)?;
         if statements.len() > 1 {
-            return Err(millstream_sql::Error::Several { count: statements.len() }.into());
+            return Err(millstream_sql::Error::MultipleStatements { count: statements.len() }.into());
         }
         let sql = statements.pop().unwrap_or_default();
         let types = self.parameter_types(&sql, declared).await?;

@@ -86,7 +86,7 @@ impl Statement {
     }
 
     /// Returns whether the statement may run in a failed transaction.
-    pub(super) const fn ends_failure(&self) -> bool {
+    pub(super) const fn ends_failed_transaction(&self) -> bool {
         matches!(self, Self::Empty | Self::Control(Control::Commit | Control::Rollback | Control::RollbackToSavepoint))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn decode(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option
         (Some(element), true) => binary_array(element, Fields(bytes.clone()))?.into(),
         (Some(_), false) => text_array(std::str::from_utf8(bytes).ok()?)?.into(),
         (None, true) => binary(data_type, bytes.clone())?.into(),
-        (None, false) => plain(data_type, std::str::from_utf8(bytes).ok()?)?.into(),
+        (None, false) => normalize_text(data_type, std::str::from_utf8(bytes).ok()?)?.into(),
     };
     let sql_type = match (data_type, &value) {
         (&Type::NUMERIC, value) => exact_numeric(std::slice::from_ref(value)),
@@ -89,7 +89,7 @@ fn exact_numeric(numbers: &[Value]) -> String {
     format!("numeric({},{scale})", (before + scale).clamp(1, 2 * DIGITS_MAX))
 }
 
-fn plain(data_type: &Type, text: &str) -> Option<String> {
+fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
     match *data_type {
         Type::BYTEA => match text.strip_prefix("\\x") {
             Some(digits) => hex::decode(digits).ok().map(hex::encode),
@@ -165,7 +165,7 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
 }
 
 fn binary_array(element: &Type, mut fields: Fields) -> Option<Vec<Option<String>>> {
-    let mut next = || fields.unsigned().ok();
+    let mut next = || fields.uint32().ok();
     let (dimensions, _has_nulls, _type) = (next()?, next()?, next()?);
     let (count, _first_index) = if dimensions == 0 { (0, 1) } else { (next()?, next()?) };
     if dimensions > 1 || count as usize > ELEMENTS_MAX {

@@ -1,7 +1,7 @@
 //! The wrapper of one function.
 
-use super::size::{Needs, needs};
-use crate::watch::Watch;
+use super::size::{Cost, cost};
+use crate::budget::QueryBudget;
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::ScalarValue;
@@ -20,9 +20,9 @@ use datafusion::logical_expr::{
 use std::sync::Arc;
 
 /// Maximum bytes that one call reads or returns. Larger calls are split by rows.
-const PIECE_BYTES: usize = 8 << 20;
+const CALL_BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes that a call for a single row reads. Such a call takes about a second and can't be cancelled.
-const ROW_READ_MAX: usize = 1 << 30;
+const ROW_READ_BYTES_MAX: usize = 1 << 30;
 
 /// Wrapped function.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -44,7 +44,7 @@ pub(crate) fn bounded(function: Arc<ScalarUDF>, bytes_max: usize) -> Arc<ScalarU
 }
 
 /// Wraps all functions in `expr`.
-pub(super) fn bounded_all(expr: Expr, bytes_max: usize) -> Result<Transformed<Expr>, DataFusionError> {
+pub(super) fn bound_all(expr: Expr, bytes_max: usize) -> Result<Transformed<Expr>, DataFusionError> {
     expr.transform_up(|expr| match expr {
         Expr::ScalarFunction(ScalarFunction { func, args }) => {
             let new = bounded(func.clone(), bytes_max);
@@ -58,47 +58,47 @@ pub(super) fn bounded_all(expr: Expr, bytes_max: usize) -> Result<Transformed<Ex
 
 impl Bounded {
     /// Fails if a call for a single row needs too much memory or time.
-    fn check(&self, needs: Needs, watch: &Watch) -> Result<(), DataFusionError> {
-        let (name, most) = (self.name(), watch.value_bytes_max());
-        if needs.made > most {
+    fn check(&self, cost: Cost, budget: &QueryBudget) -> Result<(), DataFusionError> {
+        let (name, value_bytes_max) = (self.name(), budget.value_bytes_max());
+        if cost.result_bytes > value_bytes_max {
             return Err(DataFusionError::ResourcesExhausted(format!(
-                "{name} would make a value of up to {} bytes, and a single value may take {most}",
-                needs.made
+                "{name} would make a value of up to {} bytes, and a single value may take {value_bytes_max}",
+                cost.result_bytes
             )));
         }
-        if needs.read > ROW_READ_MAX {
+        if cost.read_bytes > ROW_READ_BYTES_MAX {
             let reason = format!(
                 "the texts given to {name} are too long for it; shorten them, for example by left(text, 10000)"
             );
             return Err(crate::Error::Invalid { reason }.into());
         }
-        watch.check()
+        budget.check()
     }
 
-    /// Calls the function, split by rows if necessary, and appends the results to `made`.
+    /// Calls the function, split by rows if necessary, and appends the results to `results`.
     fn call(
         &self,
         args: ScalarFunctionArgs,
-        watch: &Arc<Watch>,
-        made: &mut Vec<ArrayRef>,
+        budget: &Arc<QueryBudget>,
+        results: &mut Vec<ArrayRef>,
     ) -> Result<(), DataFusionError> {
-        watch.check()?;
+        budget.check()?;
         let rows = args.number_rows;
-        let needs = needs(self.name(), &args, rows)?;
-        if rows > 1 && needs.read.max(needs.made) > PIECE_BYTES.min(watch.value_bytes_max()) {
+        let cost = cost(self.name(), &args, rows)?;
+        if rows > 1 && cost.read_bytes.max(cost.result_bytes) > CALL_BYTES_MAX.min(budget.value_bytes_max()) {
             let half = rows / 2;
-            self.call(part(&args, 0, half), watch, made)?;
-            return self.call(part(&args, half, rows - half), watch, made);
+            self.call(slice_args(&args, 0, half), budget, results)?;
+            return self.call(slice_args(&args, half, rows - half), budget, results);
         }
-        self.check(needs, watch)?;
+        self.check(cost, budget)?;
         let array = self.inner.invoke_with_args(args)?.into_array(rows)?;
-        made.push(watch.hold(array, self.name())?);
+        results.push(budget.track(array, self.name())?);
         Ok(())
     }
 }
 
 /// Returns the arguments for `count` rows starting at `from`.
-fn part(args: &ScalarFunctionArgs, from: usize, count: usize) -> ScalarFunctionArgs {
+fn slice_args(args: &ScalarFunctionArgs, from: usize, count: usize) -> ScalarFunctionArgs {
     let slice = |value: &ColumnarValue| match value {
         ColumnarValue::Array(array) => ColumnarValue::Array(array.slice(from, count)),
         ColumnarValue::Scalar(value) => ColumnarValue::Scalar(value.clone()),
@@ -114,27 +114,27 @@ fn part(args: &ScalarFunctionArgs, from: usize, count: usize) -> ScalarFunctionA
 
 impl ScalarUDFImpl for Bounded {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
-        let watch = Watch::current().unwrap_or_else(|| Arc::new(Watch::new(self.bytes_max)));
+        let budget = QueryBudget::current().unwrap_or_else(|| Arc::new(QueryBudget::new(self.bytes_max)));
         if args.args.iter().all(|value| matches!(value, ColumnarValue::Scalar(_))) {
-            self.check(needs(self.name(), &args, 1)?, &watch)?;
+            self.check(cost(self.name(), &args, 1)?, &budget)?;
             return self.inner.invoke_with_args(args);
         }
-        let mut made = Vec::new();
-        self.call(args, &watch, &mut made)?;
-        if made.len() == 1 {
-            return Ok(ColumnarValue::Array(made.remove(0)));
+        let mut results = Vec::new();
+        self.call(args, &budget, &mut results)?;
+        if results.len() == 1 {
+            return Ok(ColumnarValue::Array(results.remove(0)));
         }
-        let pieces: Vec<&dyn Array> = made.iter().map(AsRef::as_ref).collect();
+        let pieces: Vec<&dyn Array> = results.iter().map(AsRef::as_ref).collect();
         let whole = arrow::compute::concat(&pieces)?;
-        drop(made);
-        Ok(ColumnarValue::Array(watch.hold(whole, self.name())?))
+        drop(results);
+        Ok(ColumnarValue::Array(budget.track(whole, self.name())?))
     }
 
     fn simplify(&self, args: Vec<Expr>, info: &SimplifyContext) -> Result<ExprSimplifyResult, DataFusionError> {
         Ok(match self.inner.simplify(args, info)? {
             // The simplified expression can contain other functions.
             ExprSimplifyResult::Simplified(expr) => {
-                ExprSimplifyResult::Simplified(bounded_all(expr, self.bytes_max)?.data)
+                ExprSimplifyResult::Simplified(bound_all(expr, self.bytes_max)?.data)
             }
             original @ ExprSimplifyResult::Original(_) => original,
         })

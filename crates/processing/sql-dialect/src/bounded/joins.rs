@@ -6,7 +6,7 @@
 //! The same wrapper hides computed conditions of filters from DataFusion's interval analysis. From `at::date = '2026-01-01'`
 //! or `n / 100 = 0` that analysis concludes that the column has only one value, and removes every sort by it.
 
-use crate::watch::Watch;
+use crate::budget::QueryBudget;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::internal_err;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -20,28 +20,29 @@ use std::sync::{Arc, LazyLock};
 
 /// Returns its argument, or fails if the query was cancelled.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct WhileRunning {
+struct CancellationCheck {
     signature: Signature,
 }
 
-static WHILE_RUNNING: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-    Arc::new(ScalarUDF::new_from_impl(WhileRunning { signature: Signature::any(1, Volatility::Immutable) }))
+static CANCELLATION_CHECK: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+    Arc::new(ScalarUDF::new_from_impl(CancellationCheck { signature: Signature::any(1, Volatility::Immutable) }))
 });
 
 /// Adds the cancellation check to the join conditions and the computed filter conditions of an optimized plan. The plan in an EXPLAIN statement does not change.
-pub(crate) fn watch_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
+pub(crate) fn cancellable_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
     if matches!(plan, LogicalPlan::Explain(_)) {
         return Ok(plan);
     }
-    let watched = plan.transform_up_with_subqueries(|node| {
+    let bounded_accumulator = plan.transform_up_with_subqueries(|node| {
         Ok(match node {
             LogicalPlan::Join(mut join) if join.filter.is_some() => {
-                join.filter = join.filter.take().map(|filter| WHILE_RUNNING.call(vec![filter]));
+                join.filter = join.filter.take().map(|filter| CANCELLATION_CHECK.call(vec![filter]));
                 Transformed::yes(LogicalPlan::Join(join))
             }
             LogicalPlan::Filter(mut filter) if is_computed(&filter.predicate) => {
-                let hide =
-                    |part: &Expr| if is_computed(part) { WHILE_RUNNING.call(vec![part.clone()]) } else { part.clone() };
+                let hide = |part: &Expr| {
+                    if is_computed(part) { CANCELLATION_CHECK.call(vec![part.clone()]) } else { part.clone() }
+                };
                 if let Some(hidden) = conjunction(split_conjunction(&filter.predicate).into_iter().map(hide)) {
                     filter.predicate = hidden;
                 }
@@ -50,7 +51,7 @@ pub(crate) fn watch_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionEr
             other => Transformed::no(other),
         })
     })?;
-    Ok(watched.data)
+    Ok(bounded_accumulator.data)
 }
 
 /// Returns whether a condition has a cast or arithmetic, or a column that the optimizer has extracted from one.
@@ -66,7 +67,7 @@ fn is_computed(condition: &Expr) -> bool {
     found.unwrap_or(true)
 }
 
-impl ScalarUDFImpl for WhileRunning {
+impl ScalarUDFImpl for CancellationCheck {
     fn name(&self) -> &'static str {
         "while_running"
     }
@@ -87,7 +88,7 @@ impl ScalarUDFImpl for WhileRunning {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
-        Watch::check_current()?;
+        QueryBudget::check_current()?;
         match <[ColumnarValue; 1]>::try_from(args.args) {
             Ok([value]) => Ok(value),
             Err(args) => internal_err!("one condition is watched, not {}", args.len()),

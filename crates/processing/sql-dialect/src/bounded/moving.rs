@@ -44,8 +44,8 @@ pub(super) fn is_inexact(name: &str, args: &AccumulatorArgs<'_>) -> bool {
 
 /// Accumulator over a moving frame.
 #[derive(Debug)]
-pub(super) struct Moving {
-    plain: Plain,
+pub(super) struct MovingFrame {
+    factory: AccumulatorFactory,
     /// Aggregate states of the front rows, with the oldest row last. Each state covers its row and all later rows of the front.
     front: Vec<Vec<ScalarValue>>,
     /// Arguments of the rows after the front, oldest first.
@@ -56,7 +56,7 @@ pub(super) struct Moving {
 
 /// Creates accumulators without support for moving frames.
 #[derive(Debug)]
-struct Plain {
+struct AccumulatorFactory {
     function: Arc<AggregateUDF>,
     return_field: FieldRef,
     schema: Schema,
@@ -68,7 +68,7 @@ struct Plain {
     expr_fields: Vec<FieldRef>,
 }
 
-impl Plain {
+impl AccumulatorFactory {
     fn accumulator(&self) -> Result<Box<dyn Accumulator>> {
         self.function.accumulator(AccumulatorArgs {
             return_field: self.return_field.clone(),
@@ -84,9 +84,9 @@ impl Plain {
     }
 }
 
-impl Moving {
+impl MovingFrame {
     pub(super) fn new(function: Arc<AggregateUDF>, args: &AccumulatorArgs<'_>) -> Result<Self> {
-        let plain = Plain {
+        let factory = AccumulatorFactory {
             function,
             return_field: args.return_field.clone(),
             schema: args.schema.clone(),
@@ -97,13 +97,13 @@ impl Moving {
             exprs: args.exprs.to_vec(),
             expr_fields: args.expr_fields.to_vec(),
         };
-        let back = plain.accumulator()?;
-        Ok(Self { plain, front: Vec::new(), rows: Vec::new(), back })
+        let back = factory.accumulator()?;
+        Ok(Self { factory, front: Vec::new(), rows: Vec::new(), back })
     }
 
     /// Moves all rows to the front.
-    fn turn(&mut self) -> Result<()> {
-        let mut states = self.plain.accumulator()?;
+    fn move_to_front(&mut self) -> Result<()> {
+        let mut states = self.factory.accumulator()?;
         for batch in std::mem::take(&mut self.rows).iter().rev() {
             for row in (0..batch.first().map_or(0, |column| column.len())).rev() {
                 let row: Vec<ArrayRef> = batch.iter().map(|column| column.slice(row, 1)).collect();
@@ -111,13 +111,13 @@ impl Moving {
                 self.front.push(states.state()?);
             }
         }
-        self.back = self.plain.accumulator()?;
+        self.back = self.factory.accumulator()?;
         Ok(())
     }
 
     /// Returns an accumulator of the whole frame.
-    fn whole(&mut self) -> Result<Box<dyn Accumulator>> {
-        let mut whole = self.plain.accumulator()?;
+    fn frame_accumulator(&mut self) -> Result<Box<dyn Accumulator>> {
+        let mut whole = self.factory.accumulator()?;
         let back = if self.rows.is_empty() { None } else { Some(self.back.state()?) };
         for state in self.front.last().into_iter().chain(&back) {
             let state: Vec<ArrayRef> = state.iter().map(ScalarValue::to_array).collect::<Result<_>>()?;
@@ -127,7 +127,7 @@ impl Moving {
     }
 }
 
-impl Accumulator for Moving {
+impl Accumulator for MovingFrame {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         if values.first().is_some_and(|column| !column.is_empty()) {
             self.rows.push(values.to_vec());
@@ -139,7 +139,7 @@ impl Accumulator for Moving {
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         for _ in 0..values.first().map_or(0, |column| column.len()) {
             if self.front.is_empty() {
-                self.turn()?;
+                self.move_to_front()?;
             }
             self.front.pop();
         }
@@ -151,7 +151,7 @@ impl Accumulator for Moving {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        if self.front.is_empty() { self.back.evaluate() } else { self.whole()?.evaluate() }
+        if self.front.is_empty() { self.back.evaluate() } else { self.frame_accumulator()?.evaluate() }
     }
 
     fn size(&self) -> usize {
@@ -161,7 +161,7 @@ impl Accumulator for Moving {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        self.whole()?.state()
+        self.frame_accumulator()?.state()
     }
 
     fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Upper bounds for the sizes of a function's input and result, computed from its arguments.
 //!
-//! The result of most functions is not larger than their arguments. [`made_by`] has a rule for each function whose result can be larger. The
+//! The result of most functions is not larger than their arguments. [`estimate_result_bytes`] has a rule for each function whose result can be larger. The
 //! bounds are rough for many rows, because a call with a high bound is split by rows. They are close for a single row.
 
 use arrow::array::{Array, AsArray};
@@ -12,27 +12,28 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs};
 
 /// Upper bounds of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Needs {
+pub(super) struct Cost {
     /// Bytes that the function reads, including repeated reads. A measure of its run time.
-    pub(super) read: usize,
+    pub(super) read_bytes: usize,
     /// Size of the result in bytes.
-    pub(super) made: usize,
+    pub(super) result_bytes: usize,
 }
 
 /// Returns the bounds of a call for `rows` rows.
-pub(super) fn needs(name: &str, args: &ScalarFunctionArgs, rows: usize) -> Result<Needs, DataFusionError> {
-    let read = args.args.iter().map(|value| if let ColumnarValue::Array(array) = value { volume(array) } else { 0 });
+pub(super) fn cost(name: &str, args: &ScalarFunctionArgs, rows: usize) -> Result<Cost, DataFusionError> {
+    let read_bytes =
+        args.args.iter().map(|value| if let ColumnarValue::Array(array) = value { array_bytes(array) } else { 0 });
     let values = Args { values: &args.args, rows };
-    let read = match name {
+    let read_bytes = match name {
         // The function compares every character of one text with every character of the other.
         "levenshtein" => rows.saturating_mul(values.longest(0)).saturating_mul(values.longest(1)),
-        _ => read.fold(0, usize::saturating_add),
+        _ => read_bytes.fold(0, usize::saturating_add),
     };
-    let made = match args.return_field.data_type() {
+    let result_bytes = match args.return_field.data_type() {
         fixed if fixed.is_primitive() || matches!(fixed, DataType::Boolean | DataType::Null) => 0,
-        _ => made_by(name, &values)?,
+        _ => estimate_result_bytes(name, &values)?,
     };
-    Ok(Needs { read, made })
+    Ok(Cost { read_bytes, result_bytes })
 }
 
 struct Args<'a> {
@@ -40,7 +41,7 @@ struct Args<'a> {
     rows: usize,
 }
 
-fn made_by(name: &str, args: &Args<'_>) -> Result<usize, DataFusionError> {
+fn estimate_result_bytes(name: &str, args: &Args<'_>) -> Result<usize, DataFusionError> {
     let all = (0..args.values.len()).map(|index| args.bytes(index)).fold(0, usize::saturating_add);
     Ok(match name {
         "repeat" => args.bytes(0).saturating_mul(args.largest(1)?),
@@ -53,7 +54,7 @@ fn made_by(name: &str, args: &Args<'_>) -> Result<usize, DataFusionError> {
             let item = args.values.get(2).map_or(0, |_| args.longest(2)).saturating_add(8);
             all.saturating_add(args.rows.saturating_mul(args.largest(1)?).saturating_mul(item))
         }
-        "range" | "generate_series" => args.rows.saturating_mul(args.steps()?).saturating_mul(8),
+        "range" | "generate_series" => args.rows.saturating_mul(args.series_length()?).saturating_mul(8),
         "replace" => {
             let places = args.bytes(0) / args.shortest(1).max(1) + args.rows;
             all.saturating_add(places.saturating_mul(args.longest(2)))
@@ -80,20 +81,20 @@ impl Args<'_> {
     fn bytes(&self, index: usize) -> usize {
         match self.values.get(index) {
             None => 0,
-            Some(ColumnarValue::Array(array)) => volume(array),
-            Some(ColumnarValue::Scalar(value)) => scalar(value).saturating_mul(self.rows),
+            Some(ColumnarValue::Array(array)) => array_bytes(array),
+            Some(ColumnarValue::Scalar(value)) => scalar_bytes(value).saturating_mul(self.rows),
         }
     }
 
     fn lengths(&self, index: usize) -> Vec<usize> {
         match self.values.get(index) {
             None => Vec::new(),
-            Some(ColumnarValue::Scalar(value)) => vec![scalar(value)],
+            Some(ColumnarValue::Scalar(value)) => vec![scalar_bytes(value)],
             Some(ColumnarValue::Array(array)) => match array.data_type() {
                 DataType::Utf8 => array.as_string::<i32>().iter().map(|text| text.map_or(0, str::len)).collect(),
                 DataType::LargeUtf8 => array.as_string::<i64>().iter().map(|text| text.map_or(0, str::len)).collect(),
                 DataType::Utf8View => array.as_string_view().iter().map(|text| text.map_or(0, str::len)).collect(),
-                _ => vec![volume(array)],
+                _ => vec![array_bytes(array)],
             },
         }
     }
@@ -129,7 +130,7 @@ impl Args<'_> {
     }
 
     /// Returns the maximum length of a series. The arguments are start, end and step, or only the end.
-    fn steps(&self) -> Result<usize, DataFusionError> {
+    fn series_length(&self) -> Result<usize, DataFusionError> {
         let is_time = self.values.first().is_some_and(|value| value.data_type().is_temporal());
         let (first, second) = (self.extent(0)?, self.extent(1)?);
         let (Some(from), Some(to)) = (if self.values.len() == 1 { (Some((0, 0)), first) } else { (first, second) })
@@ -168,18 +169,18 @@ fn milliseconds(value: &ColumnarValue) -> u64 {
     }
 }
 
-fn scalar(value: &ScalarValue) -> usize {
+fn scalar_bytes(value: &ScalarValue) -> usize {
     match value {
         ScalarValue::Utf8(text) | ScalarValue::LargeUtf8(text) | ScalarValue::Utf8View(text) => {
             text.as_ref().map_or(0, String::len)
         }
-        ScalarValue::List(list) => volume(list.as_ref()),
+        ScalarValue::List(list) => array_bytes(list.as_ref()),
         other => other.size().saturating_sub(size_of::<ScalarValue>()).max(8),
     }
 }
 
 /// Returns the size of an array's rows. Buffers that a slice shares with other rows do not count.
-pub fn volume(array: &dyn Array) -> usize {
+pub fn array_bytes(array: &dyn Array) -> usize {
     let between =
         |offsets: &[i32]| offsets.last().zip(offsets.first()).map_or(0, |(last, first)| (last - first) as usize);
     let rows = array.len();
@@ -190,9 +191,9 @@ pub fn volume(array: &dyn Array) -> usize {
         DataType::List(_) => {
             let list = array.as_list::<i32>();
             let first = list.value_offsets().first().map_or(0, |first| *first as usize);
-            rows * 4 + volume(&list.values().slice(first, between(list.value_offsets())))
+            rows * 4 + array_bytes(&list.values().slice(first, between(list.value_offsets())))
         }
-        DataType::Struct(_) => array.as_struct().columns().iter().map(|column| volume(column)).sum(),
+        DataType::Struct(_) => array.as_struct().columns().iter().map(|column| array_bytes(column)).sum(),
         other => match other.primitive_width() {
             Some(width) => rows * width,
             // Arrow computes the size of the other types.

@@ -3,8 +3,8 @@
 //! DataFusion computes a window aggregate for all rows in one poll and buffers one result per row. A running `array_agg` over `n` rows
 //! therefore needs time and memory for `n * n / 2` values.
 
-use super::moving::{Moving, is_inexact};
-use crate::watch::Watch;
+use super::moving::{MovingFrame, is_inexact};
+use crate::budget::QueryBudget;
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::ScalarValue;
@@ -22,41 +22,41 @@ const COUNTED_BYTES_MIN: usize = 1 << 10;
 
 /// Wrapped aggregate.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Windowed {
+struct BoundedAggregate {
     inner: Arc<AggregateUDF>,
     /// Maximum total size of the results.
     bytes_max: usize,
 }
 
 /// Wraps `function` for use over a window.
-pub(super) fn windowed(function: Arc<AggregateUDF>, bytes_max: usize) -> Arc<AggregateUDF> {
-    match function.inner().is::<Windowed>() {
+pub(super) fn bounded_aggregate(function: Arc<AggregateUDF>, bytes_max: usize) -> Arc<AggregateUDF> {
+    match function.inner().is::<BoundedAggregate>() {
         true => function,
-        false => Arc::new(AggregateUDF::new_from_impl(Windowed { inner: function, bytes_max })),
+        false => Arc::new(AggregateUDF::new_from_impl(BoundedAggregate { inner: function, bytes_max })),
     }
 }
 
-impl Windowed {
-    fn watched(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
-        Box::new(Watched { inner, name: self.name().to_owned(), made: 0, bytes_max: self.bytes_max })
+impl BoundedAggregate {
+    fn bounded_accumulator(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
+        Box::new(BoundedAccumulator { inner, name: self.name().to_owned(), result_bytes: 0, bytes_max: self.bytes_max })
     }
 }
 
-impl AggregateUDFImpl for Windowed {
+impl AggregateUDFImpl for BoundedAggregate {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>, DataFusionError> {
-        Ok(self.watched(self.inner.accumulator(args)?))
+        Ok(self.bounded_accumulator(self.inner.accumulator(args)?))
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>, DataFusionError> {
         if is_inexact(self.name(), &args) {
-            return Ok(self.watched(Box::new(Moving::new(self.inner.clone(), &args)?)));
+            return Ok(self.bounded_accumulator(Box::new(MovingFrame::new(self.inner.clone(), &args)?)));
         }
-        Ok(self.watched(self.inner.create_sliding_accumulator(args)?))
+        Ok(self.bounded_accumulator(self.inner.create_sliding_accumulator(args)?))
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.inner.reverse_udf() {
-            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(windowed(other, self.bytes_max)),
+            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(bounded_aggregate(other, self.bytes_max)),
             other => other,
         }
     }
@@ -154,35 +154,35 @@ impl AggregateUDFImpl for Windowed {
 
 /// Accumulator that fails if the query was cancelled or the results are too large.
 #[derive(Debug)]
-struct Watched {
+struct BoundedAccumulator {
     inner: Box<dyn Accumulator>,
     name: String,
-    made: usize,
+    result_bytes: usize,
     bytes_max: usize,
 }
 
-impl Accumulator for Watched {
+impl Accumulator for BoundedAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<(), DataFusionError> {
-        Watch::check_current()?;
+        QueryBudget::check_current()?;
         self.inner.update_batch(values)
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<(), DataFusionError> {
-        Watch::check_current()?;
+        QueryBudget::check_current()?;
         self.inner.retract_batch(values)
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue, DataFusionError> {
-        Watch::check_current()?;
+        QueryBudget::check_current()?;
         let value = self.inner.evaluate()?;
         let bytes = value.size();
         if bytes >= COUNTED_BYTES_MIN {
-            self.made = self.made.saturating_add(bytes);
+            self.result_bytes = self.result_bytes.saturating_add(bytes);
         }
-        match self.made > self.bytes_max {
+        match self.result_bytes > self.bytes_max {
             true => Err(DataFusionError::ResourcesExhausted(format!(
                 "the results of {} over a window take {} bytes",
-                self.name, self.made
+                self.name, self.result_bytes
             ))),
             false => Ok(value),
         }

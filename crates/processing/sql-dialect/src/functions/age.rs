@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_are_those_of_postgresql() {
+    fn age_matches_postgresql() {
         let time = |text: &str| NaiveDateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S").unwrap();
         let hour = 3_600_000_000_000;
         for (later, earlier, months, days, nanoseconds) in [

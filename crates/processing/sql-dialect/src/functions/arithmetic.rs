@@ -79,7 +79,7 @@ fn is_safe_divisor(expr: &Expr) -> bool {
 /// Returns the type of an expression. The type of a [`Checked`] call is known without traversing it, which matters for
 /// long chains.
 fn type_of(expr: &Expr, schema: &DFSchema) -> Result<DataType> {
-    match checked(expr) {
+    match as_checked(expr) {
         Some((known, _)) => Ok(known.result.clone()),
         None => expr.get_type(schema),
     }
@@ -89,7 +89,7 @@ fn is_exact(data_type: &DataType) -> bool {
     data_type.is_integer() || matches!(data_type, DataType::Decimal128(..) | DataType::Decimal256(..))
 }
 
-fn checked(expr: &Expr) -> Option<(&Checked, &Vec<Expr>)> {
+fn as_checked(expr: &Expr) -> Option<(&Checked, &Vec<Expr>)> {
     match expr {
         Expr::ScalarFunction(call) => Some((call.func.inner().downcast_ref::<Checked>()?, &call.args)),
         _ => None,
@@ -118,7 +118,7 @@ impl Checked {
     fn join(left: Expr, op: Operator, right: Expr, result: DataType) -> Expr {
         let (mut steps, mut args) = (Vec::new(), Vec::new());
         for side in [left, right] {
-            match checked(&side) {
+            match as_checked(&side) {
                 Some((inner, _)) => steps.extend_from_slice(&inner.steps),
                 None => steps.push(Step::Argument),
             }
@@ -139,18 +139,18 @@ impl Checked {
         mut apply: impl FnMut(T, Operator, T) -> Result<T>,
     ) -> Result<T> {
         let (mut args, mut stack) = (args.into_iter(), Vec::new());
-        let lost = || Error::Internal { reason: "a formula has lost an argument".to_owned() };
+        let underflow = || Error::Internal { reason: "a formula has lost an argument".to_owned() };
         for step in &self.steps {
             let value = match step {
-                Step::Argument => args.next().ok_or_else(lost)?,
+                Step::Argument => args.next().ok_or_else(underflow)?,
                 Step::Operator(op) => {
-                    let right = stack.pop().ok_or_else(lost)?;
-                    apply(stack.pop().ok_or_else(lost)?, *op, right)?
+                    let right = stack.pop().ok_or_else(underflow)?;
+                    apply(stack.pop().ok_or_else(underflow)?, *op, right)?
                 }
             };
             stack.push(value);
         }
-        stack.pop().ok_or_else(|| lost().into())
+        stack.pop().ok_or_else(|| underflow().into())
     }
 }
 
@@ -182,8 +182,8 @@ impl ScalarUDFImpl for Checked {
             let kernel: fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError> = match op {
                 Operator::Plus => add,
                 Operator::Minus => sub,
-                Operator::Divide => |left, right| without_zero(left, right, div(left, right)?),
-                Operator::Modulo => |left, right| without_zero(left, right, rem(left, right)?),
+                Operator::Divide => |left, right| check_divisor(left, right, div(left, right)?),
+                Operator::Modulo => |left, right| check_divisor(left, right, rem(left, right)?),
                 _ => mul,
             };
             let result = apply(&left, &right, |left, right| kernel(left, right).map_err(out_of_range))?;
@@ -203,7 +203,7 @@ impl ScalarUDFImpl for Checked {
 }
 
 /// Fails if a quotient is not a finite number because its divisor is zero.
-fn without_zero(left: &dyn Datum, right: &dyn Datum, quotients: ArrayRef) -> Result<ArrayRef, ArrowError> {
+fn check_divisor(left: &dyn Datum, right: &dyn Datum, quotients: ArrayRef) -> Result<ArrayRef, ArrowError> {
     let floats = cast(&quotients, &DataType::Float64)?;
     let floats = floats.as_primitive::<Float64Type>();
     if floats.iter().flatten().all(f64::is_finite) {

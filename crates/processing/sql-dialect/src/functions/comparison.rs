@@ -12,7 +12,7 @@ use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, cast, l
 pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.supports_propagation() => {
-            let [left, right] = aligned([left.as_ref(), right.as_ref()], schema)?.try_into().ok()?;
+            let [left, right] = coerce_sides([left.as_ref(), right.as_ref()], schema)?.try_into().ok()?;
             Some(Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op: *op, right: Box::new(right) }))
         }
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_logic_operator() => match (&**left, &**right) {
@@ -23,11 +23,12 @@ pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
             _ => None,
         },
         Expr::Between(Between { expr, negated, low, high }) => {
-            let [expr, low, high] = aligned([expr.as_ref(), low.as_ref(), high.as_ref()], schema)?.try_into().ok()?;
+            let [expr, low, high] =
+                coerce_sides([expr.as_ref(), low.as_ref(), high.as_ref()], schema)?.try_into().ok()?;
             Some(Expr::Between(Between::new(Box::new(expr), *negated, Box::new(low), Box::new(high))))
         }
         Expr::InList(InList { expr, list, negated }) => {
-            let mut sides = aligned(std::iter::once(expr.as_ref()).chain(list), schema)?;
+            let mut sides = coerce_sides(std::iter::once(expr.as_ref()).chain(list), schema)?;
             let expr = Box::new(sides.remove(0));
             Some(Expr::InList(InList { expr, list: sides, negated: *negated }))
         }
@@ -36,15 +37,17 @@ pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
 }
 
 /// Rewrites sides that DataFusion does not convert as PostgreSQL does. Returns `None` if nothing changes.
-fn aligned<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> Option<Vec<Expr>> {
+fn coerce_sides<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> Option<Vec<Expr>> {
     let sides: Vec<&Expr> = sides.into_iter().collect();
     let types = sides.iter().map(|side| side.get_type(schema).ok()).collect::<Option<Vec<_>>>()?;
     let has = |is: fn(&DataType) -> bool| types.iter().any(is);
-    let is_exact = sides.iter().zip(&types).any(|(side, of_side)| needs_exact_number(side, of_side));
+    let is_exact = sides.iter().zip(&types).any(|(side, side_type)| needs_exact_number(side, side_type));
     let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(is_json) && has(DataType::is_numeric) {
         match is_exact {
-            true => |side, of_side| is_json(of_side).then(|| exact_number(side)),
-            false => |side, of_side| is_json(of_side).then(|| float(side)).or_else(|| decimal_to_float(side, of_side)),
+            true => |side, side_type| is_json(side_type).then(|| exact_number(side)),
+            false => {
+                |side, side_type| is_json(side_type).then(|| float(side)).or_else(|| decimal_to_float(side, side_type))
+            }
         }
     } else if has(DataType::is_integer) && !is_exact && sides.iter().any(|side| is_json_text(side)) {
         // DataFusion casts the text to the integer's type, which fails for 2.5.
@@ -62,7 +65,8 @@ fn aligned<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> 
     } else {
         return None;
     };
-    let converted: Vec<Option<Expr>> = sides.iter().zip(&types).map(|(side, of_side)| convert(side, of_side)).collect();
+    let converted: Vec<Option<Expr>> =
+        sides.iter().zip(&types).map(|(side, side_type)| convert(side, side_type)).collect();
     converted
         .iter()
         .any(Option::is_some)
@@ -79,8 +83,8 @@ fn is_json_text(side: &Expr) -> bool {
 }
 
 /// DataFusion casts the other side to a decimal with 15 places, in which 385379.58 is 385379.580000000016298.
-fn decimal_to_float(side: &Expr, of_side: &DataType) -> Option<Expr> {
-    of_side.is_decimal().then(|| cast(side.clone(), DataType::Float64))
+fn decimal_to_float(side: &Expr, side_type: &DataType) -> Option<Expr> {
+    side_type.is_decimal().then(|| cast(side.clone(), DataType::Float64))
 }
 
 /// DataFusion rounds a text to the scale of the other side, so that 10.05 is not greater than '10.049'.
@@ -91,9 +95,9 @@ fn exact_decimal(text: &str) -> Option<Expr> {
 }
 
 /// DataFusion compares the months, then the days, then the time, so that 240 hours are less than one day.
-fn interval_to_length(side: &Expr, of_side: &DataType) -> Option<Expr> {
+fn interval_to_length(side: &Expr, side_type: &DataType) -> Option<Expr> {
     const LENGTH: DataType = DataType::Duration(TimeUnit::Microsecond);
-    match of_side {
+    match side_type {
         DataType::Duration(TimeUnit::Microsecond) => None,
         DataType::Duration(_) => Some(cast(side.clone(), LENGTH)),
         DataType::Interval(_) => Some(length(side.clone())),

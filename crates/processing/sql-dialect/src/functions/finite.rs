@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 use std::sync::Arc;
 
 /// Functions that have no finite result for some finite arguments.
-pub(super) const PARTIAL: [&str; 10] =
+pub(super) const PARTIAL_FUNCTIONS: [&str; 10] =
     ["ln", "log", "log2", "log10", "exp", "power", "acos", "asin", "acosh", "degrees"];
 
 /// A function whose result must be finite if its arguments are.
@@ -70,14 +70,14 @@ pub(super) fn first_undefined(args: &[ColumnarValue], results: &ArrayRef) -> Res
     }
     let results = floats(results)?;
     let results = results.as_primitive::<Float64Type>();
-    let is_suspect = |row: &usize| !results.value(*row).is_finite() && results.is_valid(*row);
-    let mut suspects = (0..results.len()).filter(is_suspect).peekable();
-    if suspects.peek().is_none() {
+    let is_non_finite = |row: &usize| !results.value(*row).is_finite() && results.is_valid(*row);
+    let mut non_finite_rows = (0..results.len()).filter(is_non_finite).peekable();
+    if non_finite_rows.peek().is_none() {
         return Ok(None);
     }
     let args = args.iter().map(|arg| Ok(floats(&arg.to_array(results.len())?)?)).collect::<Result<Vec<_>>>()?;
     let values = |row: usize| Vec::from_iter(args.iter().map(|arg| arg.as_primitive::<Float64Type>().value(row)));
-    Ok(suspects.map(values).find(|values| values.iter().all(|value| value.is_finite())))
+    Ok(non_finite_rows.map(values).find(|values| values.iter().all(|value| value.is_finite())))
 }
 
 fn floats(numbers: &ArrayRef) -> Result<ArrayRef, ArrowError> {

@@ -17,10 +17,10 @@ pub(super) const fn is_json(data_type: &DataType) -> bool {
 }
 
 /// Returns whether `side` can be an integer that DOUBLE PRECISION would round.
-pub(super) fn needs_exact_number(side: &Expr, of_side: &DataType) -> bool {
+pub(super) fn needs_exact_number(side: &Expr, side_type: &DataType) -> bool {
     match side {
         Expr::Literal(ScalarValue::Int64(Some(number)), _) => number.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS,
-        _ => matches!(of_side, DataType::Int64 | DataType::UInt64),
+        _ => matches!(side_type, DataType::Int64 | DataType::UInt64),
     }
 }
 

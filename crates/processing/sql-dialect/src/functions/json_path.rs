@@ -32,26 +32,26 @@ impl ExprPlanner for PathOperators {
         let name = format!("{} {} '{text}'", expr.left.schema_name(), expr.op);
         let call = |path: Vec<Expr>| function.call([vec![expr.left.clone()], path].concat());
         let steps = steps(text)?;
-        let ways = ways(&steps)?;
+        let candidate_paths = candidate_paths(&steps)?;
         // Each path has a copy of the left side, so a chain of these operators grows exponentially.
-        plan_size::check_nodes(ways.len() * (plan_size::nodes_of(&expr.left)? + steps.len()))?;
-        let mut ways = ways.into_iter().map(call);
-        let found = match (ways.next(), ways.len()) {
+        plan_size::check_nodes(candidate_paths.len() * (plan_size::nodes_of(&expr.left)? + steps.len()))?;
+        let mut candidate_paths = candidate_paths.into_iter().map(call);
+        let found = match (candidate_paths.next(), candidate_paths.len()) {
             (Some(only), 0) => only,
-            (first, _) => coalesce(first.into_iter().chain(ways).collect()),
+            (first, _) => coalesce(first.into_iter().chain(candidate_paths).collect()),
         };
         Ok(PlannerResult::Planned(found.alias(name)))
     }
 }
 
 /// Returns the arguments for each possible path: a numeric step can be an array index or an object key.
-fn ways(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
+fn candidate_paths(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
     if steps.len() > STEPS_MAX {
         return Err(
             Error::TooComplex { what: "a JSON path with a length of", value: steps.len(), limit: STEPS_MAX }.into()
         );
     }
-    let mut ways = vec![Vec::new()];
+    let mut candidate_paths = vec![Vec::new()];
     let mut indexes = 0;
     for step in steps {
         let index = step.parse::<i64>().ok();
@@ -60,38 +60,39 @@ fn ways(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
             let reason = format!("a path has {INDEXES_MAX} indexes at most; use -> for each step of a longer one");
             return Err(Error::Invalid { reason }.into());
         }
-        let with = |step: Expr| ways.iter().map(move |way: &Vec<Expr>| [way.clone(), vec![step.clone()]].concat());
-        ways = index.map(lit).into_iter().chain([lit(step.as_str())]).flat_map(with).collect();
+        let with =
+            |step: Expr| candidate_paths.iter().map(move |way: &Vec<Expr>| [way.clone(), vec![step.clone()]].concat());
+        candidate_paths = index.map(lit).into_iter().chain([lit(step.as_str())]).flat_map(with).collect();
     }
-    Ok(ways)
+    Ok(candidate_paths)
 }
 
 /// Parses the steps of `{a,0,"b c"}`.
 fn steps(text: &str) -> Result<Vec<String>> {
-    let wrong = || Error::Invalid { reason: format!("{text:?} is not a path; write it as '{{items,0,name}}'") };
-    let inner = text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).ok_or_else(wrong)?;
+    let malformed = || Error::Invalid { reason: format!("{text:?} is not a path; write it as '{{items,0,name}}'") };
+    let inner = text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).ok_or_else(malformed)?;
     let (mut steps, mut step, mut quoted, mut was_quoted) = (Vec::new(), String::new(), false, false);
     let mut characters = inner.chars();
     while let Some(character) = characters.next() {
         match character {
             '"' => (quoted, was_quoted) = (!quoted, true),
-            '\\' => step.push(characters.next().ok_or_else(wrong)?),
+            '\\' => step.push(characters.next().ok_or_else(malformed)?),
             ',' if !quoted => {
-                steps.push(finished(&mut step, &mut was_quoted));
+                steps.push(take_step(&mut step, &mut was_quoted));
             }
             _ => step.push(character),
         }
     }
     if quoted {
-        return Err(wrong().into());
+        return Err(malformed().into());
     }
     if !inner.trim().is_empty() {
-        steps.push(finished(&mut step, &mut was_quoted));
+        steps.push(take_step(&mut step, &mut was_quoted));
     }
     Ok(steps)
 }
 
-fn finished(step: &mut String, was_quoted: &mut bool) -> String {
+fn take_step(step: &mut String, was_quoted: &mut bool) -> String {
     let step = std::mem::take(step);
     if std::mem::take(was_quoted) { step } else { step.trim().to_owned() }
 }
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_read_as_an_array_of_texts() {
+    fn path_is_parsed_as_a_text_array() {
         for (text, expected) in [
             ("{a,b}", vec!["a", "b"]),
             (" { a , 0 } ", vec!["a", "0"]),

@@ -1,6 +1,6 @@
 //! PostgreSQL's functions on JSON values as text: `json_typeof`, and the elements of an array.
 //!
-//! `json_array_elements` returns rows. [`crate::rows_of_arrays`] replaces it by `unnest` of the list that the function of
+//! `json_array_elements` returns rows. [`crate::set_returning`] replaces it by `unnest` of the list that the function of
 //! the same name returns here.
 
 use crate::Error;
@@ -107,7 +107,7 @@ impl ScalarUDFImpl for JsonValues {
                     match value {
                         Some(value) => {
                             for element in elements(value, self.name())? {
-                                lists.values().append_option(self.shown(element));
+                                lists.values().append_option(self.element_text(element));
                             }
                             lists.append(true);
                         }
@@ -126,7 +126,7 @@ impl ScalarUDFImpl for JsonValues {
 }
 
 impl JsonValues {
-    fn shown(&self, element: &RawValue) -> Option<String> {
+    fn element_text(&self, element: &RawValue) -> Option<String> {
         let text = element.get();
         match (self.function, type_of(text)) {
             (Function::ElementsText, Some("null")) => None,

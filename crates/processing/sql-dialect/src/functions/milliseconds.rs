@@ -12,10 +12,14 @@ pub(super) fn with_finer_constant(expr: &Expr, schema: &DFSchema) -> Option<Expr
             && matches!(time.get_type(schema), Ok(DataType::Timestamp(TimeUnit::Millisecond, _)))
     };
     match expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if applies(left, right) => compared(left, *op, right),
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if applies(right, left) => compared(right, op.swap()?, left),
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if applies(left, right) => {
+            rewrite_comparison(left, *op, right)
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if applies(right, left) => {
+            rewrite_comparison(right, op.swap()?, left)
+        }
         Expr::Between(Between { expr, negated, low, high }) if applies(expr, low) => {
-            let inside = compared(expr, Operator::GtEq, low)?.and(expr.as_ref().clone().lt_eq(*high.clone()));
+            let inside = rewrite_comparison(expr, Operator::GtEq, low)?.and(expr.as_ref().clone().lt_eq(*high.clone()));
             Some(if *negated { !inside } else { inside })
         }
         Expr::InList(test) if test.list.iter().any(|item| applies(&test.expr, item)) => {
@@ -31,7 +35,7 @@ pub(super) fn with_finer_constant(expr: &Expr, schema: &DFSchema) -> Option<Expr
     }
 }
 
-fn compared(time: &Expr, op: Operator, constant: &Expr) -> Option<Expr> {
+fn rewrite_comparison(time: &Expr, op: Operator, constant: &Expr) -> Option<Expr> {
     let (after, before) = (time.clone().gt(constant.clone()), time.clone().lt_eq(constant.clone()));
     match op {
         Operator::GtEq => Some(after),

@@ -3,7 +3,7 @@
 //! DataFusion's does that with only six digits.
 
 use crate::Error;
-use crate::bounded::volume;
+use crate::bounded::array_bytes;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{SortOptions, concat, sort, sum};
 use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema};
@@ -92,13 +92,13 @@ impl AggregateUDFImpl for Percentile {
 
 /// Evaluates the fraction, which must be a constant.
 fn fraction(args: &AccumulatorArgs<'_>) -> Result<f64> {
-    let wrong = || invalid("the fraction of a percentile is a constant from 0 to 1");
-    let expr = args.exprs.get(1).ok_or_else(wrong)?;
+    let out_of_range = || invalid("the fraction of a percentile is a constant from 0 to 1");
+    let expr = args.exprs.get(1).ok_or_else(out_of_range)?;
     let one_row = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one_row)?;
-    let value = expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(|_| wrong())?;
-    let value = value.as_primitive_opt::<Float64Type>().and_then(sum).ok_or_else(wrong)?;
-    if (0.0..=1.0).contains(&value) { Ok(value) } else { Err(wrong()) }
+    let value = expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(|_| out_of_range())?;
+    let value = value.as_primitive_opt::<Float64Type>().and_then(sum).ok_or_else(out_of_range)?;
+    if (0.0..=1.0).contains(&value) { Ok(value) } else { Err(out_of_range()) }
 }
 
 /// Collects all values without nulls.
@@ -123,7 +123,7 @@ impl Values {
         Ok(())
     }
 
-    fn whole(&self) -> Result<ArrayRef> {
+    fn concat_values(&self) -> Result<ArrayRef> {
         let arrays: Vec<&dyn Array> = self.arrays.iter().map(AsRef::as_ref).collect();
         if arrays.is_empty() { Ok(arrow::array::new_empty_array(&self.data_type)) } else { Ok(concat(&arrays)?) }
     }
@@ -140,11 +140,11 @@ impl Accumulator for Values {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        Ok(vec![SingleRowListArrayBuilder::new(self.whole()?).build_list_scalar()])
+        Ok(vec![SingleRowListArrayBuilder::new(self.concat_values()?).build_list_scalar()])
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let values = sort(&self.whole()?, Some(self.order))?;
+        let values = sort(&self.concat_values()?, Some(self.order))?;
         if values.is_empty() {
             return ScalarValue::try_from(&self.data_type);
         }
@@ -159,6 +159,6 @@ impl Accumulator for Values {
     }
 
     fn size(&self) -> usize {
-        size_of_val(self) + self.arrays.iter().map(|values| volume(values)).sum::<usize>()
+        size_of_val(self) + self.arrays.iter().map(|values| array_bytes(values)).sum::<usize>()
     }
 }

@@ -41,7 +41,7 @@ impl FunctionRewrite for PostgresSemantics {
                 .or_else(|| epoch_of_interval(call, schema))
                 .or_else(|| time_of_float(&expr, call, schema))
                 .or_else(|| with_pattern(&expr))
-                .or_else(|| fraction(call))
+                .or_else(|| fractional_seconds(call))
                 .or_else(|| round_places(call))
                 .or_else(|| modulo::operator(call))
                 .or_else(|| json_values::with_json(call, schema))
@@ -66,9 +66,9 @@ impl FunctionRewrite for PostgresSemantics {
             Expr::Cast(Cast { expr, field }) if json_integer(expr, field.data_type()).is_some() => {
                 json_integer(expr, field.data_type())
             }
-            Expr::Cast(Cast { expr, field }) => rounded(expr, field.data_type(), schema)
+            Expr::Cast(Cast { expr, field }) => round_before_cast(expr, field.data_type(), schema)
                 .map(|expr| Expr::Cast(Cast { expr: Box::new(expr), field: field.clone() })),
-            Expr::TryCast(TryCast { expr, field }) => rounded(expr, field.data_type(), schema)
+            Expr::TryCast(TryCast { expr, field }) => round_before_cast(expr, field.data_type(), schema)
                 .map(|expr| Expr::TryCast(TryCast { expr: Box::new(expr), field: field.clone() })),
             _ => None,
         };
@@ -111,7 +111,7 @@ fn read_template(call: &ScalarFunction) -> Result<Option<Expr>> {
 }
 
 /// `extract(second FROM x)` includes fractions. DataFusion's microseconds include the seconds, so they provide both.
-fn fraction(call: &ScalarFunction) -> Option<Expr> {
+fn fractional_seconds(call: &ScalarFunction) -> Option<Expr> {
     let [part, time] = call.args.as_slice() else { return None };
     if call.func.name() != "date_part" {
         return None;
@@ -209,11 +209,11 @@ fn real_and_exact(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
 
 /// A cast to an integer rounds. Halves of DOUBLE PRECISION round to the nearest even number, those of constants away
 /// from zero.
-fn rounded(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
+fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
     if to.is_numeric() && matches!(expr, Expr::Column(_)) && is_json(&expr.get_type(schema).ok()?) {
         // The cast of a column with results of `->` would read only its integers, or only its other numbers.
         let number = if to.is_floating() { float(expr) } else { exact_number(expr) };
-        return rounded(&number, to, schema).or(Some(number));
+        return round_before_cast(&number, to, schema).or(Some(number));
     }
     if let DataType::Decimal128(_, scale @ 0..) = to {
         return match expr.get_type(schema).ok()? {

@@ -22,9 +22,9 @@ pub(super) fn with_pattern(expr: &Expr) -> Option<Expr> {
             left,
             op: op @ (RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch),
             right,
-        }) => Some(Expr::BinaryExpr(BinaryExpr::new(left.clone(), *op, Box::new(converted(right, true)?)))),
+        }) => Some(Expr::BinaryExpr(BinaryExpr::new(left.clone(), *op, Box::new(convert_pattern(right, true)?)))),
         Expr::ScalarFunction(call) if call.name().starts_with("regexp_") => {
-            let pattern = converted(call.args.get(1)?, call.name() == "regexp_like")?;
+            let pattern = convert_pattern(call.args.get(1)?, call.name() == "regexp_like")?;
             let mut call = call.clone();
             call.args[1] = pattern;
             Some(Expr::ScalarFunction(call))
@@ -34,7 +34,7 @@ pub(super) fn with_pattern(expr: &Expr) -> Option<Expr> {
 }
 
 /// The optimizer turns a test for plain text into LIKE without escaping its backslashes. An empty group prevents that.
-fn converted(pattern: &Expr, is_test: bool) -> Option<Expr> {
+fn convert_pattern(pattern: &Expr, is_test: bool) -> Option<Expr> {
     let pattern = text(pattern).filter(|pattern| !pattern.starts_with(DOT_MATCHES_NEWLINE))?;
     let group = if is_test && pattern.contains(r"\\") { "()" } else { "" };
     (pattern.contains('.') || !group.is_empty()).then(|| lit(format!("{DOT_MATCHES_NEWLINE}{pattern}{group}")))

@@ -27,7 +27,7 @@ impl Sum {
 }
 
 /// Returns the type that an argument is converted to. Applying it again changes nothing.
-fn wider(argument: &DataType) -> Result<DataType> {
+fn widened_type(argument: &DataType) -> Result<DataType> {
     Ok(match argument {
         narrow if is_narrow(narrow) => narrow.clone(),
         DataType::Int64 | DataType::UInt64 => DataType::Decimal128(DECIMAL128_MAX_PRECISION, 0),
@@ -38,7 +38,7 @@ fn wider(argument: &DataType) -> Result<DataType> {
         DataType::Decimal128(..) | DataType::Decimal256(..) | DataType::Duration(_) | DataType::Interval(_) => {
             argument.clone()
         }
-        DataType::Dictionary(_, value) => wider(value)?,
+        DataType::Dictionary(_, value) => widened_type(value)?,
         _ => {
             let reason = "sum takes numbers and intervals; cast its argument, for example sum(x::numeric)".to_owned();
             return Err(Error::Invalid { reason }.into());
@@ -61,7 +61,7 @@ impl AggregateUDFImpl for Sum {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
-            [argument] => Ok(vec![wider(argument)?]),
+            [argument] => Ok(vec![widened_type(argument)?]),
             _ => Err(Error::Invalid { reason: format!("sum takes one argument, and has {}", types.len()) }.into()),
         }
     }

@@ -81,10 +81,10 @@ const JULIAN: i32 = 1_721_425;
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Template(Vec<Piece>);
+pub(super) struct Template(Vec<Part>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Piece {
+enum Part {
     Text(String),
     Field(Field),
 }
@@ -96,7 +96,7 @@ struct Field {
     chrono: Option<&'static str>,
     case: Case,
     /// `FM`: no padding with zeros or spaces.
-    is_bare: bool,
+    is_unpadded: bool,
     /// `TH` or `th`: ordinal suffix.
     ordinal: Option<Case>,
 }
@@ -134,10 +134,10 @@ impl Case {
 
 impl Template {
     pub(super) fn parse(text: &str) -> Self {
-        let (mut pieces, mut rest, mut is_bare) = (Vec::new(), text, false);
+        let (mut pieces, mut rest, mut is_unpadded) = (Vec::new(), text, false);
         while let Some(first) = rest.chars().next() {
             if let Some(after) = rest.strip_prefix("FM").or_else(|| rest.strip_prefix("fm")) {
-                (is_bare, rest) = (true, after);
+                (is_unpadded, rest) = (true, after);
                 continue;
             }
             if let Some(after) = ["FX", "fx", "TM"].into_iter().find_map(|prefix| rest.strip_prefix(prefix)) {
@@ -145,18 +145,18 @@ impl Template {
                 continue;
             }
             if let Some((mut field, after)) = field(rest) {
-                field.is_bare = std::mem::take(&mut is_bare);
+                field.is_unpadded = std::mem::take(&mut is_unpadded);
                 let ordinal = after.get(..2).and_then(|two| Case::of(two, "TH"));
                 field.ordinal = ordinal;
                 rest = if ordinal.is_some() { &after[2..] } else { after };
-                pieces.push(Piece::Field(field));
+                pieces.push(Part::Field(field));
                 continue;
             }
             let (literal, after) =
                 if first == '"' { quoted(&rest[1..]) } else { (first.into(), &rest[first.len_utf8()..]) };
             match pieces.last_mut() {
-                Some(Piece::Text(last)) => last.push_str(&literal),
-                _ => pieces.push(Piece::Text(literal)),
+                Some(Part::Text(last)) => last.push_str(&literal),
+                _ => pieces.push(Part::Text(literal)),
             }
             rest = after;
         }
@@ -165,9 +165,9 @@ impl Template {
 
     /// Converts the template to chrono's format. The error is the name of a field that chrono cannot parse.
     pub(super) fn chrono(&self) -> Result<String, &'static str> {
-        let piece = |piece: &Piece| match piece {
-            Piece::Text(text) => Ok(text.replace('%', "%%")),
-            Piece::Field(field) => field.chrono.map(str::to_owned).ok_or(field.name),
+        let piece = |piece: &Part| match piece {
+            Part::Text(text) => Ok(text.replace('%', "%%")),
+            Part::Field(field) => field.chrono.map(str::to_owned).ok_or(field.name),
         };
         self.0.iter().map(piece).collect()
     }
@@ -176,8 +176,8 @@ impl Template {
     pub(super) fn write(&self, moment: &DateTime<FixedOffset>, zone: &str, out: &mut String) {
         for piece in &self.0 {
             match piece {
-                Piece::Text(text) => out.push_str(text),
-                Piece::Field(field) => field.write(moment, zone, out),
+                Part::Text(text) => out.push_str(text),
+                Part::Field(field) => field.write(moment, zone, out),
             }
         }
     }
@@ -186,7 +186,7 @@ impl Template {
 fn field(rest: &str) -> Option<(Field, &str)> {
     FIELDS.into_iter().find_map(|(name, chrono)| {
         let case = Case::of(rest.get(..name.len())?, name)?;
-        Some((Field { name, chrono, case, is_bare: false, ordinal: None }, &rest[name.len()..]))
+        Some((Field { name, chrono, case, is_unpadded: false, ordinal: None }, &rest[name.len()..]))
     })
 }
 
@@ -207,7 +207,7 @@ impl Field {
     fn write(&self, moment: &DateTime<FixedOffset>, zone: &str, out: &mut String) {
         let (text, width) = match self.value(moment) {
             Value::Number(number, digits) => {
-                let text = if self.is_bare { number.to_string() } else { format!("{number:0digits$}") };
+                let text = if self.is_unpadded { number.to_string() } else { format!("{number:0digits$}") };
                 (text + self.ordinal.map_or("", |case| ordinal(number, case)), 0)
             }
             Value::Word(word, width) => (self.case.apply(word), width),
@@ -215,7 +215,7 @@ impl Field {
             Value::Zone => (self.case.apply(zone), 0),
         };
         // Writing to a String cannot fail.
-        let _ = if self.is_bare { write!(out, "{text}") } else { write!(out, "{text:width$}") };
+        let _ = if self.is_unpadded { write!(out, "{text}") } else { write!(out, "{text:width$}") };
     }
 
     fn value(&self, moment: &DateTime<FixedOffset>) -> Value {
@@ -304,7 +304,7 @@ const fn ordinal(number: i64, case: Case) -> &'static str {
 mod tests {
     use super::*;
 
-    fn written(template: &str, time: &str) -> String {
+    fn formatted(template: &str, time: &str) -> String {
         let moment = DateTime::parse_from_rfc3339(time).expect(time);
         let mut out = String::new();
         Template::parse(template).write(&moment, "UTC", &mut out);
@@ -313,9 +313,9 @@ mod tests {
 
     /// The expected values are the output of PostgreSQL 15.
     #[test]
-    fn templates_are_written_as_postgresql_does() {
+    fn templates_format_as_in_postgresql() {
         for (template, expected) in TABLE {
-            assert_eq!(written(template, "2024-03-05T14:07:09.045678Z"), expected, "{template}");
+            assert_eq!(formatted(template, "2024-03-05T14:07:09.045678Z"), expected, "{template}");
         }
     }
 
@@ -354,7 +354,7 @@ mod tests {
     ];
 
     #[test]
-    fn templates_are_translated_for_reading() {
+    fn templates_convert_to_chrono_formats() {
         assert_eq!(Template::parse("DD.MM.YYYY HH24:MI").chrono(), Ok("%d.%m.%Y %H:%M".to_owned()));
         assert_eq!(Template::parse("YYYY-MM-DD\"T\"HH24").chrono(), Ok("%Y-%m-%dT%H".to_owned()));
         assert_eq!(Template::parse("Q YYYY").chrono(), Err("Q"));

@@ -39,16 +39,16 @@ impl ScalarUDFImpl for ToChar {
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let refused = |reason: &str| Err(Error::Invalid { reason: format!("to_char {reason}") }.into());
+        let unsupported = |reason: &str| Err(Error::Invalid { reason: format!("to_char {reason}") }.into());
         match types {
             [value, _] if value.is_temporal() || value.is_null() => Ok(vec![value.clone(), DataType::Utf8]),
             [value, _] if value.is_numeric() => {
-                refused("writes dates and times; write a number by round(x, 2)::text or lpad(x::text, 5, '0')")
+                unsupported("writes dates and times; write a number by round(x, 2)::text or lpad(x::text, 5, '0')")
             }
-            [_, _] => refused(
+            [_, _] => unsupported(
                 "takes a date or a time; cast the first argument, for example to_char(x::timestamp, 'YYYY-MM-DD')",
             ),
-            _ => refused("takes a date or a time and a template, for example to_char(_timestamp, 'YYYY-MM-DD')"),
+            _ => unsupported("takes a date or a time and a template, for example to_char(_timestamp, 'YYYY-MM-DD')"),
         }
     }
 
@@ -86,7 +86,7 @@ fn write(values: &ArrayRef, formats: &StringArray) -> Result<StringArray> {
     };
     let timezone: Tz = zone.parse()?;
     let name = if zone.as_ref() == "+00:00" { "UTC" } else { zone.as_ref() };
-    let times = cast(&moments(values)?, &DataType::Timestamp(TimeUnit::Microsecond, Some(zone.clone())))?;
+    let times = cast(&to_timestamps(values)?, &DataType::Timestamp(TimeUnit::Microsecond, Some(zone.clone())))?;
     let times = times.as_primitive::<TimestampMicrosecondType>();
     let (mut out, mut text) = (StringBuilder::new(), String::new());
     let mut last: Option<(&str, Template)> = None;
@@ -111,7 +111,7 @@ fn write(values: &ArrayRef, formats: &StringArray) -> Result<StringArray> {
 }
 
 /// Converts times of day to timestamps on the first day of the epoch, because Arrow has no such cast.
-fn moments(values: &ArrayRef) -> Result<ArrayRef> {
+fn to_timestamps(values: &ArrayRef) -> Result<ArrayRef> {
     Ok(match values.data_type() {
         DataType::Time32(_) | DataType::Time64(_) => {
             let micros = cast(values, &DataType::Time64(TimeUnit::Microsecond))?;

@@ -1,7 +1,7 @@
 //! Subqueries that use columns of the outer query. DataFusion moves the conditions with such columns up into a join, also
 //! past operators whose result depends on them. This module refuses those subqueries, or rewrites them.
 
-use crate::statement::refused;
+use crate::statement::unsupported;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
@@ -20,11 +20,11 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         let names = NamePreserver::new(&node);
         let node = node.map_expressions(|expr| {
-            if !expr.exists(|inner| Ok(tested(inner).is_some()))? {
+            if !expr.exists(|inner| Ok(correlated_subquery(inner).is_some()))? {
                 return Ok(Transformed::no(expr));
             }
             let name = names.save(&expr);
-            Ok(expr.transform_up(test_of_aggregate)?.update_data(|expr| name.restore(expr)))
+            Ok(expr.transform_up(rewrite_aggregate_test)?.update_data(|expr| name.restore(expr)))
         })?;
         node.transform_data(|node| match &node {
             LogicalPlan::Filter(filter) => {
@@ -40,32 +40,32 @@ fn is_correlated(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| Ok(node.contains_outer_reference()))
 }
 
-fn unsupported<T>(what: &str, instead: &str) -> Result<T> {
-    Err(refused(&format!("{what} in a subquery that uses columns of the outer query"), instead).into())
+fn reject<T>(what: &str, instead: &str) -> Result<T> {
+    Err(unsupported(&format!("{what} in a subquery that uses columns of the outer query"), instead).into())
 }
 
 fn check(plan: &LogicalPlan) -> Result<()> {
     const JOIN: &str = "write the subquery as a join";
     let checked = plan.apply(|node| match node {
         LogicalPlan::Window(_) if is_correlated(node)? => {
-            unsupported("a window function", "use PARTITION BY instead of the condition, and join with the result")
+            reject("a window function", "use PARTITION BY instead of the condition, and join with the result")
         }
         LogicalPlan::Limit(limit)
             if !matches!(limit.get_skip_type()?, SkipType::Literal(0)) && is_correlated(node)? =>
         {
-            unsupported("OFFSET", JOIN)
+            reject("OFFSET", JOIN)
         }
-        LogicalPlan::Filter(filter) if is_total(&filter.input)? => {
-            unsupported("HAVING without GROUP BY", "compare its result instead, as in (SELECT count(*) ...) > 1")
+        LogicalPlan::Filter(filter) if is_scalar_aggregate(&filter.input)? => {
+            reject("HAVING without GROUP BY", "compare its result instead, as in (SELECT count(*) ...) > 1")
         }
-        LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => unsupported("this outer join", JOIN),
+        LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => reject("this outer join", JOIN),
         _ => Ok(TreeNodeRecursion::Continue),
     });
     checked.map(drop)
 }
 
 /// Returns whether a plan is a correlated aggregate without groups, which has a row even if no input row matches.
-fn is_total(plan: &LogicalPlan) -> Result<bool> {
+fn is_scalar_aggregate(plan: &LogicalPlan) -> Result<bool> {
     Ok(matches!(plan, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty()) && is_correlated(plan)?)
 }
 
@@ -96,13 +96,13 @@ fn check_lateral(join: &Join) -> Result<()> {
         Ok(matches!(node, LogicalPlan::Distinct(_)) && node.exists(has_inequality)?)
     };
     if is_lateral && join.right.exists(is_wrong)? {
-        return unsupported("DISTINCT with an inequality", "move DISTINCT to the outer query");
+        return reject("DISTINCT with an inequality", "move DISTINCT to the outer query");
     }
     Ok(())
 }
 
 /// Returns the correlated subquery of EXISTS, IN, ANY or ALL.
-fn tested(expr: &Expr) -> Option<&Subquery> {
+fn correlated_subquery(expr: &Expr) -> Option<&Subquery> {
     match expr {
         Expr::Exists(Exists { subquery, .. })
         | Expr::InSubquery(InSubquery { subquery, .. })
@@ -114,18 +114,19 @@ fn tested(expr: &Expr) -> Option<&Subquery> {
 }
 
 /// DataFusion's joins for such tests lose the row of an aggregate without input. Its scalar subqueries keep it.
-fn test_of_aggregate(expr: Expr) -> Result<Transformed<Expr>> {
-    let Some(subquery) = tested(&expr).cloned() else { return Ok(Transformed::no(expr)) };
-    if !subquery.subquery.exists(is_total)? {
+fn rewrite_aggregate_test(expr: Expr) -> Result<Transformed<Expr>> {
+    let Some(subquery) = correlated_subquery(&expr).cloned() else { return Ok(Transformed::no(expr)) };
+    if !subquery.subquery.exists(is_scalar_aggregate)? {
         return Ok(Transformed::no(expr));
     }
-    let is_one_row = matches!(subquery.subquery.as_ref(), LogicalPlan::Projection(top) if is_total(&top.input)?);
+    let is_one_row =
+        matches!(subquery.subquery.as_ref(), LogicalPlan::Projection(top) if is_scalar_aggregate(&top.input)?);
     let (left, op) = match expr {
         Expr::InSubquery(test) if is_one_row => (test.expr, if test.negated { Operator::NotEq } else { Operator::Eq }),
         Expr::SetComparison(test) if is_one_row => (test.expr, test.op),
         _ => {
             let instead = "an aggregate always returns a row; compare its result, as in (SELECT count(*) ...) > 0";
-            return unsupported("testing the rows of an aggregate", instead);
+            return reject("testing the rows of an aggregate", instead);
         }
     };
     Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr::new(left, op, Box::new(Expr::ScalarSubquery(subquery))))))

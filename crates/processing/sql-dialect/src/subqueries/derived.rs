@@ -1,7 +1,7 @@
 //! Refuses queries that rely on the order of a subquery's rows where DataFusion loses it, or on a WITH query with random
 //! results being computed only once.
 
-use crate::statement::refused;
+use crate::statement::unsupported;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -19,7 +19,7 @@ pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
             LogicalPlan::SubqueryAlias(alias) if alias.input.exists(is_volatile)? => {
                 if volatile.contains(node) {
                     let what = format!("reading {} twice, which has random results,", alias.alias);
-                    return Err(refused(&what, "store its rows with CREATE TABLE ... AS").into());
+                    return Err(unsupported(&what, "store its rows with CREATE TABLE ... AS").into());
                 }
                 volatile.push(node.clone());
             }
@@ -42,7 +42,7 @@ fn check_order(calls: &[Expr], input: &LogicalPlan) -> Result<()> {
     let unordered = calls.iter().filter_map(without_order).find(|name| ORDERED.contains(name));
     unordered.map_or(Ok(()), |name| {
         let instead = "move ORDER BY into the call, as in array_agg(x ORDER BY y) or row_number() OVER (ORDER BY y)";
-        Err(refused(&format!("{name} in the order of a subquery"), instead).into())
+        Err(unsupported(&format!("{name} in the order of a subquery"), instead).into())
     })
 }
 

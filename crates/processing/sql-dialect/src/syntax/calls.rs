@@ -1,7 +1,7 @@
 //! Calls whose function has another name or other arguments in DataFusion.
 
 use super::{plain_arguments, string, string_of};
-use crate::rows_of_arrays::call_with;
+use crate::set_returning::call_with;
 use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Function, Ident, SelectItem, Value};
 use millstream_schema::UTC;
 

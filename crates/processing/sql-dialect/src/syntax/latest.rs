@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use std::ops::ControlFlow;
 
 /// Suffix of the table name that stands for `latest(topic)`.
-pub const LATEST: &str = "$latest";
+pub const LATEST_SUFFIX: &str = "$latest";
 
 /// Rewrites all calls in a statement.
 pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
@@ -34,7 +34,7 @@ impl VisitorMut for Rewriter {
                 let reason = "latest takes the name of one topic, such as latest(orders) or latest(\"my-topic\")";
                 return ControlFlow::Break(Error::Invalid { reason: reason.to_owned() });
             };
-            *name = ObjectName::from(vec![Ident::with_quote('"', format!("{topic}{LATEST}"))]);
+            *name = ObjectName::from(vec![Ident::with_quote('"', format!("{topic}{LATEST_SUFFIX}"))]);
             let name = Ident::with_quote('"', topic);
             alias.get_or_insert(TableAlias { explicit: true, name, columns: Vec::new(), at: None });
         }

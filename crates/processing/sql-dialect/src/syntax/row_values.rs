@@ -3,7 +3,7 @@
 
 use super::plain_arguments;
 use crate::Error;
-use crate::statement::refused;
+use crate::statement::unsupported;
 use datafusion::sql::sqlparser::ast::{BinaryOperator as Op, Expr, UnaryOperator};
 
 /// Limits for a row whose fields are repeated in the result.
@@ -12,20 +12,20 @@ const REPEATED_FIELDS_MAX: usize = 16;
 
 pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
     Ok(match expr {
-        Expr::IsNull(row) => each(row, Expr::IsNull),
-        Expr::IsNotNull(row) => each(row, Expr::IsNotNull),
+        Expr::IsNull(row) => test_fields(row, Expr::IsNull),
+        Expr::IsNotNull(row) => test_fields(row, Expr::IsNotNull),
         Expr::BinaryOp { left, op: Op::Eq, right } => equal(left, right),
         Expr::BinaryOp { left, op: Op::NotEq, right } => equal(left, right).map(not),
         Expr::BinaryOp { left, op: op @ (Op::Lt | Op::LtEq | Op::Gt | Op::GtEq), right } => {
             let Some(pairs) = pairs(left, right) else { return Ok(None) };
             check_repeatable(left)?;
             check_repeatable(right)?;
-            ordered(pairs, op)
+            compare_ordered(pairs, op)
         }
         Expr::InList { expr: row, list, negated } if fields(row).is_some() => {
             check_repeatable(row)?;
             let tests: Option<Vec<Expr>> = list.iter().map(|other| equal(row, other)).collect();
-            let found = tests.and_then(|tests| joined(tests, &Op::Or));
+            let found = tests.and_then(|tests| combine(tests, &Op::Or));
             if *negated { found.map(not) } else { found }
         }
         _ => None,
@@ -48,22 +48,22 @@ fn pairs<'a>(left: &'a Expr, right: &'a Expr) -> Option<Vec<(&'a Expr, &'a Expr)
 
 fn check_repeatable(row: &Expr) -> Result<(), Error> {
     if fields(row).is_some_and(|all| all.len() > REPEATED_FIELDS_MAX) || row.to_string().len() > REPEATED_BYTES_MAX {
-        return Err(refused("comparing such a long row", "compare its fields one by one"));
+        return Err(unsupported("comparing such a long row", "compare its fields one by one"));
     }
     Ok(())
 }
 
-fn each(row: &Expr, test: fn(Box<Expr>) -> Expr) -> Option<Expr> {
-    joined(fields(row)?.into_iter().map(|field| test(Box::new(nested(field.clone())))).collect(), &Op::And)
+fn test_fields(row: &Expr, test: fn(Box<Expr>) -> Expr) -> Option<Expr> {
+    combine(fields(row)?.into_iter().map(|field| test(Box::new(nested(field.clone())))).collect(), &Op::And)
 }
 
 fn equal(left: &Expr, right: &Expr) -> Option<Expr> {
     let tests = pairs(left, right)?.into_iter().map(|(left, right)| binary(left.clone(), &Op::Eq, right.clone()));
-    joined(tests.collect(), &Op::And)
+    combine(tests.collect(), &Op::And)
 }
 
 /// The first pair that is not equal decides.
-fn ordered(mut pairs: Vec<(&Expr, &Expr)>, op: &Op) -> Option<Expr> {
+fn compare_ordered(mut pairs: Vec<(&Expr, &Expr)>, op: &Op) -> Option<Expr> {
     let strict = if matches!(op, Op::Lt | Op::LtEq) { Op::Lt } else { Op::Gt };
     let test = |(left, right): (&Expr, &Expr), op: &Op| binary(left.clone(), op, right.clone());
     let last = test(pairs.pop()?, op);
@@ -75,12 +75,12 @@ fn ordered(mut pairs: Vec<(&Expr, &Expr)>, op: &Op) -> Option<Expr> {
 }
 
 /// Joins conditions as a balanced tree, so that a long list does not nest deeply.
-fn joined(mut tests: Vec<Expr>, op: &Op) -> Option<Expr> {
+fn combine(mut tests: Vec<Expr>, op: &Op) -> Option<Expr> {
     if tests.len() < 2 {
         return tests.pop();
     }
     let second = tests.split_off(tests.len() / 2);
-    Some(binary(joined(tests, op)?, op, joined(second, op)?))
+    Some(binary(combine(tests, op)?, op, combine(second, op)?))
 }
 
 fn binary(left: Expr, op: &Op, right: Expr) -> Expr {

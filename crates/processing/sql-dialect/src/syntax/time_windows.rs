@@ -1,7 +1,7 @@
 //! Rewrites `hop(orders, ...)` to `hop((SELECT * FROM orders), ...)`, and `session` likewise. DataFusion looks up tables
 //! before it plans, and finds only those after a FROM.
 
-use crate::dialect::Postgres;
+use crate::grammar::Postgres;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, TableFactor, VisitMut, VisitorMut};
 use datafusion::sql::sqlparser::parser::Parser;

@@ -3,8 +3,8 @@
 
 use super::normalized;
 use crate::Error;
-use crate::rows_of_arrays::call_with;
-use crate::statement::refused;
+use crate::set_returning::call_with;
+use crate::statement::unsupported;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, ExceptSelectItem, Expr, Ident, JoinConstraint, JoinOperator, OrderByKind, Query, Select,
     SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableFactor, TableWithJoins, VisitMut, VisitorMut,
@@ -51,12 +51,12 @@ fn is_alias(expr: &Expr, select: &Select) -> bool {
         .any(|item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if normalized(alias) == normalized(name)))
 }
 
-fn rewrite_select(select: &mut Select) -> Result<Option<Merged>, Error> {
+fn rewrite_select(select: &mut Select) -> Result<Option<MergedColumns>, Error> {
     let kinds: Vec<Kind> = select.from.iter_mut().flat_map(merging_joins).collect();
     if kinds.is_empty() {
         return Ok(None);
     }
-    if let Some((rewritten, merged)) = resolved(select.clone()) {
+    if let Some((rewritten, merged)) = resolve(select.clone()) {
         *select = rewritten;
         return Ok(Some(merged));
     }
@@ -64,7 +64,7 @@ fn rewrite_select(select: &mut Select) -> Result<Option<Merged>, Error> {
     if kinds.iter().all(|kind| *kind == Kind::Inner || (*kind == Kind::Left && !has_star)) {
         return Ok(None);
     }
-    Err(refused("this form of outer join with USING or NATURAL", "write its condition with ON"))
+    Err(unsupported("this form of outer join with USING or NATURAL", "write its condition with ON"))
 }
 
 fn merging_joins(from: &mut TableWithJoins) -> Vec<Kind> {
@@ -93,9 +93,10 @@ const fn parts(join: &mut JoinOperator) -> Option<(Kind, &mut JoinConstraint)> {
 }
 
 /// Returns `None` if the rewrite would need the schemas of the tables.
-fn resolved(mut select: Select) -> Option<(Select, Merged)> {
+fn resolve(mut select: Select) -> Option<(Select, MergedColumns)> {
     let [mut from]: [TableWithJoins; 1] = std::mem::take(&mut select.from).try_into().ok()?;
-    let mut merged = Merged { tables: vec![(table_name(&from.relation)?, Vec::new())], columns: Vec::new(), depth: 0 };
+    let mut merged =
+        MergedColumns { tables: vec![(table_name(&from.relation)?, Vec::new())], columns: Vec::new(), depth: 0 };
     for join in &mut from.joins {
         let (table, (kind, constraint)) = (table_name(&join.relation)?, parts(&mut join.join_operator)?);
         let ControlFlow::Continue(()) = constraint.visit(&mut merged);
@@ -119,7 +120,7 @@ fn table_name(table: &TableFactor) -> Option<Ident> {
 }
 
 /// The joins of one FROM. As a visitor, it replaces the names of merged columns by their values.
-struct Merged {
+struct MergedColumns {
     /// Each table with the columns that `*` leaves out.
     tables: Vec<(Ident, Vec<Ident>)>,
     /// Each merged column with its source tables. Its value is the first non-null value among these tables.
@@ -128,7 +129,7 @@ struct Merged {
     depth: usize,
 }
 
-impl Merged {
+impl MergedColumns {
     fn join(&mut self, table: Ident, kind: Kind, constraint: &mut JoinConstraint) -> Option<()> {
         let names: Vec<Ident> = match constraint {
             JoinConstraint::Using(names) => {
@@ -188,7 +189,7 @@ impl Merged {
     }
 }
 
-impl VisitorMut for Merged {
+impl VisitorMut for MergedColumns {
     type Break = Infallible;
 
     fn pre_visit_query(&mut self, _query: &mut Query) -> ControlFlow<Infallible> {

@@ -35,7 +35,7 @@ fn by_key(delta: &Delta, key: &[usize]) -> Result<Delta> {
         return internal_err!("two rows of a view have the same key");
     }
     let mut chosen = groups.firsts;
-    for (row, group) in groups.of_row.iter().enumerate().filter(|(row, _)| delta.weights[*row] > 0) {
+    for (row, group) in groups.group_of_row.iter().enumerate().filter(|(row, _)| delta.weights[*row] > 0) {
         chosen[*group] = row;
     }
     delta.take(&chosen)

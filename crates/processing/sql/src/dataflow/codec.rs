@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, Schema};
 use arrow::row::{RowConverter, Rows, SortField};
 use datafusion::common::utils::normalize_float_zero;
 use datafusion::common::{HashMap, Result};
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 
 pub(crate) struct Codec {
     converter: RowConverter,
@@ -30,23 +30,23 @@ impl Codec {
             let field = SortField::new_with_options(data_type.clone(), *options);
             if !RowConverter::supports_fields(std::slice::from_ref(&field)) {
                 let what = format!("a value of the type {data_type} in the state of a view");
-                return Err(refused(&what, "select the parts that you need from it").into());
+                return Err(unsupported(&what, "select the parts that you need from it").into());
             }
             fields.push(field);
         }
         Ok(Self { converter: RowConverter::new(fields)?, types: columns.into_iter().map(|column| column.0).collect() })
     }
 
-    pub(super) fn encode(&self, columns: &[ArrayRef]) -> Result<Encoded> {
+    pub(super) fn encode(&self, columns: &[ArrayRef]) -> Result<EncodedRows> {
         if columns.is_empty() {
-            return Ok(Encoded(None));
+            return Ok(EncodedRows(None));
         }
         let columns = columns.iter().zip(&self.types).map(|(array, data_type)| conform(array.clone(), data_type));
-        Ok(Encoded(Some(self.converter.convert_columns(&columns.collect::<Result<Vec<_>>>()?)?)))
+        Ok(EncodedRows(Some(self.converter.convert_columns(&columns.collect::<Result<Vec<_>>>()?)?)))
     }
 
     /// Encodes values that are compared for equality, where -0.0 equals 0.0.
-    pub(super) fn encode_keys(&self, columns: &[ArrayRef]) -> Result<Encoded> {
+    pub(super) fn encode_keys(&self, columns: &[ArrayRef]) -> Result<EncodedRows> {
         self.encode(&columns.iter().map(normalize_float_zero).collect::<Vec<_>>())
     }
 
@@ -57,9 +57,9 @@ impl Codec {
 }
 
 /// Encoded rows; `None` if they have no columns.
-pub(super) struct Encoded(Option<Rows>);
+pub(super) struct EncodedRows(Option<Rows>);
 
-impl Encoded {
+impl EncodedRows {
     pub(super) fn get(&self, row: usize) -> &[u8] {
         self.0.as_ref().map_or(&[], |rows| rows.row(row).data())
     }
@@ -67,13 +67,13 @@ impl Encoded {
 
 /// Rows of one batch, grouped by key. Groups are numbered in the order of their first rows.
 pub(super) struct Groups {
-    pub(super) of_row: Vec<usize>,
+    pub(super) group_of_row: Vec<usize>,
     /// First row of each group.
     pub(super) firsts: Vec<usize>,
 }
 
 impl Groups {
-    pub(super) fn of(keys: &Encoded, rows: usize) -> Self {
+    pub(super) fn of(keys: &EncodedRows, rows: usize) -> Self {
         let (mut numbers, mut firsts) = (HashMap::<&[u8], usize>::with_capacity(rows / 4), Vec::new());
         let number = |row| {
             *numbers.entry(keys.get(row)).or_insert_with(|| {
@@ -81,7 +81,7 @@ impl Groups {
                 firsts.len() - 1
             })
         };
-        Self { of_row: (0..rows).map(number).collect(), firsts }
+        Self { group_of_row: (0..rows).map(number).collect(), firsts }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -91,14 +91,14 @@ impl Groups {
     /// Adds up one number per row by group.
     pub(super) fn sums(&self, weights: &[i64]) -> Vec<i64> {
         let mut sums = vec![0; self.len()];
-        self.of_row.iter().zip(weights).for_each(|(group, weight)| sums[*group] += weight);
+        self.group_of_row.iter().zip(weights).for_each(|(group, weight)| sums[*group] += weight);
         sums
     }
 
     /// Returns the rows of each group.
     pub(super) fn members(&self) -> Vec<Vec<usize>> {
         let mut members = vec![Vec::new(); self.len()];
-        self.of_row.iter().enumerate().for_each(|(row, group)| members[*group].push(row));
+        self.group_of_row.iter().enumerate().for_each(|(row, group)| members[*group].push(row));
         members
     }
 }

@@ -22,12 +22,12 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::physical_expr::create_physical_expr;
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::Time;
 
-const QUERY_IT: &str = "leave it out, and use it in a query over the result";
+const USE_A_QUERY: &str = "leave it out, and use it in a query over the result";
 /// Maximum number of unique keys that are tracked for one node. Joins multiply them.
 const KEYS_MAX: usize = 16;
 
@@ -45,7 +45,7 @@ pub(crate) fn compile(state: &SessionState, plan: &LogicalPlan, options: Options
 struct Properties {
     is_append_only: bool,
     /// Set if the number of rows grows with the number of records, not with the number of keys or groups.
-    is_log: bool,
+    grows_with_records: bool,
     /// Set if a topic is read below this node other than through `latest`.
     reads_records: bool,
     /// Sets of columns that are unique, the preferred one first.
@@ -55,7 +55,7 @@ struct Properties {
 }
 
 /// A compiled node. Nodes above it can still give it a limit or an expiry.
-struct Draft<'a> {
+struct DraftNode<'a> {
     plan: &'a LogicalPlan,
     inputs: Vec<usize>,
     operator: Operator,
@@ -67,7 +67,7 @@ type Compiled = (Operator, Properties);
 struct Compiler<'a> {
     state: &'a SessionState,
     options: Options,
-    drafts: Vec<Draft<'a>>,
+    drafts: Vec<DraftNode<'a>>,
     sources: Vec<Source>,
     /// Event time by source, as an expression over unqualified columns.
     event_times: BTreeMap<usize, Expr>,
@@ -80,7 +80,7 @@ impl<'a> Compiler<'a> {
         let inputs = plan.inputs().into_iter().map(|input| self.node(input)).collect::<Result<Vec<_>>>()?;
         // A subquery that occurs twice runs once, except for joins and windows, which their parent nodes can still modify.
         let is_shared = !matches!(plan, LogicalPlan::Join(_) | LogicalPlan::Window(_));
-        let is_same = |draft: &Draft<'_>| is_shared && draft.inputs == inputs && draft.plan == plan;
+        let is_same = |draft: &DraftNode<'_>| is_shared && draft.inputs == inputs && draft.plan == plan;
         if let Some(index) = self.drafts.iter().position(is_same) {
             return Ok(index);
         }
@@ -90,7 +90,7 @@ impl<'a> Compiler<'a> {
             return Err(self.refuse("grouping, ranking or DISTINCT over a topic", "use CREATE MATERIALIZED VIEW"));
         }
         properties.keys.truncate(KEYS_MAX);
-        self.drafts.push(Draft { plan, inputs, operator, properties });
+        self.drafts.push(DraftNode { plan, inputs, operator, properties });
         Ok(self.drafts.len() - 1)
     }
 
@@ -110,9 +110,9 @@ impl<'a> Compiler<'a> {
             LogicalPlan::Join(join) => self.join(join, [inputs[0], inputs[1]]),
             LogicalPlan::Window(window) => self.window(window, inputs[0]),
             LogicalPlan::Sort(sort) => self.sort(sort, inputs[0]),
-            LogicalPlan::Limit(_) => Err(self.refuse("OFFSET, or LIMIT without ORDER BY,", QUERY_IT)),
-            LogicalPlan::RecursiveQuery(_) => Err(self.refuse("WITH RECURSIVE", QUERY_IT)),
-            _ => Err(self.refuse("this kind of query", QUERY_IT)),
+            LogicalPlan::Limit(_) => Err(self.refuse("OFFSET, or LIMIT without ORDER BY,", USE_A_QUERY)),
+            LogicalPlan::RecursiveQuery(_) => Err(self.refuse("WITH RECURSIVE", USE_A_QUERY)),
+            _ => Err(self.refuse("this kind of query", USE_A_QUERY)),
         }
     }
 
@@ -121,7 +121,7 @@ impl<'a> Compiler<'a> {
         let (schema, mut expiry, mut windows) = (self.schema(input), Expiry::default(), Vec::new());
         for (index, key) in keys.iter().enumerate() {
             let Some(mut time) = self.time_of(input, key).filter(|time| time.is_window) else { continue };
-            if self.adopt(&mut time)? {
+            if self.apply_requirements(&mut time)? {
                 expiry.0.push((self.expression(key, schema)?, time.lag_ms));
             }
             windows.push((index, time));
@@ -154,7 +154,7 @@ impl<'a> Compiler<'a> {
 
     fn refuse(&self, what: &str, instead: &str) -> DataFusionError {
         let place = if self.options.emit == Emit::Stream { "stream" } else { "materialized view" };
-        refused(&format!("{what} in a {place}"), instead).into()
+        unsupported(&format!("{what} in a {place}"), instead).into()
     }
 }
 

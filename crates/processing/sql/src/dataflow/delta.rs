@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::{Result, exec_err};
 use datafusion::physical_expr::PhysicalExpr;
-use millstream_sql_dialect::volume;
+use millstream_sql_dialect::array_bytes;
 use std::sync::Arc;
 
 /// Maximum memory for the copies of rows whose weight is above one.
@@ -58,7 +58,7 @@ impl Delta {
 
     /// Average memory of a row with its weight.
     pub(super) fn row_bytes(&self) -> usize {
-        let bytes: usize = self.columns().iter().map(|column| volume(column)).sum();
+        let bytes: usize = self.columns().iter().map(|column| array_bytes(column)).sum();
         bytes / self.len().max(1) + size_of::<i64>()
     }
 

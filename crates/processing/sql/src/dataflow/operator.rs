@@ -12,7 +12,7 @@ pub(super) mod top_n;
 pub(super) mod unnest;
 
 use super::Input;
-use super::codec::{Codec, Encoded, Groups};
+use super::codec::{Codec, EncodedRows, Groups};
 use super::delta::{Delta, Expression};
 use super::expiry::Expiry;
 use super::store::{Slot, Store};
@@ -79,21 +79,21 @@ pub(crate) struct Grouping {
 }
 
 impl Grouping {
-    fn split(&self, input: &Delta) -> Result<Grouped> {
+    fn split(&self, input: &Delta) -> Result<BatchGroups> {
         let keys = self.codec.encode_keys(&input.evaluate_all(&self.keys)?)?;
         let groups = Groups::of(&keys, input.len());
-        Ok(Grouped { expiries: self.expiry.of(&input.take(&groups.firsts)?)?, keys, groups })
+        Ok(BatchGroups { expiries: self.expiry.of(&input.take(&groups.firsts)?)?, keys, groups })
     }
 }
 
 /// Groups that one batch touches.
-struct Grouped {
+struct BatchGroups {
     groups: Groups,
-    keys: Encoded,
+    keys: EncodedRows,
     expiries: Vec<i64>,
 }
 
-impl Grouped {
+impl BatchGroups {
     fn slot(&self, table: usize, group: usize) -> Slot<'_> {
         Slot { table, expiry: self.expiries[group], key: self.keys.get(self.groups.firsts[group]) }
     }

@@ -74,7 +74,7 @@ pub(super) struct Store {
     undo: Vec<Undo>,
     addresses: Vec<u8>,
     /// Length of the part of `undo` that `take_changed` has reported.
-    taken: usize,
+    reported: usize,
 }
 
 impl Store {
@@ -83,7 +83,13 @@ impl Store {
         if tables > limit {
             return Err(Error::TooComplex { what: "a number of state tables of", value: tables, limit });
         }
-        Ok(Self { tables: vec![BTreeMap::new(); tables], bytes: 0, undo: Vec::new(), addresses: Vec::new(), taken: 0 })
+        Ok(Self {
+            tables: vec![BTreeMap::new(); tables],
+            bytes: 0,
+            undo: Vec::new(),
+            addresses: Vec::new(),
+            reported: 0,
+        })
     }
 
     pub(super) const fn bytes(&self) -> usize {
@@ -156,7 +162,7 @@ impl Store {
             }
         }
         self.addresses = addresses;
-        self.taken = self.taken.min(savepoint);
+        self.reported = self.reported.min(savepoint);
     }
 
     pub(super) fn commit(&mut self) {
@@ -165,12 +171,12 @@ impl Store {
         self.addresses.shrink_to(2 * self.addresses.len());
         self.undo.clear();
         self.addresses.clear();
-        self.taken = 0;
+        self.reported = 0;
     }
 
     /// Visits the entries that changed since the last call. A pane that was created and expired in between costs nothing.
     pub(super) fn take_changed(&mut self, visit: &mut Visitor<'_>) {
-        let from = std::mem::replace(&mut self.taken, self.undo.len());
+        let from = std::mem::replace(&mut self.reported, self.undo.len());
         let (mut created, mut seen) = (HashSet::<PaneId>::new(), HashSet::<&[u8]>::new());
         for undo in &self.undo[from..] {
             match undo {

@@ -18,7 +18,7 @@ const PARTITIONS: Slot<'static> = Slot::permanent(TIMES, b"p");
 
 /// A row that was left out because of its event time.
 #[derive(Debug)]
-pub(crate) struct Late {
+pub(crate) struct LateRow {
     /// Index in [`Input::rows`].
     pub(crate) row: u32,
     pub(crate) reason: String,
@@ -54,7 +54,7 @@ pub(super) fn of_partition(store: &Store, source: usize, partition: i32) -> Opti
 }
 
 /// Separates the rows that are on time from the others, and moves the event time of their partition.
-pub(super) fn admit(program: &Program, store: &mut Store, input: Input<'_>) -> Result<(RecordBatch, Vec<Late>)> {
+pub(super) fn admit(program: &Program, store: &mut Store, input: Input<'_>) -> Result<(RecordBatch, Vec<LateRow>)> {
     let Some(event_time) = program.sources.get(input.source).and_then(|source| source.event_time.as_ref()) else {
         return Ok((input.rows.clone(), Vec::new()));
     };
@@ -79,7 +79,7 @@ pub(super) fn admit(program: &Program, store: &mut Store, input: Input<'_>) -> R
                 continue;
             }
         };
-        late.push(Late { row, reason });
+        late.push(LateRow { row, reason });
     }
     if let Some(time) = highest.filter(|_| highest > of_partition(store, input.source, input.partition)) {
         store.set(PARTITIONS, &item(input.source, input.partition), Some(&time.to_le_bytes()));

@@ -44,17 +44,17 @@ const ENDLESS: [&str; 12] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_without_a_reader_gives_its_threads_back() {
+async fn abandoned_query_frees_its_threads() {
     let engine = engine();
     for sql in ENDLESS {
         let mut query = engine.query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
         let early = tokio::time::timeout(Duration::from_millis(200), query.next()).await;
         assert!(early.is_err(), "{sql}: {early:?}");
-        let watch = Arc::downgrade(&query.threads.watch);
+        let budget = Arc::downgrade(&query.threads.budget);
         drop(query);
         let ended = tokio::time::timeout(Duration::from_secs(20), async {
             // Each thread of the query holds a reference.
-            while watch.strong_count() > 0 {
+            while budget.strong_count() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         });
@@ -63,7 +63,7 @@ async fn a_query_without_a_reader_gives_its_threads_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stops_cancels_its_queries() {
+async fn stopping_node_cancels_its_queries() {
     let runtime = Runtime::real();
     let engine = engine_on(runtime.clone());
     let long = "SELECT sum(a.value * b.value) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b";

@@ -2,7 +2,7 @@
 
 use super::Words;
 use crate::Error;
-use millstream_sql_dialect::{StatementKind, refused, statement_kind};
+use millstream_sql_dialect::{StatementKind, statement_kind, unsupported};
 use std::collections::BTreeMap;
 
 /// A statement by its effect.
@@ -85,8 +85,8 @@ impl Command {
             let (if_exists, name) = (words.skip_over("IF EXISTS"), words.table()?);
             words.end().map(|()| Self::DropView { name, if_exists })
         } else if words.skip_over("CANCEL QUERY") {
-            let wrong = words.expected("an id from SHOW QUERIES");
-            let id = words.value().ok().and_then(|id| id.parse().ok()).ok_or(wrong)?;
+            let error = words.expected("an id from SHOW QUERIES");
+            let id = words.value().ok().and_then(|id| id.parse().ok()).ok_or(error)?;
             words.end().map(|()| Self::Cancel(id))
         } else {
             Ok(match statement_kind(sql)? {
@@ -133,7 +133,10 @@ fn column(words: &mut Words<'_>) -> Result<String, Error> {
     let name = words.name()?;
     let sql_type: Vec<String> = words.item().iter().map(ToString::to_string).collect();
     if sql_type.iter().any(|word| CONSTRAINTS.contains(&word.to_ascii_uppercase().as_str())) {
-        return Err(refused("a constraint or default", "write only names and types, or register a schema with rules"));
+        return Err(unsupported(
+            "a constraint or default",
+            "write only names and types, or register a schema with rules",
+        ));
     }
     Ok(format!("CAST(NULL AS {}) AS \"{}\"", sql_type.join(" "), name.replace('"', "\"\"")))
 }

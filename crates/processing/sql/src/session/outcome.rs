@@ -12,7 +12,7 @@ pub enum Outcome {
         /// PostgreSQL's command tag, such as `INSERT 0 3`.
         tag: String,
         /// Description for people.
-        sentence: String,
+        message: String,
         /// Records that the query of the statement skipped.
         left_out: Vec<LeftOut>,
     },

@@ -64,7 +64,7 @@ pub(super) fn bind(statement: &mut Statement, parameters: &[Parameter], keeps_un
 }
 
 /// Returns a field with the inferred type of each of `count` parameters.
-pub(super) fn inferred(plan: Option<&LogicalPlan>, count: usize) -> Result<Schema, DataFusionError> {
+pub(super) fn inferred_types(plan: Option<&LogicalPlan>, count: usize) -> Result<Schema, DataFusionError> {
     let mut types = vec![DataType::Null; count];
     let mut infer = |expr: &Planned, data_type: Option<&DataType>| {
         if let Planned::Placeholder(placeholder) = expr

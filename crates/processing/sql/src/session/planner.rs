@@ -4,7 +4,7 @@ use super::saved_views::WithViews;
 use super::{Relations, Request, Right, Session, parameters, show};
 use crate::Error;
 use crate::catalog::CATALOG;
-use crate::engine::physical;
+use crate::engine::execute_plan;
 use crate::query::Context;
 use arrow::datatypes::SchemaRef;
 use datafusion::error::DataFusionError;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Maximum depth of views that read views.
-const VIEWS_DEEP_MAX: usize = 8;
+const VIEW_DEPTH_MAX: usize = 8;
 
 /// Result of planning. All goals but `Rows` give a stream that has only a schema.
 #[derive(PartialEq, Eq)]
@@ -61,13 +61,13 @@ impl Planner {
         if self.views.iter().any(|outer| outer == name) {
             return invalid("reads itself; give the new view another name");
         }
-        if self.views.len() >= VIEWS_DEEP_MAX {
-            return invalid(&format!("is nested in {VIEWS_DEEP_MAX} views, which is the limit; combine some of them"));
+        if self.views.len() >= VIEW_DEPTH_MAX {
+            return invalid(&format!("is nested in {VIEW_DEPTH_MAX} views, which is the limit; combine some of them"));
         }
         let mut inner = self.clone();
         inner.views.push(name.to_owned());
         let mut statement = parse_query(query)?;
-        standard(&mut statement).map(|sql| parameters::bind(sql, &[], false)).transpose()?;
+        standard_sql(&mut statement).map(|sql| parameters::bind(sql, &[], false)).transpose()?;
         let plan = logical_plan(&inner.state()?, statement).await?;
         let mut names = HashSet::new();
         if let Some(repeated) = plan.schema().fields().iter().find(|field| !names.insert(field.name())) {
@@ -82,18 +82,18 @@ impl Planner {
             Goal::ParameterTypes => {
                 // Many functions cannot be planned with an argument of unknown type.
                 let plan = self.plan(&mut state, &request, &goal).await.ok();
-                return Ok(empty(Arc::new(parameters::inferred(plan.as_ref(), request.parameters.len())?)));
+                return Ok(empty(Arc::new(parameters::inferred_types(plan.as_ref(), request.parameters.len())?)));
             }
             Goal::View(name) => {
                 let plan = self.view(name, &request.sql).await?;
-                self.context.log.require_named(Right::Read)?;
+                self.context.log.require_on_referenced(Right::Read)?;
                 plan
             }
             Goal::Rows | Goal::Columns => self.plan(&mut state, &request, &goal).await?,
         };
         if goal == Goal::Rows {
             self.is_planned.store(true, Ordering::Relaxed);
-            return physical(state, plan).await;
+            return execute_plan(state, plan).await;
         }
         let analyzed = state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})?;
         Ok(empty(analyzed.schema().inner().clone()))
@@ -105,10 +105,10 @@ impl Planner {
         request: &Request,
         goal: &Goal,
     ) -> Result<LogicalPlan, DataFusionError> {
-        let shown = show::query(&request.sql, &self.context).await?;
-        let mut statement = parse_query(shown.as_ref().unwrap_or(&request.sql))?;
+        let show_query = show::query(&request.sql, &self.context).await?;
+        let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql))?;
         let mut right = Right::Read;
-        if let Some(sql) = standard(&mut statement) {
+        if let Some(sql) = standard_sql(&mut statement) {
             parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;
             if let Some(frontend) = &request.frontend {
                 // The frontend gets a separate context, because it only describes topics and must not need the right to read them.
@@ -128,7 +128,7 @@ impl Planner {
             state.config_mut().options_mut().sql_parser.enable_subquery_sort_elimination = false;
         }
         let plan = logical_plan(state, statement).await?;
-        self.context.log.require_named(right)?;
+        self.context.log.require_on_referenced(right)?;
         Ok(plan)
     }
 
@@ -140,9 +140,9 @@ impl Planner {
 }
 
 /// Returns the standard SQL in a statement of DataFusion.
-fn standard(statement: &mut Statement) -> Option<&mut Sql> {
+fn standard_sql(statement: &mut Statement) -> Option<&mut Sql> {
     match statement {
-        Statement::Explain(explain) => standard(&mut explain.statement),
+        Statement::Explain(explain) => standard_sql(&mut explain.statement),
         Statement::Statement(sql) => Some(sql),
         _ => None,
     }

@@ -31,8 +31,9 @@ pub fn table_schema(topic: &str, columns: &Schema) -> Result<Option<String>, Err
 
 /// Returns the columns to which the values of a row go.
 pub(super) fn target_columns(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec<FieldRef>, Error> {
-    let layout = Layout::of(&insert.topic, Rows::Good, schemas)?;
-    let targets = if insert.columns.is_empty() { value_columns(&layout) } else { named(&layout, &insert.columns)? };
+    let layout = Layout::of(&insert.topic, Rows::Valid, schemas)?;
+    let targets =
+        if insert.columns.is_empty() { value_columns(&layout) } else { match_by_name(&layout, &insert.columns)? };
     Ok(targets.into_iter().map(|index| layout.schema.fields()[index].clone()).collect())
 }
 
@@ -63,9 +64,12 @@ impl RecordWriter {
     /// # Errors
     /// The columns are not those of the topic, or its schema is not usable.
     pub fn new(insert: &Insert, rows: &Schema, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
-        let layout = Layout::of(&insert.topic, Rows::Good, schemas)?;
-        let targets =
-            if insert.columns.is_empty() { in_order(&layout, rows) } else { named(&layout, &insert.columns)? };
+        let layout = Layout::of(&insert.topic, Rows::Valid, schemas)?;
+        let targets = if insert.columns.is_empty() {
+            match_by_position(&layout, rows)
+        } else {
+            match_by_name(&layout, &insert.columns)?
+        };
         if targets.len() != rows.fields().len() {
             let (given, wanted) = (rows.fields().len(), targets.len());
             let reason = format!(
@@ -92,7 +96,7 @@ impl RecordWriter {
         let parts = self.parts(batch)?;
         let mut records = Columns::default();
         for row in 0..batch.num_rows() {
-            let encoded = self.value(&parts.fields, row).map_err(|error| self.misfit("a row", &error))?;
+            let encoded = self.value(&parts.fields, row).map_err(|error| self.mismatch("a row", &error))?;
             let value = encoded.as_deref().or_else(|| bytes(parts.value.as_ref(), row));
             let times = parts.timestamp.as_ref().filter(|times| times.is_valid(row));
             let time = times.map_or(now.0, |times| times.as_primitive::<TimestampMillisecondType>().value(row));
@@ -103,7 +107,7 @@ impl RecordWriter {
                 .map(|lists| lists.as_list::<i32>().value(row));
             let headers = pairs.iter().flat_map(|pairs| {
                 let [names, values] = [0, 1].map(|index| pairs.as_struct().column(index).as_string::<i32>());
-                names.iter().zip(values).map(|(name, value)| (name.unwrap_or_default(), value.map(stored)))
+                names.iter().zip(values).map(|(name, value)| (name.unwrap_or_default(), value.map(decode_hex)))
             });
             let headers: Vec<_> = headers.collect();
             let headers = headers.iter().map(|(name, value)| (*name, value.as_deref()));
@@ -116,7 +120,8 @@ impl RecordWriter {
         let mut parts = Parts::default();
         for ((source, column), index) in batch.schema_ref().fields().iter().zip(batch.columns()).zip(&self.targets) {
             let target = &self.layout.schema.fields()[*index];
-            let misfit = |reason: String| self.misfit(&format!("a value for the column {:?}", target.name()), &reason);
+            let misfit =
+                |reason: String| self.mismatch(&format!("a value for the column {:?}", target.name()), &reason);
             match self.layout.parts[*index] {
                 Part::Field(field) => {
                     let texts = self.json_texts(source, column, target).map_err(misfit)?;
@@ -198,7 +203,7 @@ impl RecordWriter {
         Ok(Some(value))
     }
 
-    fn misfit(&self, what: &str, reason: &dyn Display) -> Error {
+    fn mismatch(&self, what: &str, reason: &dyn Display) -> Error {
         Error::Invalid {
             reason: format!("{what} does not fit the topic {:?}, so no row was written: {reason}", self.layout.topic),
         }
@@ -210,7 +215,7 @@ fn value_columns(layout: &Layout) -> Vec<usize> {
 }
 
 /// Assigns metadata columns by name, and the others to the fields in order.
-fn in_order(layout: &Layout, rows: &Schema) -> Vec<usize> {
+fn match_by_position(layout: &Layout, rows: &Schema) -> Vec<usize> {
     let mut fields = value_columns(layout).into_iter();
     let target = |column: &FieldRef| match METADATA.contains(&column.name().as_str()) {
         true => layout.schema.index_of(column.name()).ok(),
@@ -219,7 +224,7 @@ fn in_order(layout: &Layout, rows: &Schema) -> Vec<usize> {
     rows.fields().iter().filter_map(target).collect()
 }
 
-fn named(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Error> {
+fn match_by_name(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Error> {
     let target = |column: &String| {
         if [PARTITION, OFFSET].contains(&column.as_str()) {
             return Err(Error::Invalid {
@@ -264,11 +269,11 @@ fn binary(source: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, String> {
         nested if nested.is_nested() => json(source, column)?,
         _ => cast(column, &DataType::Utf8)?.as_string().clone(),
     };
-    Ok(Arc::new(texts.iter().map(|text| text.map(stored)).collect::<BinaryArray>()))
+    Ok(Arc::new(texts.iter().map(|text| text.map(decode_hex)).collect::<BinaryArray>()))
 }
 
 /// Decodes the `\xff00` notation, which queries use for bytes that are not UTF-8.
-fn stored(text: &str) -> Vec<u8> {
+fn decode_hex(text: &str) -> Vec<u8> {
     let bytes = text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok());
     bytes.filter(|bytes| std::str::from_utf8(bytes).is_err()).unwrap_or_else(|| text.into())
 }

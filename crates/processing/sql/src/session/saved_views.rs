@@ -46,19 +46,19 @@ impl CatalogProvider for WithViews {
 
     fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
         let topics = Catalog(self.0.context.clone()).schema(name)?;
-        Some(if name == PUBLIC { Arc::new(Public { topics, views: self.clone() }) } else { topics })
+        Some(if name == PUBLIC { Arc::new(PublicSchema { topics, views: self.clone() }) } else { topics })
     }
 }
 
 /// Topics and views. A topic hides a view with its name.
 #[derive(Debug)]
-struct Public {
+struct PublicSchema {
     topics: Arc<dyn SchemaProvider>,
     views: WithViews,
 }
 
 #[async_trait]
-impl SchemaProvider for Public {
+impl SchemaProvider for PublicSchema {
     fn table_names(&self) -> Vec<String> {
         let mut names = self.topics.table_names();
         names.extend(self.views.0.session.views.names().into_iter().filter(|name| self.views.query(name).is_some()));

@@ -3,7 +3,7 @@
 use super::Words;
 use crate::query::Context;
 use crate::{Error, SystemTable};
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 
 const LISTS: [(&str, &str); 5] = [
     ("TOPICS", "name, partitions, records, bytes FROM system.topics WHERE NOT internal"),
@@ -32,7 +32,7 @@ pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>
         return Ok(None);
     }
     let Some((kind, table)) = DEFINITIONS.into_iter().find(|(phrase, _)| words.skip_over(phrase)) else {
-        return Err(refused("this SHOW CREATE", "name a STREAM, VIEW or MATERIALIZED VIEW, or use DESCRIBE topic"));
+        return Err(unsupported("this SHOW CREATE", "name a STREAM, VIEW or MATERIALIZED VIEW, or use DESCRIBE topic"));
     };
     let name = words.table()?;
     words.end()?;

@@ -3,12 +3,12 @@
 use crate::Error;
 use crate::catalog::{CATALOG, PUBLIC};
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_sql_dialect::{Placed, tokens};
+use millstream_sql_dialect::{PositionedToken, tokens};
 
 /// A position in the tokens of a statement, without white space and comments.
 pub struct Words<'a> {
     text: &'a str,
-    tokens: Vec<Placed>,
+    tokens: Vec<PositionedToken>,
     next: usize,
 }
 
@@ -17,14 +17,14 @@ impl<'a> Words<'a> {
     /// The text is too large, or a string in it is not terminated.
     pub fn new(text: &'a str) -> Result<Self, Error> {
         let mut tokens = tokens(text)?;
-        tokens.retain(|placed| !matches!(placed.token, Token::Whitespace(_) | Token::SemiColon));
+        tokens.retain(|positioned| !matches!(positioned.token, Token::Whitespace(_) | Token::SemiColon));
         Ok(Self { text, tokens, next: 0 })
     }
 
     /// Returns whether these keywords and signs follow. They are separated by spaces, and their case is ignored.
     #[must_use]
     pub fn follows(&self, phrase: &str) -> bool {
-        let mut rest = self.tokens[self.next..].iter().map(|placed| placed.token.to_string());
+        let mut rest = self.tokens[self.next..].iter().map(|positioned| positioned.token.to_string());
         phrase.split(' ').all(|word| rest.next().is_some_and(|token| token.eq_ignore_ascii_case(word)))
     }
 
@@ -129,16 +129,16 @@ impl<'a> Words<'a> {
     pub(super) fn query(&self) -> Result<String, Error> {
         let is_query = ["SELECT", "WITH", "VALUES", "("].iter().any(|word| self.follows(word));
         let first = self.tokens.get(self.next).filter(|_| is_query).ok_or_else(|| self.expected("SELECT or VALUES"))?;
-        Ok(self.text[first.at..].to_owned())
+        Ok(self.text[first.offset..].to_owned())
     }
 
     /// Returns the byte offset of the next token.
     pub(super) fn offset(&self) -> usize {
-        self.tokens.get(self.next).map_or(self.text.len(), |placed| placed.at)
+        self.tokens.get(self.next).map_or(self.text.len(), |positioned| positioned.offset)
     }
 
     fn peek(&self) -> Option<&Token> {
-        self.tokens.get(self.next).map(|placed| &placed.token)
+        self.tokens.get(self.next).map(|positioned| &positioned.token)
     }
 
     pub(super) fn expected(&self, what: &str) -> Error {

@@ -6,7 +6,7 @@ use super::wildcard;
 use crate::query::Context;
 use crate::topic::layout::Layout;
 use crate::topic::table::TopicTable;
-use crate::view::compile::Census;
+use crate::view::compile::PlanCounts;
 use crate::view::options::StateOptions;
 use crate::view::table::ViewTable;
 use crate::{Error, view};
@@ -19,7 +19,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_sql_dialect::{logical_plan, parse_continuous_query, refused};
+use millstream_sql_dialect::{logical_plan, parse_continuous_query, unsupported};
 use std::any::Any;
 use std::sync::Arc;
 
@@ -46,12 +46,12 @@ pub(crate) enum Step {
 pub(crate) async fn spec(state: &SessionState, sql: &str, context: &Arc<Context>) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
     let plan = logical(state, &header.query, context, header.is_view).await?;
-    let spec = if header.is_view || Census::of(&plan)?.needs_state() {
+    let spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
         view::compile::spec(state, &plan, &header, context)?
     } else {
         let program = chain(state, &plan, context)?;
         if header.state != StateOptions::default() {
-            return Err(refused("an option for windows or state in a stream without a join", "remove it"));
+            return Err(unsupported("an option for windows or state in a stream without a join", "remove it"));
         }
         header.spec(&program.input, &program.schema)?
     };
@@ -80,7 +80,7 @@ pub(crate) async fn logical(
     let mut statement = parse_continuous_query(query)?;
     wildcard::narrow(&mut statement, context, is_view);
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {
-        return Err(refused(
+        return Err(unsupported(
             if is_view { "a view without a SELECT" } else { "a stream without a SELECT" },
             "write AS SELECT ... FROM topic",
         ));
@@ -97,7 +97,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
     let provider: &dyn Any = provider.as_ref();
     let view = provider.downcast_ref::<ViewTable>().map(|view| view.table.as_ref());
     let Some(topic) = provider.downcast_ref::<TopicTable>().or(view) else {
-        return Err(refused(&format!("a stream over {}", table.table_name), "a stream reads a topic"));
+        return Err(unsupported(&format!("a stream over {}", table.table_name), "a stream reads a topic"));
     };
     let schema = chain.schema.unwrap_or_else(|| {
         Arc::new(Schema::new(
@@ -117,50 +117,51 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
 /// Rejects operations other than filters and projections over one topic, with an error that names the operation.
 fn check(plan: &LogicalPlan) -> Result<(), Error> {
     let mut found = None;
-    let walked = plan.apply(|node| {
-        found = refused_node(node).or_else(|| refused_expressions(node));
+    let visited = plan.apply(|node| {
+        found = unsupported_node(node).or_else(|| unsupported_expressions(node));
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
-    walked.map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
+    visited.map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
     match found {
-        Some((what, instead)) => Err(refused(&format!("{what} in a stream"), instead)),
+        Some((what, instead)) => Err(unsupported(&format!("{what} in a stream"), instead)),
         None => Ok(()),
     }
 }
 
-const QUERY_IT: &str = "a stream filters, projects and joins; use CREATE MATERIALIZED VIEW, or a query over its output";
+const USE_A_QUERY: &str =
+    "a stream filters, projects and joins; use CREATE MATERIALIZED VIEW, or a query over its output";
 
-fn refused_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
+fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
     match node {
         LogicalPlan::Projection(_)
         | LogicalPlan::Filter(_)
         | LogicalPlan::TableScan(_)
         | LogicalPlan::SubqueryAlias(_) => None,
-        LogicalPlan::Aggregate(_) => Some(("GROUP BY or an aggregate such as count", QUERY_IT)),
-        LogicalPlan::Distinct(_) => Some(("DISTINCT", QUERY_IT)),
-        LogicalPlan::Join(_) => Some(("a join", QUERY_IT)),
+        LogicalPlan::Aggregate(_) => Some(("GROUP BY or an aggregate such as count", USE_A_QUERY)),
+        LogicalPlan::Distinct(_) => Some(("DISTINCT", USE_A_QUERY)),
+        LogicalPlan::Join(_) => Some(("a join", USE_A_QUERY)),
         LogicalPlan::Sort(_) => Some(("ORDER BY", "records keep the order of their partition")),
         LogicalPlan::Limit(_) => Some(("LIMIT or OFFSET", "a stream has no end; filter by WHERE")),
-        LogicalPlan::Window(_) => Some(("a window function", QUERY_IT)),
+        LogicalPlan::Window(_) => Some(("a window function", USE_A_QUERY)),
         LogicalPlan::Union(_) => Some(("UNION", "make a stream of each part, both WITH (topic = 'the same')")),
-        LogicalPlan::Subquery(_) => Some(("a subquery", QUERY_IT)),
+        LogicalPlan::Subquery(_) => Some(("a subquery", USE_A_QUERY)),
         LogicalPlan::Unnest(_) => Some(("unnest", "use a function for one record that becomes many")),
         LogicalPlan::EmptyRelation(_) | LogicalPlan::Values(_) => {
             Some(("a query without a topic", "name a topic after FROM"))
         }
-        LogicalPlan::RecursiveQuery(_) => Some(("WITH RECURSIVE", QUERY_IT)),
-        _ => Some(("this kind of query", QUERY_IT)),
+        LogicalPlan::RecursiveQuery(_) => Some(("WITH RECURSIVE", USE_A_QUERY)),
+        _ => Some(("this kind of query", USE_A_QUERY)),
     }
 }
 
-fn refused_expressions(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
+fn unsupported_expressions(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
     let mut found = None;
     for expression in node.expressions() {
         // The closure returns no errors, so the traversal cannot fail.
         let _ = expression.apply(|inner| {
             found = match inner {
                 Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => {
-                    Some(("a subquery", QUERY_IT))
+                    Some(("a subquery", USE_A_QUERY))
                 }
                 // With one argument, `age` uses the current date.
                 Expr::ScalarFunction(call)
@@ -222,7 +223,7 @@ impl Chain<'_> {
                 reason: "the stream's condition is never true: it would write nothing".to_owned(),
             }
             .into()),
-            _ => Err(refused("this kind of query in a stream", QUERY_IT).into()),
+            _ => Err(unsupported("this kind of query in a stream", USE_A_QUERY).into()),
         }
     }
 }

@@ -18,22 +18,22 @@ pub fn drops_view(sql: &str) -> Result<bool, Error> {
 /// The statement has another form.
 pub fn drop_stream_name(sql: &str) -> Result<(String, bool), Error> {
     let tokens = tokens(sql)?;
-    let solid: Vec<&Token> = tokens
+    let significant: Vec<&Token> = tokens
         .iter()
-        .map(|placed| &placed.token)
+        .map(|positioned| &positioned.token)
         .filter(|token| !matches!(token, Token::Whitespace(_) | Token::SemiColon))
         .collect();
     let is = |token: &Token, text: &str| matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(text));
     let expected = || Error::Syntax {
         reason: "expected DROP STREAM [IF EXISTS] name, or the same with MATERIALIZED VIEW".to_owned(),
     };
-    let rest = match solid.as_slice() {
+    let rest = match significant.as_slice() {
         [drop, stream, rest @ ..] if is(drop, "drop") && is(stream, "stream") => rest,
         [_, _, _, rest @ ..] if drops_view(sql)? => rest,
         _ => return Err(expected()),
     };
     let (rest, if_exists) = match rest {
-        [yes, exists, rest @ ..] if is(yes, "if") && is(exists, "exists") => (rest, true),
+        [if_word, exists, rest @ ..] if is(if_word, "if") && is(exists, "exists") => (rest, true),
         _ => (rest, false),
     };
     match rest {
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dropped_stream_is_named() {
+    fn name_is_parsed() {
         assert_eq!(drop_stream_name("DROP STREAM Late_Flights;"), Ok(("late_flights".to_owned(), false)));
         assert_eq!(drop_stream_name("drop stream if exists \"Late\""), Ok(("Late".to_owned(), true)));
         assert!(drop_stream_name("drop stream").is_err());

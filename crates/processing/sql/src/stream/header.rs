@@ -6,13 +6,13 @@
 //! ```
 
 use super::rekey;
-use crate::view::options::{OF_VIEWS, RecordFormat, StateOptions};
+use crate::view::options::{RecordFormat, StateOptions, VIEW_OPTIONS};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::json_schema;
-use millstream_sql_dialect::{Placed, check_depth, identifier, refused, split_statements, tokens};
+use millstream_sql_dialect::{PositionedToken, check_depth, identifier, split_statements, tokens, unsupported};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 
 /// Name, options and query.
@@ -47,18 +47,22 @@ pub(crate) enum Existing {
 
 /// Maximum length of a topic name in Kafka.
 const NAME_CHARS_MAX: usize = 249;
-const SHAPE: &str = "CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (partitions = 3, on_error = 'fail' | 'skip' | 'dead-letter', topic = 'name', start = 'earliest' | 'latest', processing_guarantee = 'exactly-once' | 'at-least-once', commit_interval_ms = 100)] AS SELECT ... [PARTITION BY column], or CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value)] AS SELECT ...";
+const USAGE: &str = "CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (partitions = 3, on_error = 'fail' | 'skip' | 'dead-letter', topic = 'name', start = 'earliest' | 'latest', processing_guarantee = 'exactly-once' | 'at-least-once', commit_interval_ms = 100)] AS SELECT ... [PARTITION BY column], or CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value)] AS SELECT ...";
 
 impl Header {
     /// Parses a statement.
     pub(crate) fn parse(sql: &str) -> Result<Self, Error> {
         let statements = split_statements(sql)?;
         let [statement] = statements.as_slice() else {
-            return Err(if statements.is_empty() { Error::Empty } else { Error::Several { count: statements.len() } });
+            return Err(if statements.is_empty() {
+                Error::Empty
+            } else {
+                Error::MultipleStatements { count: statements.len() }
+            });
         };
         let tokens = tokens(statement)?;
         check_depth(&tokens)?;
-        let mut rest = Rest(&tokens);
+        let mut rest = Tokens(&tokens);
         rest.word("create")?;
         let mut existing = Existing::Refuse;
         if rest.has_word("or") {
@@ -82,11 +86,11 @@ impl Header {
         }
         rest.word("as")?;
         let (query, clause) = rest.split_at_partition_by();
-        let end = clause.0.first().map_or(statement.len(), |placed| placed.at);
-        header.query = query.first().map_or("", |placed| &statement[placed.at..end]).trim().to_owned();
+        let end = clause.0.first().map_or(statement.len(), |positioned| positioned.offset);
+        header.query = query.first().map_or("", |positioned| &statement[positioned.offset..end]).trim().to_owned();
         header.partition_by = clause.partition_by()?;
         if is_view && !header.partition_by.is_empty() {
-            return Err(refused(
+            return Err(unsupported(
                 "PARTITION BY in a view",
                 "its key is its GROUP BY; use CREATE STREAM to re-key a topic",
             ));
@@ -114,14 +118,14 @@ impl Header {
         })
     }
 
-    fn options(&mut self, rest: &mut Rest<'_>) -> Result<(), Error> {
+    fn options(&mut self, rest: &mut Tokens<'_>) -> Result<(), Error> {
         rest.token(&Token::LParen)?;
         loop {
             let option = rest.name()?.to_ascii_lowercase();
             rest.token(&Token::Eq)?;
             let value = rest.value()?;
-            if self.is_view && !OF_VIEWS.contains(&option.as_str()) {
-                let reason = format!("unknown view option {option:?}; the options are {}", OF_VIEWS.join(", "));
+            if self.is_view && !VIEW_OPTIONS.contains(&option.as_str()) {
+                let reason = format!("unknown view option {option:?}; the options are {}", VIEW_OPTIONS.join(", "));
                 return Err(Error::Invalid { reason });
             }
             if !self.state.set(&option, &value)? {
@@ -136,23 +140,23 @@ impl Header {
     }
 
     fn set(&mut self, option: &str, value: &str) -> Result<(), Error> {
-        let wrong =
+        let invalid =
             |expected: &str| Error::Invalid { reason: format!("the option {option} = {value:?} is not {expected}") };
         match option {
             "partitions" => {
                 let partitions = value.parse().ok().filter(|count| (1..=10_000).contains(count));
-                self.partitions = Some(partitions.ok_or_else(|| wrong("a number from 1 to 10000"))?);
+                self.partitions = Some(partitions.ok_or_else(|| invalid("a number from 1 to 10000"))?);
             }
             "on_error" => {
                 self.on_error = match value {
                     "fail" => ErrorPolicy::Fail,
                     "skip" => ErrorPolicy::Skip,
                     "dead-letter" => ErrorPolicy::DeadLetter,
-                    _ => return Err(wrong("'fail', 'skip' or 'dead-letter'")),
+                    _ => return Err(invalid("'fail', 'skip' or 'dead-letter'")),
                 };
             }
             "format" if self.is_view => {
-                self.format = serde_json::from_value(value.into()).map_err(|_| wrong("'json' or 'avro'"))?;
+                self.format = serde_json::from_value(value.into()).map_err(|_| invalid("'json' or 'avro'"))?;
             }
             "topic" => {
                 check_name(value)?;
@@ -162,19 +166,19 @@ impl Header {
                 self.start_at = match value {
                     "earliest" => StartAt::Earliest,
                     "latest" => StartAt::Latest,
-                    _ => return Err(wrong("'earliest' or 'latest'")),
+                    _ => return Err(invalid("'earliest' or 'latest'")),
                 };
             }
             "processing_guarantee" => {
                 self.guarantee = match value {
                     "exactly-once" => Guarantee::ExactlyOnce,
                     "at-least-once" => Guarantee::AtLeastOnce,
-                    _ => return Err(wrong("'exactly-once' or 'at-least-once'")),
+                    _ => return Err(invalid("'exactly-once' or 'at-least-once'")),
                 };
             }
             "commit_interval_ms" => {
                 let interval = value.parse().ok().filter(|interval| (1..=60_000).contains(interval));
-                self.commit_interval_ms = Some(interval.ok_or_else(|| wrong("a number from 1 to 60000"))?);
+                self.commit_interval_ms = Some(interval.ok_or_else(|| invalid("a number from 1 to 60000"))?);
             }
             _ => {
                 return Err(Error::Invalid {
@@ -189,8 +193,8 @@ impl Header {
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
-    let legal = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
-    if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(legal) || name == "." || name == ".." {
+    let is_valid = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
+    if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(is_valid) || name == "." || name == ".." {
         return Err(Error::Invalid {
             reason: format!(
                 "{name:?} is not a valid topic name: use 1 to {NAME_CHARS_MAX} letters, digits, dots, underscores and dashes"
@@ -202,31 +206,31 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 fn unexpected(token: Option<&Token>) -> Error {
     let found = token.map_or_else(|| "the end".to_owned(), |token| format!("{:?}", token.to_string()));
-    Error::Syntax { reason: format!("{found} is unexpected; the form is {SHAPE}") }
+    Error::Syntax { reason: format!("{found} is unexpected; the form is {USAGE}") }
 }
 
 /// Remaining tokens.
-struct Rest<'a>(&'a [Placed]);
+struct Tokens<'a>(&'a [PositionedToken]);
 
-impl<'a> Rest<'a> {
+impl<'a> Tokens<'a> {
     fn next(&mut self) -> Option<&'a Token> {
-        let at = self.0.iter().position(|placed| !matches!(placed.token, Token::Whitespace(_)))?;
-        let placed = self.0.get(at);
+        let at = self.0.iter().position(|positioned| !matches!(positioned.token, Token::Whitespace(_)))?;
+        let positioned = self.0.get(at);
         self.0 = self.0.get(at + 1..).unwrap_or_default();
-        placed.map(|placed| &placed.token)
+        positioned.map(|positioned| &positioned.token)
     }
 
     /// Splits the tokens before a `PARTITION BY` outside of parentheses, or at their end.
-    fn split_at_partition_by(&self) -> (&'a [Placed], Self) {
+    fn split_at_partition_by(&self) -> (&'a [PositionedToken], Self) {
         let mut depth = 0;
         let at = (0..self.0.len()).find(|at| {
             let token = &self.0[*at].token;
             depth += i32::from(*token == Token::LParen) - i32::from(*token == Token::RParen);
             let is_partition = matches!(token, Token::Word(word) if word.value.eq_ignore_ascii_case("partition"));
-            depth == 0 && is_partition && Rest(&self.0[*at..]).has_words(&["partition", "by"])
+            depth == 0 && is_partition && Tokens(&self.0[*at..]).has_words(&["partition", "by"])
         });
         let (before, clause) = self.0.split_at(at.unwrap_or(self.0.len()));
-        (before, Rest(clause))
+        (before, Tokens(clause))
     }
 
     /// Returns the columns of a `PARTITION BY` clause, if there is one.
@@ -238,7 +242,10 @@ impl<'a> Rest<'a> {
         let mut columns = vec![self.name()?];
         while let Some(token) = self.next() {
             if *token != Token::Comma {
-                return Err(refused("an expression in PARTITION BY", "add it after SELECT with AS, and use that name"));
+                return Err(unsupported(
+                    "an expression in PARTITION BY",
+                    "add it after SELECT with AS, and use that name",
+                ));
             }
             columns.push(self.name()?);
         }
@@ -246,11 +253,11 @@ impl<'a> Rest<'a> {
     }
 
     fn has_word(&self, word: &str) -> bool {
-        Rest(self.0).word(word).is_ok()
+        Tokens(self.0).word(word).is_ok()
     }
 
     fn has_words(&self, words: &[&str]) -> bool {
-        let mut rest = Rest(self.0);
+        let mut rest = Tokens(self.0);
         words.iter().all(|word| rest.word(word).is_ok())
     }
 
@@ -292,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_options_and_query_are_read() {
+    fn name_options_and_query_are_parsed() {
         let sql = "create or replace stream Late with (PARTITIONS = 3, on_error='dead-letter', topic = 'late.flights', start = latest, processing_guarantee = 'at-least-once', commit_interval_ms = 20)\n as select 'as', \"A\" from f;";
         assert_eq!(
             Header::parse(sql),
@@ -316,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_problem() {
         for (sql, words) in [
             ("CREATE STREAM AS SELECT 1", "unexpected"),
             ("CREATE STREAM s SELECT 1", "\"SELECT\" is unexpected; the form is CREATE [OR REPLACE] STREAM"),

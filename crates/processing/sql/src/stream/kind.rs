@@ -70,7 +70,7 @@ impl Kind for StreamKind {
                     partition: partition.partition,
                     schemas: schemas.clone(),
                     compute: compute.clone(),
-                    maker: None,
+                    row_builder: None,
                 }) as Box<dyn Operator>)
             }),
         })

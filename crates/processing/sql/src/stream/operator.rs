@@ -4,7 +4,7 @@
 use super::compile::{Program, Step};
 use super::rekey;
 use crate::topic::prune::Scope;
-use crate::topic::rows::Maker;
+use crate::topic::rows::RowBuilder;
 use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{filter, filter_record_batch};
 use async_trait::async_trait;
@@ -23,45 +23,51 @@ pub(crate) struct StreamOperator {
     pub(crate) schemas: Arc<dyn SchemaLookup>,
     pub(crate) compute: Compute,
     /// Creates the rows. `None` while a batch is on a compute thread, and after a batch was lost there.
-    pub(crate) maker: Option<Maker>,
+    pub(crate) row_builder: Option<RowBuilder>,
 }
 
 #[async_trait]
 impl Operator for StreamOperator {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let program = self.program.clone();
-        let maker = self.maker.take();
-        let mut maker = maker.unwrap_or_else(|| Maker::new(&program.layout, &program.projection, self.schemas.clone()));
+        let row_builder = self.row_builder.take();
+        let mut row_builder =
+            row_builder.unwrap_or_else(|| RowBuilder::new(&program.layout, &program.projection, self.schemas.clone()));
         let (input, partition) = (input.clone(), self.partition.0);
-        let worked = self.compute.run(async move {
-            let outcome = program.run(&mut maker, &input, partition);
-            (maker, outcome)
+        let processed = self.compute.run(async move {
+            let outcome = program.run(&mut row_builder, &input, partition);
+            (row_builder, outcome)
         });
-        let (maker, outcome) =
-            worked.await.map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?;
-        self.maker = Some(maker);
+        let (row_builder, outcome) =
+            processed.await.map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
+        self.row_builder = Some(row_builder);
         outcome
     }
 }
 
 impl Program {
     /// Processes one batch.
-    pub(crate) fn run(&self, maker: &mut Maker, input: &Columns, partition: i32) -> Result<Outcome, OperatorError> {
-        let made = maker
-            .make(input, partition, &Scope::ALL)
+    pub(crate) fn run(
+        &self,
+        row_builder: &mut RowBuilder,
+        input: &Columns,
+        partition: i32,
+    ) -> Result<Outcome, OperatorError> {
+        let converted = row_builder
+            .build(input, partition, &Scope::ALL)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
         let all = || (0..u32::try_from(input.len()).unwrap_or(u32::MAX)).collect();
-        let sources = UInt32Array::from(made.records.unwrap_or_else(all));
+        let sources = UInt32Array::from(converted.records.unwrap_or_else(all));
         // An expression fails because of a single record, which the host then finds by retrying smaller batches.
-        let blame = |error: DataFusionError| OperatorError::new(ErrorKind::Guest, error.strip_backtrace());
-        let (batch, sources) = self.steps(made.batch, sources).map_err(blame)?;
+        let guest_error = |error: DataFusionError| OperatorError::new(ErrorKind::Guest, error.strip_backtrace());
+        let (batch, sources) = self.steps(converted.batch, sources).map_err(guest_error)?;
         let mut values = BinaryColumn::with_capacity(batch.num_rows(), input.values.data().len());
         Encoder::new()
             .encode(&batch, &mut values)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-        let keys = rekey::keys(&self.partition_by, &batch).map_err(|error| blame(error.into()))?;
-        let quarantine = self.layout.rows == crate::topic::layout::Rows::Bad;
-        let failures = made.bad.into_iter().filter(|_| !quarantine);
+        let keys = rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
+        let quarantine = self.layout.rows == crate::topic::layout::Rows::Quarantined;
+        let failures = converted.bad.into_iter().filter(|_| !quarantine);
         Ok(Outcome {
             outputs: vec![rekey::output(input, sources.values(), keys.as_ref(), &values)],
             failures: failures.map(|bad| Failure { input: bad.index, message: bad.reason }).collect(),

@@ -52,10 +52,10 @@ pub fn decide(
         (Some(StreamSpec { view: Some(_), name, .. }), _) => {
             let reason =
                 format!("{name:?} is a materialized view; choose another name, or DROP MATERIALIZED VIEW first");
-            return Err(Error::Taken { reason });
+            return Err(Error::AlreadyExists { reason });
         }
         (Some(_), Existing::Keep) => return Ok(Creation::Exists),
-        (Some(_), Existing::Refuse) => return Err(exists(&spec.name)),
+        (Some(_), Existing::Refuse) => return Err(exists_error(&spec.name)),
         (stream, _) => stream.as_ref().filter(|stream| stream.output == spec.output),
     };
     let latest = schemas.latest(&spec.subject());
@@ -64,12 +64,12 @@ pub fn decide(
         (Some(replaced), _) => replaced.shares_topic,
         (None, None) => false,
         (None, Some(_)) if header.topic.is_some() => true,
-        (None, Some(reason)) => return Err(taken(&spec, &reason)),
+        (None, Some(reason)) => return Err(conflict_error(&spec, &reason)),
     };
     let mut spec = StreamSpec { shares_topic, ..spec };
     if shares_topic {
         if let Some(latest) = &latest {
-            fits(&spec, latest, schemas)?;
+            check_schema(&spec, latest, schemas)?;
         }
     } else if let Some(latest) = latest {
         let has_records = found.topic.as_ref().is_some_and(|topic| topic.has_records);
@@ -78,8 +78,8 @@ pub fn decide(
     Ok(Creation::Deploy { spec: Box::new(spec) })
 }
 
-fn exists(name: &str) -> Error {
-    Error::Taken {
+fn exists_error(name: &str) -> Error {
+    Error::AlreadyExists {
         reason: format!(
             "the stream {name:?} already exists; write CREATE OR REPLACE STREAM to give it this query, or DROP STREAM to delete it first"
         ),
@@ -96,9 +96,9 @@ pub(crate) fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> 
     }
 }
 
-fn taken(spec: &StreamSpec, reason: &str) -> Error {
+fn conflict_error(spec: &StreamSpec, reason: &str) -> Error {
     let topic = &spec.output;
-    Error::Taken {
+    Error::AlreadyExists {
         reason: format!(
             "the topic {topic:?} already exists and {reason}, and the stream would write into it; \
              write CREATE STREAM {:?} WITH (topic = '{topic}') AS ... to add to that topic, or name a topic that does not exist",
@@ -108,14 +108,14 @@ fn taken(spec: &StreamSpec, reason: &str) -> Error {
 }
 
 /// Checks that the output of the stream matches the schema of a topic that belongs to others.
-fn fits(spec: &StreamSpec, latest: &Registered, schemas: &dyn SchemaLookup) -> Result<(), Error> {
+fn check_schema(spec: &StreamSpec, latest: &Registered, schemas: &dyn SchemaLookup) -> Result<(), Error> {
     let topic = columns(latest, &spec.output, schemas)?;
-    let stream = columns(&written(spec), &spec.output, schemas)?;
+    let stream = columns(&output_schema(spec), &spec.output, schemas)?;
     let conflict = if latest.schema_type == SchemaType::Json {
         let of_stream = stream.iter().find_map(|column| match topic.iter().find(|other| other.name == column.name) {
             None => Some(format!("the schema has no column {:?}", column.name)),
-            Some(other) if reads(&other.shape, &column.shape) => None,
-            Some(other) => Some(changed(column, &other.shape, &column.shape)),
+            Some(other) if can_read(&other.shape, &column.shape) => None,
+            Some(other) => Some(describe_change(column, &other.shape, &column.shape)),
         });
         let missing = topic.iter().find(|other| other.required && stream.iter().all(|one| one.name != other.name));
         of_stream.or_else(|| missing.map(|other| format!("the query has no column {:?}", other.name)))
@@ -124,7 +124,7 @@ fn fits(spec: &StreamSpec, latest: &Registered, schemas: &dyn SchemaLookup) -> R
     };
     match conflict {
         None => Ok(()),
-        Some(conflict) => Err(Error::Taken {
+        Some(conflict) => Err(Error::AlreadyExists {
             reason: format!(
                 "the stream {:?} does not fit the schema of the topic {:?}: {conflict}; change the query, or write to another topic",
                 spec.name, spec.output
@@ -145,17 +145,17 @@ fn with_earlier_columns(
         return Ok(spec.schema.clone());
     }
     let earlier = columns(latest, &spec.output, schemas)?;
-    let mut all = columns(&written(spec), &spec.output, schemas)?;
+    let mut all = columns(&output_schema(spec), &spec.output, schemas)?;
     for column in earlier {
         if let Some(now) = all.iter_mut().find(|one| one.name == column.name) {
             keep_floats(&mut now.shape, &column.shape);
         }
         match all.iter().find(|one| one.name == column.name) {
             None => all.push(column),
-            Some(now) if reads(&now.shape, &column.shape) => {}
+            Some(now) if can_read(&now.shape, &column.shape) => {}
             Some(now) => {
-                let conflict = changed(&column, &column.shape, &now.shape);
-                return Err(Error::Taken {
+                let conflict = describe_change(&column, &column.shape, &now.shape);
+                return Err(Error::AlreadyExists {
                     reason: format!(
                         "the topic {:?} has records that this query would make unreadable: {conflict}; \
                          write into another topic by WITH (topic = 'another'), or DROP STREAM and delete the topic first",
@@ -185,12 +185,12 @@ fn keep_floats(now: &mut Shape, earlier: &Shape) {
     }
 }
 
-fn changed(column: &FieldShape, was: &Shape, is: &Shape) -> String {
-    format!("the column {:?} is {} there and would be {}", column.name, was.type_name(), is.type_name())
+fn describe_change(column: &FieldShape, old: &Shape, new: &Shape) -> String {
+    format!("the column {:?} is {} there and would be {}", column.name, old.type_name(), new.type_name())
 }
 
 /// Returns whether a column of shape `reader` accepts the values of a column of shape `writer`.
-fn reads(reader: &Shape, writer: &Shape) -> bool {
+fn can_read(reader: &Shape, writer: &Shape) -> bool {
     match (reader, writer) {
         (Shape::Json, _)
         | (Shape::Float64, Shape::Int64 | Shape::Int32 | Shape::Float32 | Shape::Decimal(..))
@@ -199,17 +199,19 @@ fn reads(reader: &Shape, writer: &Shape) -> bool {
         (Shape::Decimal(precision, scale), Shape::Decimal(written, fraction)) => {
             scale >= fraction && i16::from(*precision) - i16::from(*scale) >= i16::from(*written) - i16::from(*fraction)
         }
-        (Shape::List(reader), Shape::List(writer)) | (Shape::Map(reader), Shape::Map(writer)) => reads(reader, writer),
+        (Shape::List(reader), Shape::List(writer)) | (Shape::Map(reader), Shape::Map(writer)) => {
+            can_read(reader, writer)
+        }
         (Shape::Struct(reader), Shape::Struct(writer)) => writer.iter().all(|field| {
             let same = reader.iter().find(|other| other.name == field.name);
-            same.is_none_or(|other| reads(&other.shape, &field.shape))
+            same.is_none_or(|other| can_read(&other.shape, &field.shape))
         }),
         _ => reader == writer,
     }
 }
 
 /// Returns the output schema of the stream in its registered form.
-fn written(spec: &StreamSpec) -> Registered {
+fn output_schema(spec: &StreamSpec) -> Registered {
     Registered {
         id: 0,
         version: 0,
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_does_not_replace_another_unless_it_says_so() {
+    fn replacing_a_stream_needs_or_replace() {
         let found = ExistingNames { stream: Some(spec("st", "st", PRICE)), topic: used() };
         let decide = |sql: &str| decide(sql, spec("st", "st", PRICE), &found, &schemas("st"));
         let error = decide("CREATE STREAM st AS SELECT 1").expect_err("a conflict");
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_others_use_is_only_written_by_name_and_keeps_its_schema() {
+    fn shared_topic_must_be_named_and_keeps_its_schema() {
         let writers = vec!["function \"enrich\"".to_owned()];
         let uses = [
             (ExistingTopic { has_records: true, ..ExistingTopic::default() }, MemorySchemas::new(), "holds records"),
@@ -298,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_was_only_created_becomes_the_streams_own() {
+    fn unused_topic_is_adopted() {
         let found = ExistingNames { stream: None, topic: Some(ExistingTopic::default()) };
         let made =
             decide("CREATE STREAM p AS SELECT 1", spec("p", "p", PRICE), &found, &MemorySchemas::new()).expect("made");
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_do_not_fit_a_shared_topic_are_named() {
+    fn error_names_columns_that_mismatch_a_shared_topic() {
         let sql = "CREATE STREAM s WITH (topic = 'prices') AS SELECT 1";
         let found = ExistingNames { stream: None, topic: used() };
         for (properties, words) in [
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_next_generation_keeps_earlier_records_readable() {
+    fn new_generation_keeps_old_records_readable() {
         let found = ExistingNames { stream: Some(spec("prices", "prices", PRICE)), topic: used() };
         let sql = "CREATE OR REPLACE STREAM prices AS SELECT 1";
         let replaced = |properties: &str, found: &ExistingNames| {
@@ -338,7 +340,10 @@ mod tests {
         let Ok(Creation::Deploy { spec: kept }) = decide(sql, exact, &found, &schemas("prices")) else {
             panic!("a float column reads decimals")
         };
-        assert_eq!(columns(&written(&kept), "prices", &schemas("prices")).expect("columns")[0].shape, Shape::Float64);
+        assert_eq!(
+            columns(&output_schema(&kept), "prices", &schemas("prices")).expect("columns")[0].shape,
+            Shape::Float64
+        );
         let unused = ExistingNames { topic: Some(ExistingTopic::default()), ..found };
         assert!(replaced(TEXT, &unused).is_ok(), "nothing was written yet");
     }

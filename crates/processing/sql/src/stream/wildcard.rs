@@ -1,13 +1,13 @@
 //! `*` in a continuous query selects only the fields of topics, without their metadata columns.
 
 use crate::query::Context;
-use crate::topic::layout::{HEADERS, KEY, OFFSET, PARTITION, QUARANTINE, TIMESTAMP, TYPED_KEY, key_schema};
+use crate::topic::layout::{HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, key_schema};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     ExceptSelectItem, Ident, ObjectName, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql,
     TableFactor, WildcardAdditionalOptions,
 };
-use millstream_sql_dialect::{LATEST, identifier};
+use millstream_sql_dialect::{LATEST_SUFFIX, identifier};
 
 /// A topic after FROM.
 struct Relation {
@@ -26,7 +26,7 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
     let topics: Vec<Relation> = factors.iter().filter_map(|factor| relation(factor, context)).collect();
     let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
     if let Some(aliases) = aliases.filter(|_| topics.len() > 1) {
-        select.projection = select.projection.iter().flat_map(|item| qualified(item, &aliases)).collect();
+        select.projection = select.projection.iter().flat_map(|item| qualify(item, &aliases)).collect();
     }
     for item in &mut select.projection {
         let (qualifier, options) = match item {
@@ -52,7 +52,7 @@ fn is_plain(options: &WildcardAdditionalOptions) -> bool {
 }
 
 /// Replaces `*` by `a.*, b.*`, because EXCEPT refuses a name that several tables have.
-fn qualified(item: &SelectItem, aliases: &[String]) -> Vec<SelectItem> {
+fn qualify(item: &SelectItem, aliases: &[String]) -> Vec<SelectItem> {
     let name = |alias| SelectItemQualifiedWildcardKind::ObjectName(vec![Ident::with_quote('"', alias)].into());
     match item {
         SelectItem::Wildcard(options) if is_plain(options) => {
@@ -75,7 +75,7 @@ fn alias_of(factor: &TableFactor) -> Option<String> {
 fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
     let TableFactor::Table { name, args: None, .. } = factor else { return None };
     let name = last_name(name).filter(|name| context.materialized.spec(name).is_none())?;
-    let topic = context.log.topic(name.trim_end_matches(LATEST).trim_end_matches(QUARANTINE))?;
+    let topic = context.log.topic(name.trim_end_matches(LATEST_SUFFIX).trim_end_matches(QUARANTINE_SUFFIX))?;
     let has_typed_key = key_schema(&topic.name, context.schemas.as_ref()).is_some();
     Some(Relation { alias: alias_of(factor)?, has_typed_key })
 }

@@ -1,6 +1,6 @@
 //! Physical operator that scans a topic, with one output stream per partition.
 
-use super::needed::is_about_positions;
+use super::dynamic_filter::filters_positions;
 use super::scan::Scan;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
@@ -22,7 +22,7 @@ pub(crate) struct TopicExec {
     scans: Vec<Scan>,
     properties: Arc<PlanProperties>,
     /// Dynamic filters: they become narrower while the query runs.
-    needed: Vec<Arc<dyn PhysicalExpr>>,
+    dynamic_filters: Vec<Arc<dyn PhysicalExpr>>,
 }
 
 impl TopicExec {
@@ -34,12 +34,12 @@ impl TopicExec {
             Boundedness::Bounded,
         );
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
-        Self { scans, properties, needed: Vec::new() }
+        Self { scans, properties, dynamic_filters: Vec::new() }
     }
 
     /// Returns whether a dynamic filter limits the scan.
-    pub(crate) fn reads_ends(&self) -> bool {
-        !self.needed.is_empty()
+    pub(crate) fn is_two_ended(&self) -> bool {
+        !self.dynamic_filters.is_empty()
     }
 }
 
@@ -48,7 +48,7 @@ impl DisplayAs for TopicExec {
         let schema = self.schema();
         let columns: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
         write!(f, "TopicExec: partitions={:?}, projection=[{}]", self.scans, columns.join(", "))?;
-        self.needed.iter().try_for_each(|filter| write!(f, ", from both ends while {filter}"))
+        self.dynamic_filters.iter().try_for_each(|filter| write!(f, ", from both ends while {filter}"))
     }
 }
 
@@ -77,7 +77,7 @@ impl ExecutionPlan for TopicExec {
         visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion, DataFusionError>,
     ) -> Result<TreeNodeRecursion, DataFusionError> {
         let mut next = TreeNodeRecursion::Continue;
-        for filter in &self.needed {
+        for filter in &self.dynamic_filters {
             next = visit(filter)?;
             if next == TreeNodeRecursion::Stop {
                 break;
@@ -95,11 +95,11 @@ impl ExecutionPlan for TopicExec {
         let filters: Vec<_> = result.parent_filters.iter().map(|one| one.filter.clone()).collect();
         // The scan uses the filters to choose offsets. The operators that own them also apply them to the rows.
         let answer = FilterPushdownPropagation::all_unsupported(result);
-        let needed: Vec<_> = filters.into_iter().filter(is_about_positions).collect();
-        if phase != FilterPushdownPhase::Post || needed.is_empty() {
+        let dynamic_filters: Vec<_> = filters.into_iter().filter(filters_positions).collect();
+        if phase != FilterPushdownPhase::Post || dynamic_filters.is_empty() {
             return Ok(answer);
         }
-        Ok(answer.with_updated_node(Arc::new(Self { needed, ..self.clone() })))
+        Ok(answer.with_updated_node(Arc::new(Self { dynamic_filters, ..self.clone() })))
     }
 
     fn execute(
@@ -108,7 +108,7 @@ impl ExecutionPlan for TopicExec {
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         match self.scans.get(partition) {
-            Some(scan) => Ok(make_cooperative(scan.execute(&context, self.needed.clone()))),
+            Some(scan) => Ok(make_cooperative(scan.execute(&context, self.dynamic_filters.clone()))),
             None => internal_err!("a topic of {} partitions has no partition {partition}", self.scans.len()),
         }
     }

@@ -4,7 +4,7 @@
 
 use super::layout::{Layout, Part};
 use super::table::TopicTable;
-use crate::limits::ROWS_TOGETHER_MAX;
+use crate::limits::BATCH_ROWS_MAX;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::interleave_record_batch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimestampMillisecondType};
@@ -18,12 +18,12 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use futures::{TryFutureExt, TryStreamExt, stream};
-use millstream_sql_dialect::volume;
+use millstream_sql_dialect::array_bytes;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Columns that the scan reads before those of the query.
-const LEADING: [Part; 3] = [Part::Key, Part::Timestamp, Part::Tombstone];
+const LEADING_COLUMNS: [Part; 3] = [Part::Key, Part::Timestamp, Part::Tombstone];
 /// Estimated memory of an entry of the key index, without the key.
 const ENTRY_BYTES: usize = 80;
 /// Superseded rows stay in memory until the rows have at least this size.
@@ -54,7 +54,7 @@ impl TableProvider for LatestTable {
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let wanted = projection.cloned().unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
         let layout = Arc::new(with_tombstones(&self.table.layout));
-        let leading = LEADING.iter().filter_map(|part| layout.parts.iter().position(|other| other == part));
+        let leading = LEADING_COLUMNS.iter().filter_map(|part| layout.parts.iter().position(|other| other == part));
         let read: Vec<usize> = leading.chain(wanted.iter().copied()).collect();
         let table = TopicTable { context: self.table.context.clone(), topic: self.table.topic.clone(), layout };
         let schema = Arc::new(self.schema().project(&wanted)?);
@@ -145,7 +145,7 @@ impl NewestRows {
     }
 
     fn keep(&mut self, batch: RecordBatch) {
-        self.batch_bytes += batch.columns().iter().map(|column| volume(column)).sum::<usize>();
+        self.batch_bytes += batch.columns().iter().map(|column| array_bytes(column)).sum::<usize>();
         self.batches.push(batch);
     }
 
@@ -154,7 +154,7 @@ impl NewestRows {
         let mut rows: Vec<_> = self.keys.values_mut().filter_map(|newest| newest.row.as_mut()).collect();
         rows.sort_unstable();
         let mut kept = Vec::new();
-        for chunk in rows.chunks_mut(ROWS_TOGETHER_MAX) {
+        for chunk in rows.chunks_mut(BATCH_ROWS_MAX) {
             let (first, last) = (chunk[0].0, chunk[chunk.len() - 1].0);
             let sources: Vec<&RecordBatch> = self.batches[first..=last].iter().collect();
             let indexes: Vec<(usize, usize)> = chunk.iter().map(|row| (row.0 - first, row.1)).collect();
@@ -172,8 +172,8 @@ impl NewestRows {
         let reservation = self.reservation;
         reservation.try_resize(self.batch_bytes)?;
         Ok(self.batches.into_iter().map(move |batch| {
-            reservation.shrink(batch.columns().iter().map(|column| volume(column)).sum());
-            Ok(batch.project(&(LEADING.len()..batch.num_columns()).collect::<Vec<_>>())?)
+            reservation.shrink(batch.columns().iter().map(|column| array_bytes(column)).sum());
+            Ok(batch.project(&(LEADING_COLUMNS.len()..batch.num_columns()).collect::<Vec<_>>())?)
         }))
     }
 }

@@ -28,7 +28,7 @@ pub(crate) const VALUE: &str = "_value";
 /// Reason why a record is in the quarantine table.
 pub(crate) const REASON: &str = "_reason";
 /// Suffix of the name of a quarantine table.
-pub(crate) const QUARANTINE: &str = "$quarantine";
+pub(crate) const QUARANTINE_SUFFIX: &str = "$quarantine";
 
 /// Source of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,9 +52,9 @@ pub(crate) enum Part {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rows {
     /// Records that match the schema.
-    Good,
+    Valid,
     /// Records that do not match the schema.
-    Bad,
+    Quarantined,
 }
 
 /// Columns of a topic.
@@ -84,18 +84,19 @@ impl Layout {
         };
         let mut columns: Vec<(FieldRef, Part)> = Vec::new();
         match (rows, &values) {
-            (Rows::Good, Some(table)) => {
+            (Rows::Valid, Some(table)) => {
                 let fields = table.fields().iter().enumerate();
                 columns.extend(fields.map(|(index, field)| (field_of(field, table.fields()), Part::Field(index))));
             }
-            _ => columns.push((named(VALUE, DataType::Utf8, true), Part::Value)),
+            _ => columns.push((new_field(VALUE, DataType::Utf8, true), Part::Value)),
         }
-        if rows == Rows::Bad {
-            columns.push((named(REASON, DataType::Utf8, false), Part::Reason));
+        if rows == Rows::Quarantined {
+            columns.push((new_field(REASON, DataType::Utf8, false), Part::Reason));
         }
-        columns.extend(beside());
+        columns.extend(metadata_columns());
         let keys = key_schema(topic, schemas).map(Arc::new);
-        columns.extend(keys.iter().map(|keys| (named(TYPED_KEY, typed_key::data_type(keys), true), Part::TypedKey)));
+        columns
+            .extend(keys.iter().map(|keys| (new_field(TYPED_KEY, typed_key::data_type(keys), true), Part::TypedKey)));
         let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns.into_iter().unzip();
         Ok(Self { topic: topic.to_owned(), rows, schema: Arc::new(Schema::new(fields)), parts, values, keys })
     }
@@ -106,26 +107,26 @@ pub(crate) fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<Tabl
 }
 
 /// Returns the columns that every topic has.
-fn beside() -> [(FieldRef, Part); 5] {
+fn metadata_columns() -> [(FieldRef, Part); 5] {
     [
-        (named(PARTITION, DataType::Int32, false), Part::Partition),
-        (named(OFFSET, DataType::Int64, false), Part::Offset),
-        (named(TIMESTAMP, DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into())), false), Part::Timestamp),
-        (named(KEY, DataType::Utf8, true), Part::Key),
-        (named(HEADERS, DataType::List(header_item()), false), Part::Headers),
+        (new_field(PARTITION, DataType::Int32, false), Part::Partition),
+        (new_field(OFFSET, DataType::Int64, false), Part::Offset),
+        (new_field(TIMESTAMP, DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into())), false), Part::Timestamp),
+        (new_field(KEY, DataType::Utf8, true), Part::Key),
+        (new_field(HEADERS, DataType::List(header_item()), false), Part::Headers),
     ]
 }
 
 /// Type of one header, with name and value.
 pub(crate) fn header_item() -> FieldRef {
-    named("item", DataType::Struct(header_fields()), false)
+    new_field("item", DataType::Struct(header_fields()), false)
 }
 
 pub(crate) fn header_fields() -> Fields {
-    Fields::from(vec![named("name", DataType::Utf8, false), named("value", DataType::Utf8, true)])
+    Fields::from(vec![new_field("name", DataType::Utf8, false), new_field("value", DataType::Utf8, true)])
 }
 
-fn named(name: &str, data_type: DataType, nullable: bool) -> FieldRef {
+fn new_field(name: &str, data_type: DataType, nullable: bool) -> FieldRef {
     Arc::new(Field::new(name, data_type, nullable))
 }
 
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_topic_without_a_schema_has_its_value() {
-        let layout = Layout::of("t", Rows::Good, &MemorySchemas::new()).expect("a layout");
+        let layout = Layout::of("t", Rows::Valid, &MemorySchemas::new()).expect("a layout");
         assert_eq!(names(&layout), ["_value", "_partition", "_offset", "_timestamp", "_key", "_headers"]);
     }
 
@@ -164,7 +165,7 @@ mod tests {
         let schemas = MemorySchemas::new();
         let text = r#"{"type":"object","properties":{"a":{"type":"integer"},"_offset":{"type":"string"},"_key":{},"_key_":{}}}"#;
         schemas.register("t-value", SchemaType::Json, text, &[]).expect("a schema");
-        let layout = Layout::of("t", Rows::Good, &schemas).expect("a layout");
+        let layout = Layout::of("t", Rows::Valid, &schemas).expect("a layout");
         assert_eq!(
             names(&layout),
             ["a", "_offset_", "_key__", "_key_", "_partition", "_offset", "_timestamp", "_key", "_headers"]
@@ -172,8 +173,8 @@ mod tests {
     }
 
     #[test]
-    fn a_quarantine_has_values_and_reasons() {
-        let layout = Layout::of("t", Rows::Bad, &MemorySchemas::new()).expect("a layout");
+    fn quarantine_table_has_values_and_reasons() {
+        let layout = Layout::of("t", Rows::Quarantined, &MemorySchemas::new()).expect("a layout");
         assert_eq!(names(&layout), ["_value", "_reason", "_partition", "_offset", "_timestamp", "_key", "_headers"]);
     }
 }

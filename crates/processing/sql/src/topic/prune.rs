@@ -37,8 +37,8 @@ impl Scope {
 
     /// Returns whether the query may need records of a partition.
     pub(crate) fn has_partition(&self, partition: i32) -> bool {
-        let some = self.offsets.0 <= self.offsets.1 && self.times.0 <= self.times.1;
-        some && self.partitions.as_ref().is_none_or(|partitions| partitions.contains(&partition))
+        let has_ranges = self.offsets.0 <= self.offsets.1 && self.times.0 <= self.times.1;
+        has_ranges && self.partitions.as_ref().is_none_or(|partitions| partitions.contains(&partition))
     }
 
     pub(super) fn and(&self, other: &Self) -> Self {
@@ -55,8 +55,8 @@ impl Scope {
             (Some(a), Some(b)) => Some(a.union(b).copied().collect()),
             _ => None,
         };
-        let either = |a: (i64, i64), b: (i64, i64)| (a.0.min(b.0), a.1.max(b.1));
-        Self { partitions, offsets: either(self.offsets, other.offsets), times: either(self.times, other.times) }
+        let span = |a: (i64, i64), b: (i64, i64)| (a.0.min(b.0), a.1.max(b.1));
+        Self { partitions, offsets: span(self.offsets, other.offsets), times: span(self.times, other.times) }
     }
 }
 
@@ -71,20 +71,23 @@ fn scope_of(filter: &Expr) -> Scope {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => scope_of(left).or(&scope_of(right)),
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             match (position(left), value(right), position(right), value(left)) {
-                (Some(position), Some(value), ..) => compared(position, *op, value),
-                (_, _, Some(position), Some(value)) => op.swap().map_or(Scope::ALL, |op| compared(position, op, value)),
+                (Some(position), Some(value), ..) => comparison_scope(position, *op, value),
+                (_, _, Some(position), Some(value)) => {
+                    op.swap().map_or(Scope::ALL, |op| comparison_scope(position, op, value))
+                }
                 _ => Scope::ALL,
             }
         }
         Expr::Between(Between { expr, negated: false, low, high }) => match (position(expr), value(low), value(high)) {
             (Some(position), Some(low), Some(high)) => {
-                compared(position, Operator::GtEq, low).and(&compared(position, Operator::LtEq, high))
+                comparison_scope(position, Operator::GtEq, low).and(&comparison_scope(position, Operator::LtEq, high))
             }
             _ => Scope::ALL,
         },
         Expr::InList(InList { expr, list, negated: false }) => {
             let Some(position) = position(expr) else { return Scope::ALL };
-            let one = |item: &Expr| value(item).map_or(Scope::ALL, |value| compared(position, Operator::Eq, value));
+            let one =
+                |item: &Expr| value(item).map_or(Scope::ALL, |value| comparison_scope(position, Operator::Eq, value));
             list.iter().map(one).reduce(|a, b| a.or(&b)).unwrap_or(Scope::ALL)
         }
         _ => Scope::ALL,
@@ -162,7 +165,7 @@ pub(super) fn bound(value: &ScalarValue) -> Option<Bound> {
     }
 }
 
-pub(super) fn compared(position: Position, op: Operator, value: Bound) -> Scope {
+pub(super) fn comparison_scope(position: Position, op: Operator, value: Bound) -> Scope {
     let range = match op {
         Operator::Eq if value.floor == value.ceiling => (value.floor, value.floor),
         Operator::Eq => NOTHING,
@@ -208,9 +211,8 @@ mod tests {
     }
 
     #[test]
-    fn conditions_become_scopes() {
-        let cast = |expr: Expr, to: DataType| datafusion::logical_expr::cast(expr, to);
-        let table = [
+    fn offset_conditions_become_scopes() {
+        check([
             (col("_offset").gt(lit(5i64)), offsets(6, i64::MAX)),
             (col("_offset").gt_eq(lit(5i64)).and(col("_offset").lt(lit(9i64))), offsets(5, 8)),
             (lit(5i64).gt(col("_offset")), offsets(i64::MIN, 4)),
@@ -222,6 +224,13 @@ mod tests {
             (col("_offset").eq(lit(4i64)).or(col("a").eq(lit(8i64))), Scope::ALL),
             (col("_offset").eq(lit(4i64)).and(col("a").eq(lit(8i64))), offsets(4, 4)),
             (col("_offset").not_eq(lit(4i64)), Scope::ALL),
+        ]);
+    }
+
+    #[test]
+    fn partition_and_time_conditions_become_scopes() {
+        let cast = datafusion::logical_expr::cast;
+        check([
             (col("_partition").eq(lit(1i32)), partitions(&[1])),
             (cast(col("_partition"), DataType::Int64).eq(lit(1i64)), partitions(&[1])),
             (col("_partition").in_list(vec![lit(1i32), lit(3i32)], false), partitions(&[1, 3])),
@@ -239,7 +248,10 @@ mod tests {
             (cast(col("_timestamp"), DataType::Date32).eq(ms(0)), Scope::ALL),
             (col("other").gt(lit(5i64)), Scope::ALL),
             (col("_offset").gt(col("other")), Scope::ALL),
-        ];
+        ]);
+    }
+
+    fn check<const N: usize>(table: [(Expr, Scope); N]) {
         for (filter, expected) in table {
             assert_eq!(Scope::of([&filter]), expected, "{filter}");
             assert_eq!(narrows(&filter), expected != Scope::ALL, "{filter}");

@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// Converter for the records of one topic.
-pub(crate) struct Maker {
+pub(crate) struct RowBuilder {
     rows: Rows,
     parts: Vec<Part>,
     schema: SchemaRef,
@@ -35,7 +35,7 @@ pub(crate) struct ConvertedRows {
 }
 
 /// Records that become rows.
-struct Chosen<'a> {
+struct Selection<'a> {
     /// Indexes of the records; `None` for all.
     rows: Option<&'a [u32]>,
     /// Decoded fields, if the topic has a schema.
@@ -44,7 +44,7 @@ struct Chosen<'a> {
     bad: &'a [BadRow],
 }
 
-impl Maker {
+impl RowBuilder {
     /// Creates a converter for the columns `projection` of `layout`.
     pub(crate) fn new(layout: &Layout, projection: &[usize], schemas: Arc<dyn SchemaLookup>) -> Self {
         let parts: Vec<Part> = projection.iter().filter_map(|index| layout.parts.get(*index).copied()).collect();
@@ -59,7 +59,7 @@ impl Maker {
 
     /// Returns whether every record is a row without columns, which is sufficient for `count(*)`.
     pub(crate) fn only_counts(&self) -> bool {
-        self.rows == Rows::Good && self.parts.is_empty() && self.decoder.is_none()
+        self.rows == Rows::Valid && self.parts.is_empty() && self.decoder.is_none()
     }
 
     pub(crate) fn schema(&self) -> SchemaRef {
@@ -67,9 +67,9 @@ impl Maker {
     }
 
     /// Converts those `records` of `partition` that are in `scope`.
-    pub(crate) fn make(&mut self, records: &Columns, partition: i32, scope: &Scope) -> Result<ConvertedRows, Error> {
+    pub(crate) fn build(&mut self, records: &Columns, partition: i32, scope: &Scope) -> Result<ConvertedRows, Error> {
         let within = |index: usize| scope.has(records.offsets[index], records.timestamps[index]);
-        let (values, chosen, bad) = match &mut self.decoder {
+        let (values, selection, bad) = match &mut self.decoder {
             Some(decoder) => {
                 let decoded = decoder
                     .decode_where(&records.values, within)
@@ -77,23 +77,27 @@ impl Maker {
                 (Some(decoded.batch), decoded.rows, decoded.bad)
             }
             None => {
-                let chosen: Vec<u32> = (0..records.len()).filter(|index| within(*index)).map(small).collect();
-                (None, (chosen.len() < records.len()).then_some(chosen), Vec::new())
+                let selection: Vec<u32> = (0..records.len()).filter(|index| within(*index)).map(to_u32).collect();
+                (None, (selection.len() < records.len()).then_some(selection), Vec::new())
             }
         };
-        if self.rows == Rows::Bad {
-            let chosen: Vec<u32> = bad.iter().map(|row| row.index).collect();
-            let batch = self.batch(records, partition, &Chosen { rows: Some(&chosen), values: None, bad: &bad })?;
-            return Ok(ConvertedRows { batch, records: Some(chosen), bad });
+        if self.rows == Rows::Quarantined {
+            let selection: Vec<u32> = bad.iter().map(|row| row.index).collect();
+            let batch =
+                self.batch(records, partition, &Selection { rows: Some(&selection), values: None, bad: &bad })?;
+            return Ok(ConvertedRows { batch, records: Some(selection), bad });
         }
-        let batch =
-            self.batch(records, partition, &Chosen { rows: chosen.as_deref(), values: values.as_ref(), bad: &bad })?;
-        Ok(ConvertedRows { batch, records: chosen, bad })
+        let batch = self.batch(
+            records,
+            partition,
+            &Selection { rows: selection.as_deref(), values: values.as_ref(), bad: &bad },
+        )?;
+        Ok(ConvertedRows { batch, records: selection, bad })
     }
 
-    fn batch(&self, records: &Columns, partition: i32, chosen: &Chosen<'_>) -> Result<RecordBatch, Error> {
-        let Chosen { rows: chosen, values, bad } = *chosen;
-        let count = chosen.map_or(records.len(), <[u32]>::len);
+    fn batch(&self, records: &Columns, partition: i32, selection: &Selection<'_>) -> Result<RecordBatch, Error> {
+        let Selection { rows: selection, values, bad } = *selection;
+        let count = selection.map_or(records.len(), <[u32]>::len);
         let mut fields = values.map_or(&[][..], RecordBatch::columns).iter();
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
@@ -103,22 +107,25 @@ impl Maker {
                     .cloned()
                     .ok_or_else(|| Error::Internal { reason: "a decoded column is missing".to_owned() })?,
                 Part::Partition => Arc::new(Int32Array::from_value(partition, count)),
-                Part::Offset => {
-                    Arc::new(Int64Array::from_iter_values(each(chosen, count).map(|index| records.offsets[index])))
-                }
+                Part::Offset => Arc::new(Int64Array::from_iter_values(
+                    selected_indexes(selection, count).map(|index| records.offsets[index]),
+                )),
                 Part::Timestamp => {
-                    let times = each(chosen, count).map(|index| records.timestamps[index]);
+                    let times = selected_indexes(selection, count).map(|index| records.timestamps[index]);
                     Arc::new(TimestampMillisecondArray::from_iter_values(times).with_timezone(UTC))
                 }
-                Part::Key => Arc::new(texts(each(chosen, count).map(|index| records.keys.get(index)))),
-                Part::Value => Arc::new(texts(each(chosen, count).map(|index| records.values.get(index)))),
+                Part::Key => Arc::new(texts(selected_indexes(selection, count).map(|index| records.keys.get(index)))),
+                Part::Value => {
+                    Arc::new(texts(selected_indexes(selection, count).map(|index| records.values.get(index))))
+                }
                 Part::TypedKey => match &self.keys {
-                    Some(decoder) => decoder.decode(&records.keys, each(chosen, count))?,
+                    Some(decoder) => decoder.decode(&records.keys, selected_indexes(selection, count))?,
                     None => return Err(Error::Internal { reason: "a typed key has no schema".to_owned() }),
                 },
-                Part::Headers => Arc::new(headers(records, each(chosen, count))?),
+                Part::Headers => Arc::new(headers(records, selected_indexes(selection, count))?),
                 Part::Tombstone => {
-                    let tombstones = each(chosen, count).map(|index| Some(records.values.get(index).is_none()));
+                    let tombstones =
+                        selected_indexes(selection, count).map(|index| Some(records.values.get(index).is_none()));
                     Arc::new(tombstones.collect::<BooleanArray>())
                 }
                 Part::Reason => Arc::new(StringArray::from_iter_values(bad.iter().map(|row| row.reason.as_str()))),
@@ -130,12 +137,12 @@ impl Maker {
     }
 }
 
-fn small(index: usize) -> u32 {
+fn to_u32(index: usize) -> u32 {
     u32::try_from(index).unwrap_or(u32::MAX)
 }
 
-fn each(chosen: Option<&[u32]>, count: usize) -> impl Iterator<Item = usize> {
-    (0..count).map(move |row| chosen.and_then(|chosen| chosen.get(row)).map_or(row, |index| *index as usize))
+fn selected_indexes(selection: Option<&[u32]>, count: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |row| selection.and_then(|selection| selection.get(row)).map_or(row, |index| *index as usize))
 }
 
 fn texts<'a>(values: impl Iterator<Item = Option<&'a [u8]>>) -> StringArray {

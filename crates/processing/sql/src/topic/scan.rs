@@ -1,14 +1,14 @@
 //! Scan of one partition. It reads local and remote records in ranges, up to the high watermark at the time of
 //! planning.
 
-use super::needed::needed;
+use super::dynamic_filter::current_scopes;
 use super::prune::Scope;
-use super::rows::Maker;
+use super::rows::RowBuilder;
 use crate::Error;
 use crate::counters::Counters;
-use crate::guarded::ROWS_OF_ENDS;
-use crate::limits::ROWS_TOGETHER_MAX;
+use crate::limits::BATCH_ROWS_MAX;
 use crate::log::Log;
+use crate::operator_guard::TWO_ENDED_BATCH_ROWS;
 use crate::topic::layout::{Layout, Rows};
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::{RecordBatch, RecordBatchOptions};
@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 /// Number of offsets in the first range that the scan reads from each end of a partition. Each following pair of ranges
 /// is four times as large.
-const PIECE_OFFSETS: i64 = 64;
+const CHUNK_OFFSETS: i64 = 64;
 /// Maximum number of offsets in such a range.
-const PIECE_OFFSETS_MAX: i64 = 1 << 18;
+const CHUNK_OFFSETS_MAX: i64 = 1 << 18;
 /// The scan decodes no further batch of a read beyond this size. A small read of compressed batches can hold gigabytes.
 const DECODED_BYTES_MAX: usize = 16 << 20;
 
@@ -55,63 +55,63 @@ impl std::fmt::Debug for Scan {
 }
 
 impl Scan {
-    /// Returns the rows. With dynamic filters in `needed`, the scan alternates between both ends of the partition until
+    /// Returns the rows. With `dynamic_filters`, the scan alternates between both ends of the partition until
     /// no remaining record matches.
     pub(super) fn execute(
         &self,
         context: &TaskContext,
-        needed: Vec<Arc<dyn PhysicalExpr>>,
+        dynamic_filters: Vec<Arc<dyn PhysicalExpr>>,
     ) -> SendableRecordBatchStream {
         let reservation = MemoryConsumer::new(format!("reading {}", self.layout.topic)).register(context.memory_pool());
-        let maker = Maker::new(&self.layout, &self.projection, self.schemas.clone());
-        let reading = Reading {
-            counts: maker.only_counts() && self.scope == Scope::ALL,
-            maker,
+        let row_builder = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone());
+        let state = ScanState {
+            only_counts: row_builder.only_counts() && self.scope == Scope::ALL,
+            row_builder,
             scan: self.clone(),
-            needed,
+            dynamic_filters,
             rest: self.range,
-            piece: Piece { next: self.range.0, end: self.range.0, from_end: false },
-            offsets: PIECE_OFFSETS,
+            chunk: Chunk { next: self.range.0, end: self.range.0, from_end: false },
+            offsets: CHUNK_OFFSETS,
             rows: 0,
             left_out: 0,
-            rows_together_max: context.session_config().batch_size(),
-            made: None,
+            batch_rows_max: context.session_config().batch_size(),
+            decoded_rows: None,
             reservation,
         };
-        let stream = futures::stream::try_unfold(reading, |mut reading| async move {
-            let batch = reading.read().await?;
-            Ok::<_, DataFusionError>(batch.map(|batch| (batch, reading)))
+        let stream = futures::stream::try_unfold(state, |mut state| async move {
+            let batch = state.read().await?;
+            Ok::<_, DataFusionError>(batch.map(|batch| (batch, state)))
         });
         Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), stream))
     }
 }
 
 /// Range of offsets that the scan currently reads.
-struct Piece {
+struct Chunk {
     next: Offset,
     end: Offset,
     /// Set if the range is at the end of the unread offsets.
     from_end: bool,
 }
 
-struct Reading {
+struct ScanState {
     scan: Scan,
-    maker: Maker,
+    row_builder: RowBuilder,
     /// Set if the query needs only the number of records, which the batch headers contain.
-    counts: bool,
-    needed: Vec<Arc<dyn PhysicalExpr>>,
-    /// Unread offsets outside of `piece`.
+    only_counts: bool,
+    dynamic_filters: Vec<Arc<dyn PhysicalExpr>>,
+    /// Unread offsets outside of `chunk`.
     rest: (Offset, Offset),
-    piece: Piece,
+    chunk: Chunk,
     /// Size of the next range.
     offsets: i64,
     rows: usize,
     /// Number of skipped records that do not match the schema.
     left_out: usize,
     /// Maximum rows of a batch.
-    rows_together_max: usize,
+    batch_rows_max: usize,
     /// Decoded rows that were not returned yet.
-    made: Option<RecordBatch>,
+    decoded_rows: Option<RecordBatch>,
     reservation: MemoryReservation,
 }
 
@@ -122,59 +122,60 @@ enum ReadResult {
     Count(usize),
 }
 
-impl Reading {
+impl ScanState {
     /// Returns the next rows, or `None` at the end.
     async fn read(&mut self) -> Result<Option<RecordBatch>, DataFusionError> {
         loop {
-            if let Some(rows) = self.made.take() {
-                let count = rows.num_rows().min(self.rows_together());
+            if let Some(rows) = self.decoded_rows.take() {
+                let count = rows.num_rows().min(self.next_batch_rows());
                 if count < rows.num_rows() {
-                    self.made = Some(rows.slice(count, rows.num_rows() - count));
+                    self.decoded_rows = Some(rows.slice(count, rows.num_rows() - count));
                 }
                 return Ok(Some(rows.slice(0, count)));
             }
             if self.scan.rows_max.is_some_and(|most| self.rows >= most) {
                 return Ok(None);
             }
-            if self.piece.next >= self.piece.end && !self.begin_piece().await? {
+            if self.chunk.next >= self.chunk.end && !self.next_chunk().await? {
                 return Ok(None);
             }
-            (self.piece.next, self.piece.end) = self.still_needed((self.piece.next, self.piece.end)).await?;
-            if self.piece.next >= self.piece.end {
+            (self.chunk.next, self.chunk.end) = self.still_needed((self.chunk.next, self.chunk.end)).await?;
+            if self.chunk.next >= self.chunk.end {
                 continue;
             }
             let rows = match self.fetch().await? {
                 ReadResult::Count(count) => self.count(count)?,
                 ReadResult::Records(records) if records.is_empty() => continue,
-                ReadResult::Records(records) => self.make(&records)?,
+                ReadResult::Records(records) => self.build(&records)?,
             };
             self.rows += rows.num_rows();
-            self.made = (rows.num_rows() > 0).then_some(rows);
+            self.decoded_rows = (rows.num_rows() > 0).then_some(rows);
         }
     }
 
     /// Returns the maximum rows of the next batch. A scan from the ends begins with small batches, so that it can stop early, and continues
     /// with larger ones, which are faster.
-    fn rows_together(&self) -> usize {
-        match self.rows_together_max {
-            ROWS_OF_ENDS if !self.needed.is_empty() => {
-                usize::try_from(self.offsets).unwrap_or(ROWS_TOGETHER_MAX).min(ROWS_TOGETHER_MAX)
+    fn next_batch_rows(&self) -> usize {
+        match self.batch_rows_max {
+            TWO_ENDED_BATCH_ROWS if !self.dynamic_filters.is_empty() => {
+                usize::try_from(self.offsets).unwrap_or(BATCH_ROWS_MAX).min(BATCH_ROWS_MAX)
             }
             most => most,
         }
     }
 
-    fn make(&mut self, records: &Columns) -> Result<RecordBatch, Error> {
+    fn build(&mut self, records: &Columns) -> Result<RecordBatch, Error> {
         // The last batch can contain records beyond the end of the range.
-        let within = Scope { offsets: (i64::MIN, self.piece.end.0 - 1), ..Scope::ALL };
-        let made = self.maker.make(records, self.scan.partition.partition.0, &self.scan.scope.and(&within))?;
+        let within = Scope { offsets: (i64::MIN, self.chunk.end.0 - 1), ..Scope::ALL };
+        let converted =
+            self.row_builder.build(records, self.scan.partition.partition.0, &self.scan.scope.and(&within))?;
         // In a quarantine table the records that do not match the schema are the rows.
-        let left_out = if self.scan.layout.rows == Rows::Good { made.bad.len() } else { 0 };
+        let left_out = if self.scan.layout.rows == Rows::Valid { converted.bad.len() } else { 0 };
         self.left_out += left_out;
-        self.scan.counters.add_rows(made.batch.num_rows(), left_out);
+        self.scan.counters.add_rows(converted.batch.num_rows(), left_out);
         let partition = self.scan.partition.partition.0;
-        self.scan.counters.leave_out(&self.scan.layout.topic, partition, self.left_out as u64);
-        Ok(made.batch)
+        self.scan.counters.set_left_out(&self.scan.layout.topic, partition, self.left_out as u64);
+        Ok(converted.batch)
     }
 
     fn count(&self, count: usize) -> Result<RecordBatch, DataFusionError> {
@@ -184,33 +185,33 @@ impl Reading {
     }
 
     /// Chooses the next range. Returns false if no needed record is left.
-    async fn begin_piece(&mut self) -> Result<bool, DataFusionError> {
-        if self.needed.is_empty() {
-            self.piece = Piece { next: self.rest.0, end: self.rest.1, from_end: false };
+    async fn next_chunk(&mut self) -> Result<bool, DataFusionError> {
+        if self.dynamic_filters.is_empty() {
+            self.chunk = Chunk { next: self.rest.0, end: self.rest.1, from_end: false };
             self.rest.0 = self.rest.1;
-            return Ok(self.piece.next < self.piece.end);
+            return Ok(self.chunk.next < self.chunk.end);
         }
         self.rest = self.still_needed(self.rest).await?;
         let (from, to) = self.rest;
         // Most queries for a few records need the newest ones, so the scan begins at the end.
-        let from_end = !self.piece.from_end;
-        self.piece = match from_end {
-            true => Piece { next: from.max(Offset(to.0 - self.offsets)), end: to, from_end },
-            false => Piece { next: from, end: to.min(Offset(from.0 + self.offsets)), from_end },
+        let from_end = !self.chunk.from_end;
+        self.chunk = match from_end {
+            true => Chunk { next: from.max(Offset(to.0 - self.offsets)), end: to, from_end },
+            false => Chunk { next: from, end: to.min(Offset(from.0 + self.offsets)), from_end },
         };
         if from_end {
-            self.rest.1 = self.piece.next;
+            self.rest.1 = self.chunk.next;
         } else {
-            self.rest.0 = self.piece.end;
-            self.offsets = self.offsets.saturating_mul(4).min(PIECE_OFFSETS_MAX);
+            self.rest.0 = self.chunk.end;
+            self.offsets = self.offsets.saturating_mul(4).min(CHUNK_OFFSETS_MAX);
         }
         Ok(from < to)
     }
 
     /// Returns the part of `range` that can contain needed records.
     async fn still_needed(&self, mut range: (Offset, Offset)) -> Result<(Offset, Offset), DataFusionError> {
-        for filter in &self.needed {
-            range = self.narrow(range, &needed(filter)?).await?;
+        for filter in &self.dynamic_filters {
+            range = self.narrow(range, &current_scopes(filter)?).await?;
         }
         Ok(range)
     }
@@ -236,24 +237,24 @@ impl Reading {
 
     /// Returns the next records, possibly an empty list.
     async fn fetch(&mut self) -> Result<ReadResult, DataFusionError> {
-        let (batches, start) = (self.fetch_batches().await?, self.piece.next);
+        let (batches, start) = (self.fetch_batches().await?, self.chunk.next);
         let bytes: usize = batches.iter().map(Batch::size).sum();
         let (mut records, mut counted, is_empty) = (Columns::default(), 0, batches.is_empty());
         for batch in batches {
-            if self.piece.from_end && self.piece.next == self.rest.1 && batch.base_offset() < self.piece.next {
+            if self.chunk.from_end && self.chunk.next == self.rest.1 && batch.base_offset() < self.chunk.next {
                 // The range begins inside of a batch. Include the whole batch, because it was read completely.
-                self.piece.next = batch.base_offset().max(self.rest.0);
-                self.rest.1 = self.piece.next;
+                self.chunk.next = batch.base_offset().max(self.rest.0);
+                self.rest.1 = self.chunk.next;
             }
-            let (from, next) = (self.piece.next, batch.next_offset());
-            if batch.base_offset() >= self.piece.end {
-                self.piece.next = self.piece.end;
+            let (from, next) = (self.chunk.next, batch.next_offset());
+            if batch.base_offset() >= self.chunk.end {
+                self.chunk.next = self.chunk.end;
                 break;
             }
-            self.piece.next = next.max(from);
-            if batch.is_control() || next <= from || !may_hold(&batch, &self.scan.scope) {
+            self.chunk.next = next.max(from);
+            if batch.is_control() || next <= from || !may_contain(&batch, &self.scan.scope) {
                 self.scan.counters.skip_batch();
-            } else if self.counts && batch.base_offset() >= from && next <= self.piece.end {
+            } else if self.only_counts && batch.base_offset() >= from && next <= self.chunk.end {
                 counted += usize::try_from(batch.record_count()).unwrap_or(0);
             } else {
                 records.append_batch(&batch, from, &Limits::default()).map_err(corrupt)?;
@@ -262,13 +263,13 @@ impl Reading {
                 break;
             }
         }
-        if self.piece.next <= start && !is_empty {
+        if self.chunk.next <= start && !is_empty {
             let reason = format!("the log answered offset {start} with batches before it");
             return Err(Error::Internal { reason }.into());
         }
         self.reservation.try_resize(bytes.max(records.payload_bytes()))?;
-        if self.counts {
-            let end = self.piece.end.0;
+        if self.only_counts {
+            let end = self.chunk.end.0;
             return Ok(ReadResult::Count(counted + records.offsets.iter().filter(|offset| **offset < end).count()));
         }
         Ok(ReadResult::Records(records))
@@ -277,10 +278,10 @@ impl Reading {
     /// Reads batches starting at the next offset.
     async fn fetch_batches(&mut self) -> Result<Vec<Batch>, DataFusionError> {
         let scan = &self.scan;
-        let fetched = scan.log.read(scan.partition, self.piece.next, scan.read_bytes_max).await?;
+        let fetched = scan.log.read(scan.partition, self.chunk.next, scan.read_bytes_max).await?;
         // Retention can delete records during the query. The scan then continues at the new log start offset.
-        self.piece.next = self.piece.next.max(fetched.bounds.log_start);
-        if self.piece.next >= self.piece.end {
+        self.chunk.next = self.chunk.next.max(fetched.bounds.log_start);
+        if self.chunk.next >= self.chunk.end {
             return Ok(Vec::new());
         }
         let bytes: usize = fetched.batches.iter().map(bytes::Bytes::len).sum();
@@ -288,7 +289,7 @@ impl Reading {
         self.reservation.try_resize(bytes)?;
         if bytes == 0 {
             // Nothing is left below the planned high watermark, because the log was truncated.
-            self.piece.next = self.piece.end;
+            self.chunk.next = self.chunk.end;
         }
         let batches = fetched.batches.into_iter().map(split).collect::<Result<Vec<_>, _>>().map_err(corrupt)?;
         Ok(batches.into_iter().flatten().collect())
@@ -296,12 +297,12 @@ impl Reading {
 }
 
 /// Returns whether a batch can contain records in the time range, judging by its header.
-fn may_hold(batch: &Batch, scope: &Scope) -> bool {
+fn may_contain(batch: &Batch, scope: &Scope) -> bool {
     let newest = batch.max_timestamp().0;
     // With LogAppendTime, all records of a batch have the timestamp of the batch.
     newest >= scope.times.0 && (batch.timestamp_type() != TimestampType::LogAppendTime || newest <= scope.times.1)
 }
 
 fn corrupt(error: millstream_record::Error) -> DataFusionError {
-    Error::Log { kind: error.kind(), message: error.to_string() }.into()
+    Error::Service { kind: error.kind(), message: error.to_string() }.into()
 }

@@ -17,7 +17,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millstream_schema::{key_subject, value_subject};
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// Counts of the plan operations that determine how a stream runs.
 #[derive(Default)]
-pub(crate) struct Census {
+pub(crate) struct PlanCounts {
     joins: usize,
     /// Scans of `latest(...)` and of views with a key.
     tables: usize,
@@ -34,20 +34,20 @@ pub(crate) struct Census {
     topics: usize,
 }
 
-impl Census {
+impl PlanCounts {
     pub(crate) fn of(plan: &LogicalPlan) -> Result<Self, Error> {
-        let mut census = Self::default();
-        let walked = plan.apply_with_subqueries(|node| {
-            census.joins += usize::from(matches!(node, LogicalPlan::Join(_)));
+        let mut counts = Self::default();
+        let visited = plan.apply_with_subqueries(|node| {
+            counts.joins += usize::from(matches!(node, LogicalPlan::Join(_)));
             if let LogicalPlan::TableScan(scan) = node {
                 let provider = source_as_provider(&scan.source)?;
                 let provider: &dyn Any = provider.as_ref();
                 let is_table = provider.is::<LatestTable>() || provider.downcast_ref().is_some_and(ViewTable::has_key);
-                *(if is_table { &mut census.tables } else { &mut census.topics }) += 1;
+                *(if is_table { &mut counts.tables } else { &mut counts.topics }) += 1;
             }
             Ok(TreeNodeRecursion::Continue)
         });
-        walked.map(|_| census).map_err(|error| Error::Internal { reason: error.strip_backtrace() })
+        visited.map(|_| counts).map_err(|error| Error::Internal { reason: error.strip_backtrace() })
     }
 
     pub(crate) const fn needs_state(&self) -> bool {
@@ -62,10 +62,10 @@ pub(crate) fn spec(
     header: &Header,
     context: &Context,
 ) -> Result<StreamSpec, Error> {
-    let program = program(state, plan, header.state.of_dataflow(&header.name), header.is_view, context)?;
+    let program = program(state, plan, header.state.dataflow_options(&header.name), header.is_view, context)?;
     let inputs: BTreeSet<String> = program.sources.iter().map(|source| source.topic.clone()).collect();
     let first = program.sources.iter().min_by_key(|source| source.is_latest);
-    let first = first.ok_or_else(|| refused("a continuous query without a topic", "name a topic after FROM"))?;
+    let first = first.ok_or_else(|| unsupported("a continuous query without a topic", "name a topic after FROM"))?;
     let subjects = inputs.iter().flat_map(|topic| [key_subject(topic), value_subject(topic)]);
     let schema_ids = subjects.map(|subject| (subject.clone(), context.schemas.latest(&subject).map(|one| one.id)));
     let mut spec = header.spec(&first.topic, &program.schema)?;
@@ -96,12 +96,12 @@ fn program(
     is_view: bool,
     context: &Context,
 ) -> Result<Program, Error> {
-    if !is_view && Census::of(plan)?.topics == 1 {
+    if !is_view && PlanCounts::of(plan)?.topics == 1 {
         options.emit = Emit::Stream;
     }
     let program = dataflow::compile(state, plan, options).map_err(|error| context.explain(error))?;
     if !is_view && !matches!(program.key, Key::Append) {
-        return Err(refused("a stream whose rows can change", "use CREATE MATERIALIZED VIEW"));
+        return Err(unsupported("a stream whose rows can change", "use CREATE MATERIALIZED VIEW"));
     }
     let mut names = BTreeSet::new();
     if let Some(field) = program.schema.fields().iter().find(|field| !names.insert(field.name())) {
@@ -119,17 +119,18 @@ impl Engine {
             context.schemas = Arc::new(PinnedSchemas { registry: self.schemas(), ids: stored.schema_ids.clone() });
         }
         let (state, query, is_view) = (self.session(&context)?, spec.query.clone(), spec.view.is_some());
-        let options = stored.options.of_dataflow(&spec.name);
+        let options = stored.options.dataflow_options(&spec.name);
         let compiled = self.runtime().compute.run(async move {
             program(&state, &logical(&state, &query, &context, is_view).await?, options, is_view, &context)
         });
-        let program = Arc::new(compiled.await.map_err(|lost| Error::Lost { reason: lost.to_string() })??);
+        let program = Arc::new(compiled.await.map_err(|error| Error::Aborted { reason: error.to_string() })??);
         let input =
             |source: &dataflow::Source| StatefulInput { topic: source.topic.clone(), is_table: source.is_latest };
         let late =
             spec.late_topic.clone().map(|topic| StatefulOutput { topic, partitions: 1, configs: BTreeMap::new() });
         let options = &stored.options;
-        let meaning = serde_json::json!([spec.query, options.lateness_ms, options.retention_ms, options.emits_final]);
+        let definition =
+            serde_json::json!([spec.query, options.lateness_ms, options.retention_ms, options.emits_final]);
         let (owned, schemas) = (spec.clone(), self.schemas());
         Ok(StatefulPlan {
             inputs: program.sources.iter().map(input).collect(),
@@ -139,8 +140,8 @@ impl Engine {
             dead_letter_topic: spec.dead_letter_topic(),
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
-            fingerprint: serde_json::json!([meaning, program.fingerprint()]).to_string(),
-            definition: serde_json::json!([meaning, stored.schema_ids]).to_string(),
+            fingerprint: serde_json::json!([definition, program.fingerprint()]).to_string(),
+            definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
             operator: Box::new(move || {
                 Ok(Box::new(DataflowOperator::new(owned.clone(), program.clone(), schemas.clone())?))
             }),

@@ -28,10 +28,10 @@ impl RowEncoder {
     }
 
     pub(super) fn encode(self, rows: &RecordBatch) -> Result<BinaryColumn, Error> {
-        let (rows, mut values) = (stored(rows).map_err(unwritable)?, BinaryColumn::new());
+        let (rows, mut values) = (to_stored_types(rows).map_err(encoding_error)?, BinaryColumn::new());
         match self {
-            Self::Json => Encoder::new().encode(&rows, &mut values).map_err(unwritable)?,
-            Self::Avro { schema_id } => encode_avro(schema_id, &rows, &mut values).map_err(unwritable)?,
+            Self::Json => Encoder::new().encode(&rows, &mut values).map_err(encoding_error)?,
+            Self::Avro { schema_id } => encode_avro(schema_id, &rows, &mut values).map_err(encoding_error)?,
         }
         Ok(values)
     }
@@ -41,7 +41,7 @@ impl RowEncoder {
         if matches!(self, Self::Json)
             && let Some(at) = keys.columns().iter().position(has_non_finite)
         {
-            return Err(unwritable(format!(
+            return Err(encoding_error(format!(
                 "the key column {:?} has NaN or an infinity, which JSON lacks; exclude it with WHERE, or use WITH (format = 'avro')",
                 keys.schema_ref().field(at).name()
             )));
@@ -69,7 +69,7 @@ fn has_non_finite(column: &ArrayRef) -> bool {
 
 /// Returns the schema of rows like these. Fails if they cannot be encoded.
 pub(super) fn schema_text(format: RecordFormat, name: &str, rows: &RecordBatch) -> Result<String, Error> {
-    let schema = stored(rows).map_err(unwritable)?.schema();
+    let schema = to_stored_types(rows).map_err(encoding_error)?.schema();
     match format {
         RecordFormat::Json => RowEncoder::Json.encode(rows).map(|_| json_schema(name, &schema)),
         RecordFormat::Avro => avro_schema(name, &schema).map_err(|error| Error::Invalid {
@@ -90,11 +90,11 @@ pub(super) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatc
             RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
         }
     };
-    rows.map(Some).map_err(unwritable)
+    rows.map(Some).map_err(encoding_error)
 }
 
 /// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same key as the writer.
-fn stored(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let (mut fields, mut columns) = (Vec::new(), Vec::new());
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let data_type = match field.data_type() {
@@ -110,6 +110,6 @@ fn stored(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)
 }
 
-pub(super) fn unwritable(error: impl std::fmt::Display) -> Error {
+pub(super) fn encoding_error(error: impl std::fmt::Display) -> Error {
     Error::Invalid { reason: format!("the result can't be written as records: {error}") }
 }

@@ -6,11 +6,11 @@
 //! {"op":"insert","row":{"user":"ada","amount":3}}          rows without a key
 //! ```
 
-use super::encoding::{RowEncoder, unwritable};
+use super::encoding::{RowEncoder, encoding_error};
 use super::index::{Entry, FOLLOWERS_MAX, Snapshot, decode, next_records};
 use crate::query::Context;
 use crate::stream::compile::Program;
-use crate::topic::rows::Maker;
+use crate::topic::rows::RowBuilder;
 use crate::{Engine, Error};
 use bytes::Bytes;
 use futures::future::select_all;
@@ -18,7 +18,7 @@ use futures::{Stream, stream};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Runtime;
 use millstream_schema::{Decoder, SchemaType};
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use std::collections::{HashSet, VecDeque};
@@ -36,7 +36,7 @@ pub struct Follower {
     topic_id: Option<TopicId>,
     runtime: Runtime,
     program: Program,
-    maker: Maker,
+    row_builder: RowBuilder,
     /// Keys of the rows that the client currently has, bounded by the size of the view; `None` if rows have no key.
     delivered: Option<HashSet<Vec<u8>>>,
     /// Rows of the first snapshot that are not delivered yet.
@@ -56,12 +56,12 @@ impl Engine {
     }
 
     pub(crate) async fn follow_in(&self, context: Arc<Context>, query: &str) -> Result<Follower, Error> {
-        let permit = context.materialized.followers.clone().try_acquire_owned().map_err(|_| Error::Log {
+        let permit = context.materialized.followers.clone().try_acquire_owned().map_err(|_| Error::Service {
             kind: ErrorKind::Throttled,
             message: format!("{FOLLOWERS_MAX} clients follow changes, which is the limit; consume the topic instead"),
         })?;
         let program = self.compile_in(context.clone(), query).await.map_err(|error| match error {
-            Error::Unsupported { .. } => refused(
+            Error::Unsupported { .. } => unsupported(
                 "following more than SELECT columns FROM name WHERE condition",
                 "create a materialized view of the query, and follow that",
             ),
@@ -70,7 +70,7 @@ impl Engine {
         let key = context.materialized.spec(&program.input).and_then(|spec| spec.view?.key_schema);
         Ok(Follower {
             topic_id: context.log.topic(&program.input).map(|topic| topic.id),
-            maker: Maker::new(&program.layout, &program.projection, self.schemas()),
+            row_builder: RowBuilder::new(&program.layout, &program.projection, self.schemas()),
             topics: self.topics(),
             runtime: self.runtime().clone(),
             delivered: key.map(|_| HashSet::new()),
@@ -98,7 +98,7 @@ impl Follower {
             tokio::select! {
                 biased;
                 () = shutdown.requested() => Err(Error::Stopping),
-                next = next => next.map_err(|lost| Error::Lost { reason: lost.to_string() })?,
+                next = next => next.map_err(|error| Error::Aborted { reason: error.to_string() })?,
             }
         })
     }
@@ -114,7 +114,7 @@ impl Follower {
             if records.is_empty() {
                 self.context.materialized.check_current(self.topic())?;
             }
-            let outcome = self.program.run(&mut self.maker, &records, partition);
+            let outcome = self.program.run(&mut self.row_builder, &records, partition);
             let mut outcome = outcome.map_err(|error| Error::Invalid { reason: error.message })?;
             let lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
             if !lines.is_empty() {
@@ -125,7 +125,8 @@ impl Follower {
     }
 
     fn current_topic(&self) -> Result<TopicView, Error> {
-        let deleted = || Error::Log { kind: ErrorKind::NotFound, message: format!("{:?} was deleted", self.topic()) };
+        let deleted =
+            || Error::Service { kind: ErrorKind::NotFound, message: format!("{:?} was deleted", self.topic()) };
         self.topics.topic(self.topic()).filter(|topic| Some(topic.id) == self.topic_id).ok_or_else(deleted)
     }
 
@@ -154,7 +155,7 @@ impl Follower {
         if self.delivered.is_some() && fetched.gaps_end(from).is_some() {
             let message =
                 format!("changes of {:?} were compacted before this client read them; follow it again", self.topic());
-            return Err(Error::Log { kind: ErrorKind::Unavailable, message });
+            return Err(Error::Service { kind: ErrorKind::Unavailable, message });
         }
         let (records, next) = decode(fetched, from)?;
         self.positions.remove(at);
@@ -189,7 +190,7 @@ impl Follower {
         let avro = self.program.layout.keys.clone().filter(|table| table.schema_type() == SchemaType::Avro);
         let Some(table) = avro else { return Ok(keys.clone()) };
         let fields = Vec::from_iter(0..if table.is_record() { table.fields().len() } else { 0 });
-        let decoded = Decoder::new(table, &fields, self.context.schemas.clone()).decode(keys).map_err(unwritable)?;
+        let decoded = Decoder::new(table, &fields, self.context.schemas.clone()).decode(keys).map_err(encoding_error)?;
         match decoded.bad.first() {
             Some(bad) => Err(Error::Schema { topic: self.topic().to_owned(), reason: bad.reason.clone() }),
             None => RowEncoder::Json.encode(&decoded.batch),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 
 /// An index that no query has used for this time is dropped.
-const UNUSED_MAX: Duration = Duration::from_secs(3600);
+const IDLE_TIME_MAX: Duration = Duration::from_secs(3600);
 /// Estimated memory of an entry without its key and value.
 const ENTRY_BYTES: usize = 96;
 /// Maximum number of clients that follow changes.
@@ -32,11 +32,11 @@ pub(crate) struct MaterializedViews {
     /// Source of the status of the views.
     pub(crate) host: OnceLock<Host>,
     pub(super) followers: Arc<Semaphore>,
-    indexes: Mutex<HashMap<TopicId, Cached>>,
+    indexes: Mutex<HashMap<TopicId, CachedIndex>>,
     clock: Arc<dyn Clock>,
 }
 
-struct Cached {
+struct CachedIndex {
     topic: String,
     expires_at: Duration,
     index: Arc<AsyncMutex<Index>>,
@@ -92,9 +92,10 @@ impl MaterializedViews {
     fn index(&self, topic: &TopicView) -> Arc<AsyncMutex<Index>> {
         // An index that is older than the retention of tombstones could miss a deletion.
         let retention = topic.configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok());
-        let expires_at = self.clock.elapsed() + retention.map_or(UNUSED_MAX, Duration::from_millis).min(UNUSED_MAX);
+        let expires_at =
+            self.clock.elapsed() + retention.map_or(IDLE_TIME_MAX, Duration::from_millis).min(IDLE_TIME_MAX);
         let mut indexes = self.indexes.lock();
-        let new = || Cached { topic: topic.name.clone(), expires_at, index: Arc::default() };
+        let new = || CachedIndex { topic: topic.name.clone(), expires_at, index: Arc::default() };
         let cached = indexes.entry(topic.id).or_insert_with(new);
         cached.expires_at = expires_at;
         cached.index.clone()
@@ -153,12 +154,12 @@ fn too_large(view: &str, limit: usize) -> Error {
     let message = format!(
         "the rows of the view {view:?} need more than {limit} bytes of memory; raise its option state_bytes, or consume its topic"
     );
-    Error::Log { kind: ErrorKind::Exhausted, message }
+    Error::Service { kind: ErrorKind::Exhausted, message }
 }
 
 /// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and the next offset.
 pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
-    let corrupt = |error: millstream_record::Error| Error::Log { kind: error.kind(), message: error.to_string() };
+    let corrupt = |error: millstream_record::Error| Error::Service { kind: error.kind(), message: error.to_string() };
     let (mut records, mut next) = (Columns::default(), from.max(fetched.bounds.log_start));
     for bytes in fetched.batches {
         for batch in split(bytes).map_err(corrupt)? {
@@ -170,7 +171,7 @@ pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset)
     }
     if next == from {
         let message = format!("offset {from} is not readable at the moment; run the query again");
-        return Err(Error::Log { kind: ErrorKind::Unavailable, message });
+        return Err(Error::Service { kind: ErrorKind::Unavailable, message });
     }
     Ok((records, next))
 }
@@ -178,7 +179,7 @@ pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset)
 /// Takes the next entries as records, as many as fit one batch of rows.
 pub(super) fn next_records(entries: &mut impl Iterator<Item = Entry>) -> Option<Columns> {
     let mut records = Columns::default();
-    while records.len() < crate::limits::ROWS_TOGETHER_MAX
+    while records.len() < crate::limits::BATCH_ROWS_MAX
         && records.payload_bytes() < crate::limits::RESULT_BYTES_MAX
         && let Some((key, value)) = entries.next()
     {

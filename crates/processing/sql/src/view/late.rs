@@ -2,10 +2,10 @@
 
 use super::encoding::RowEncoder;
 use crate::Error;
-use crate::dataflow::Late;
+use crate::dataflow::LateRow;
 use crate::topic::layout::Layout;
 use crate::topic::prune::Scope;
-use crate::topic::rows::Maker;
+use crate::topic::rows::RowBuilder;
 use arrow::datatypes::{DataType, Field, Schema};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, json_schema};
@@ -32,15 +32,15 @@ pub(super) fn schema() -> String {
 pub(super) fn output(
     layout: &Layout,
     (partition, input): (i32, &Columns),
-    late: &[Late],
+    late: &[LateRow],
     schemas: &Arc<dyn SchemaLookup>,
     now_ms: i64,
 ) -> Result<Output, Error> {
     let mut originals = Columns::default();
     late.iter().for_each(|late| originals.push_from(input, late.row as usize));
     if let Some(table) = &layout.values {
-        let mut maker = Maker::new(layout, &Vec::from_iter(0..table.fields().len()), schemas.clone());
-        originals.values = RowEncoder::Json.encode(&maker.make(&originals, partition, &Scope::ALL)?.batch)?;
+        let mut row_builder = RowBuilder::new(layout, &Vec::from_iter(0..table.fields().len()), schemas.clone());
+        originals.values = RowEncoder::Json.encode(&row_builder.build(&originals, partition, &Scope::ALL)?.batch)?;
     }
     let mut records = Columns::default();
     for (at, late) in late.iter().enumerate() {

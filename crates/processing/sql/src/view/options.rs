@@ -5,7 +5,7 @@ use crate::dataflow::{Emit, Options};
 use serde::{Deserialize, Serialize};
 
 /// Names of the options of a view.
-pub(crate) const OF_VIEWS: [&str; 10] = [
+pub(crate) const VIEW_OPTIONS: [&str; 10] = [
     "lateness",
     "emit",
     "retention",
@@ -58,24 +58,24 @@ impl Default for StateOptions {
 impl StateOptions {
     /// Sets an option. Returns false if it is not one of these.
     pub(crate) fn set(&mut self, option: &str, value: &str) -> Result<bool, Error> {
-        let wrong =
+        let invalid =
             |expected: &str| Error::Invalid { reason: format!("the option {option} = {value:?} is not {expected}") };
         let duration =
-            || duration_ms(value).ok_or_else(|| wrong("a duration such as '500 ms', '10 seconds' or '1 day'"));
+            || duration_ms(value).ok_or_else(|| invalid("a duration such as '500 ms', '10 seconds' or '1 day'"));
         match option {
             "lateness" => self.lateness_ms = Some(duration()?),
             "retention" => self.retention_ms = Some(duration()?),
             "idle_timeout" => self.idle_timeout_ms = duration()?,
             "emit" if matches!(value, "changes" | "final") => self.emits_final = value == "final",
-            "emit" => return Err(wrong("'changes' or 'final'")),
-            "follow_clock" => self.follows_clock = value.parse().map_err(|_| wrong("true or false"))?,
-            "state_bytes" => self.state_bytes = value.parse().map_err(|_| wrong("a number of bytes"))?,
+            "emit" => return Err(invalid("'changes' or 'final'")),
+            "follow_clock" => self.follows_clock = value.parse().map_err(|_| invalid("true or false"))?,
+            "state_bytes" => self.state_bytes = value.parse().map_err(|_| invalid("a number of bytes"))?,
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    pub(crate) fn of_dataflow(&self, name: &str) -> Options {
+    pub(crate) fn dataflow_options(&self, name: &str) -> Options {
         Options {
             name: name.to_owned(),
             emit: if self.emits_final { Emit::Final } else { Emit::Changes },

@@ -30,7 +30,7 @@ pub fn decide(
     schemas: &dyn SchemaLookup,
 ) -> Result<ViewCreation, Error> {
     let name = &spec.name;
-    let taken = |reason: String| Err(Error::Taken { reason });
+    let taken = |reason: String| Err(Error::AlreadyExists { reason });
     let Some(old) = &found.stream else {
         return match found.topic.as_ref().and_then(|topic| in_use(topic, schemas.latest(&spec.subject()).is_some())) {
             Some(reason) => taken(format!(
@@ -57,7 +57,7 @@ pub fn decide(
 ///
 /// # Errors
 /// There is a reader.
-pub fn check_unread(view: &str, readers: &[String]) -> Result<(), Error> {
+pub fn refuse_if_read(view: &str, readers: &[String]) -> Result<(), Error> {
     if readers.is_empty() {
         return Ok(());
     }
@@ -65,7 +65,7 @@ pub fn check_unread(view: &str, readers: &[String]) -> Result<(), Error> {
         "the materialized view {view:?} can't be dropped or get other columns, because it is read by the {}; drop every reader first",
         readers.join(" and the ")
     );
-    Err(Error::Taken { reason })
+    Err(Error::AlreadyExists { reason })
 }
 
 fn check_acyclic(spec: &StreamSpec, all: &[StreamSpec]) -> Result<(), Error> {

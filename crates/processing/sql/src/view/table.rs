@@ -6,7 +6,7 @@ use super::spec::PinnedSchemas;
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::prune::Scope;
-use crate::topic::rows::Maker;
+use crate::topic::rows::RowBuilder;
 use crate::topic::table::TopicTable;
 use crate::{Error, StreamSpec};
 use arrow::array::{ArrayRef, RecordBatch};
@@ -37,7 +37,7 @@ impl ViewTable {
     pub(crate) fn new(context: Arc<Context>, topic: TopicView, spec: StreamSpec) -> Result<Self, Error> {
         let ids = spec.view.iter().flat_map(|view| &view.schema_ids).map(|(subject, id)| (subject.clone(), Some(*id)));
         let schemas = PinnedSchemas { registry: context.schemas.clone(), ids: ids.collect() };
-        let mut layout = Layout::of(&topic.name, Rows::Good, &schemas)?;
+        let mut layout = Layout::of(&topic.name, Rows::Valid, &schemas)?;
         let Some(schema) = layout.values.as_ref().map(|table| table.arrow()) else {
             let reason = "it was deleted; repeat the view's statement with CREATE OR REPLACE".to_owned();
             return Err(Error::Schema { topic: topic.name, reason });
@@ -76,7 +76,7 @@ impl ViewTable {
     }
 
     /// Returns the value that `filter` requires of a column, if equal values of its type have equal encodings.
-    fn required(&self, column: &str, filter: &Expr) -> Option<ArrayRef> {
+    fn required_value(&self, column: &str, filter: &Expr) -> Option<ArrayRef> {
         let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
         let (Expr::Column(named), Expr::Literal(value, _)) = (left.as_ref(), right.as_ref()) else { return None };
         let field = self.schema.field_with_name(column).ok().filter(|_| named.name == column)?;
@@ -90,7 +90,7 @@ impl ViewTable {
 
     /// Returns the start of the keys of all rows that can match the filters.
     fn key_prefix(&self, filters: &[Expr]) -> Result<Vec<u8>, DataFusionError> {
-        let value = |name: &str| filters.iter().find_map(|filter| self.required(name, filter));
+        let value = |name: &str| filters.iter().find_map(|filter| self.required_value(name, filter));
         let known: Vec<_> = self.key_columns().iter().map_while(|name| Some((name, value(name)?))).collect();
         if known.is_empty() {
             return Ok(Vec::new());
@@ -115,11 +115,11 @@ impl TableProvider for ViewTable {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>, DataFusionError> {
-        let answer = |filter: &&Expr| match self.key_columns().iter().any(|name| self.required(name, filter).is_some())
-        {
-            true => TableProviderFilterPushDown::Inexact,
-            false => TableProviderFilterPushDown::Unsupported,
-        };
+        let answer =
+            |filter: &&Expr| match self.key_columns().iter().any(|name| self.required_value(name, filter).is_some()) {
+                true => TableProviderFilterPushDown::Inexact,
+                false => TableProviderFilterPushDown::Unsupported,
+            };
         Ok(filters.iter().map(answer).collect())
     }
 
@@ -164,15 +164,16 @@ impl PartitionStream for ViewScan {
             let mut entries =
                 context.materialized.read(&context, &table.topic, &prefix, limit).await?.entries.into_iter();
             let reservation = MemoryConsumer::new(format!("reading {}", table.topic.name)).register(task.memory_pool());
-            let (mut maker, mut left_out) = (Maker::new(&table.layout, &projection, context.schemas.clone()), 0);
+            let (mut row_builder, mut left_out) =
+                (RowBuilder::new(&table.layout, &projection, context.schemas.clone()), 0);
             let bytes = size_of_val(entries.as_slice());
             let batches = std::iter::from_fn(move || next_records(&mut entries)).map(move |records| {
                 reservation.try_resize(bytes + records.payload_bytes())?;
-                let made = maker.make(&records, 0, &Scope::ALL)?;
-                left_out += made.bad.len() as u64;
-                context.counters.add_rows(made.batch.num_rows(), made.bad.len());
-                context.counters.leave_out(&table.topic.name, 0, left_out);
-                Ok(made.batch)
+                let converted = row_builder.build(&records, 0, &Scope::ALL)?;
+                left_out += converted.bad.len() as u64;
+                context.counters.add_rows(converted.batch.num_rows(), converted.bad.len());
+                context.counters.set_left_out(&table.topic.name, 0, left_out);
+                Ok(converted.batch)
             });
             Ok::<_, DataFusionError>(stream::iter(batches))
         };

@@ -1,6 +1,6 @@
 //! Hopping windows: a window of a fixed size starts at every multiple of the slide.
 
-use super::{Call, END, START, length_in, misuse, ticks};
+use super::{Call, END, START, length_in, ticks, usage_error};
 use arrow::array::{Int64Array, ListArray};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
@@ -19,11 +19,11 @@ const OVERLAP_MAX: i64 = 1440;
 pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
     let (slide_ms, size_ms) = (call.length_ms(0, "slide")?, call.length_ms(1, "size")?);
     if call.rest.len() > 2 {
-        return Err(misuse(call.usage, "there are more than four arguments"));
+        return Err(usage_error(call.usage, "there are more than four arguments"));
     }
     if size_ms < slide_ms || size_ms > slide_ms * OVERLAP_MAX {
         let problem = format!("the size is {size_ms} ms, expected 1 to {OVERLAP_MAX} times the slide of {slide_ms} ms");
-        return Err(misuse(call.usage, &problem));
+        return Err(usage_error(call.usage, &problem));
     }
     let function = HopStarts { slide_ms, size_ms, signature: Signature::any(1, Volatility::Immutable) };
     let (columns, starts) = (call.columns(), ScalarUDF::new_from_impl(function).call(vec![call.time]));

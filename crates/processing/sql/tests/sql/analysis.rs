@@ -13,16 +13,16 @@ async fn raw() -> Harness {
 
 /// Compares the column `v` of each query, as JSON values with spaces between them.
 async fn check(table: &[(&str, &str)]) {
-    let (harness, mut wrong) = (raw().await, Vec::new());
+    let (harness, mut failures) = (raw().await, Vec::new());
     for (sql, expected) in table {
         let rows = harness.run(&format!("{T} SELECT {sql}")).await.map(|(rows, _)| rows);
         let values =
             rows.map(|rows| rows.iter().map(|row| row["v"].to_string().replace('"', "")).collect::<Vec<_>>().join(" "));
         if values.as_deref() != Ok(*expected) {
-            wrong.push(format!("{sql}: {values:?}"));
+            failures.push(format!("{sql}: {values:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,7 +94,7 @@ async fn clauses_take_effect_or_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn views_accept_and_refuse_what_queries_do() {
+async fn views_and_queries_accept_the_same_syntax() {
     let harness = raw().await;
     for (sql, refusal) in [
         ("AS SELECT DISTINCT ON (_key) _key AS k, _value AS v FROM raw ORDER BY _key, _offset DESC", None),
@@ -192,7 +192,7 @@ async fn scalar_functions_answer_as_in_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queries_that_would_answer_wrongly_are_refused() {
+async fn queries_with_wrong_results_are_refused() {
     let harness = raw().await;
     for (sql, words) in [
         ("id FROM t WHERE EXISTS (SELECT count(*) FROM t u WHERE u.n = t.id)", "always returns a row"),

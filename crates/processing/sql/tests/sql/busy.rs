@@ -7,7 +7,7 @@ use std::time::Duration;
 const LONG: &str = "SELECT sum(a.value * b.value) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_queries_hold_up_neither_short_ones_nor_streams() {
+async fn long_queries_do_not_block_short_ones_or_streams() {
     let harness = flights().await;
     let mut long = Vec::new();
     for _ in 0..6 {

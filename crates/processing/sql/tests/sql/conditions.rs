@@ -15,7 +15,7 @@ fn records(values: &[&str]) -> Arc<Columns> {
 }
 
 #[tokio::test]
-async fn a_condition_sees_what_a_query_sees() {
+async fn condition_matches_the_same_rows_as_a_query() {
     let harness = Harness::new();
     harness.topic("orders", 1, Some(ORDERS)).await;
     harness.topic("raw", 1, None).await;

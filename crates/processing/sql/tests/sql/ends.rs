@@ -102,7 +102,7 @@ async fn random_topic(random: &SeededRandom) -> Harness {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ends_are_those_of_a_full_scan() {
+async fn two_ended_scan_equals_full_scan() {
     for seed in 0..8 {
         let random = SeededRandom::new(seed);
         let harness = random_topic(&random).await;

@@ -21,7 +21,7 @@ const ARGUMENTS: [&str; 11] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_function_answers_or_refuses_in_words() {
+async fn every_function_returns_a_result_or_a_clear_error() {
     let harness = Harness::limited(Limits { queries_max: 64, ..Limits::default() });
     harness.topic("t", 1, Some(r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#)).await;
     harness.append("t", 0, &[(1, None, Some(br#"{"id":1}"#))]).await;

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Topics that record which offsets of which partition were read.
-pub struct Counted {
+pub struct RecordingTopics {
     pub inner: MemoryTopics,
     pub reads: Mutex<Vec<(i32, i64)>>,
     /// Partitions and base offsets of batches that compaction removed.
@@ -27,7 +27,7 @@ pub struct Counted {
 }
 
 #[async_trait]
-impl Topics for Counted {
+impl Topics for RecordingTopics {
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.inner.topic(name)
     }
@@ -105,7 +105,7 @@ impl Topics for Counted {
 }
 
 pub struct Harness {
-    pub topics: Arc<Counted>,
+    pub topics: Arc<RecordingTopics>,
     pub schemas: Arc<MemorySchemas>,
     pub engine: Arc<Engine>,
 }
@@ -120,7 +120,7 @@ impl Harness {
     }
 
     pub fn with(limits: Limits, system: Arc<dyn SystemTables>) -> Self {
-        let topics = Arc::new(Counted {
+        let topics = Arc::new(RecordingTopics {
             inner: MemoryTopics::new(),
             reads: Mutex::default(),
             compacted: Mutex::default(),

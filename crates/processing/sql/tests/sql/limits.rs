@@ -87,7 +87,7 @@ async fn flat_statements_with_deep_plans_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_just_within_the_limits_runs() {
+async fn statements_at_the_limits_run() {
     let harness = flights().await;
     for sql in [
         format!("SELECT {}1{}", "(".repeat(60), ")".repeat(60)),
@@ -120,18 +120,18 @@ async fn time_is_bounded_per_query() {
     let harness = Harness::limited(Limits { time_max: Duration::from_millis(3_000), ..Limits::default() });
     let sql = "SELECT count(*) FROM generate_series(1, 1000000000000) a WHERE a.value % 7 = 3";
     let error = harness.fails(sql).await;
-    assert_eq!(error, Error::Time { limit_ms: 3_000 });
+    assert_eq!(error, Error::TimeLimit { limit_ms: 3_000 });
     assert_eq!(error.kind(), ErrorKind::Timeout);
     assert_eq!(harness.rows("SELECT 1").await.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queries_at_once_are_bounded() {
+async fn concurrent_queries_are_bounded() {
     let harness = Harness::limited(Limits { queries_max: 2, idle_max: Duration::MAX, ..Limits::default() });
     let first = harness.engine.query("SELECT 1").await.expect("the first");
     let _second = harness.engine.query("SELECT 1").await.expect("the second");
     let error = harness.fails("SELECT 1").await;
-    assert_eq!((error.kind(), &error), (ErrorKind::Throttled, &Error::Busy { limit: 2 }));
+    assert_eq!((error.kind(), &error), (ErrorKind::Throttled, &Error::TooManyQueries { limit: 2 }));
     drop(first);
     assert_eq!(harness.rows("SELECT 1").await.len(), 1);
 }
@@ -144,7 +144,7 @@ async fn a_failed_read_keeps_its_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_expression_that_fails_is_an_error_in_words() {
+async fn failing_expression_gives_a_clear_error() {
     let harness = flights().await;
     let error = harness.fails("SELECT carrier::int FROM flights").await;
     assert_eq!(error.kind(), ErrorKind::Invalid);

@@ -59,7 +59,7 @@ async fn no_expression_exceeds_the_query_memory_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_rows_are_answered_within_the_memory() {
+async fn large_rows_stay_within_the_memory_limit() {
     let harness = Harness::limited(Limits { memory_bytes_max: 64 << 20, ..Limits::default() });
     harness.topic("t", 1, None).await;
     harness.append("t", 0, &[(1, None, Some(&[b'x'; 5_000]))]).await;

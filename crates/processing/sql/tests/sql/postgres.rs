@@ -20,7 +20,7 @@ async fn orders() -> Harness {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expressions_answer_as_in_postgresql() {
+async fn number_and_time_expressions_answer_as_in_postgresql() {
     let harness = orders().await;
     let table = [
         ("sum(big) FROM t", json!(18_000_000_000_000_000_001_u64)),
@@ -49,6 +49,14 @@ async fn expressions_answer_as_in_postgresql() {
         ("date '2024-01-31' - interval '1 hour'", json!("2024-01-30T23:00:00")),
         ("date '2024-01-31' + 1", json!("2024-02-01")),
         ("date '2024-03-01' - date '2024-02-01'", json!(29)),
+    ];
+    answers(&harness, &table).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_and_json_expressions_answer_as_in_postgresql() {
+    let harness = orders().await;
+    let table = [
         ("'abc' SIMILAR TO '(a|b)%'", json!(true)),
         ("'abc' SIMILAR TO 'b'", json!(false)),
         ("'abc' ~ 'b'", json!(true)),
@@ -149,7 +157,7 @@ async fn functions_answer_as_in_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_postgresql_refuses_is_an_error() {
+async fn expressions_invalid_in_postgresql_fail() {
     let harness = orders().await;
     for (expression, words) in [
         ("amount / 0 FROM t", "division by zero"),
@@ -228,7 +236,7 @@ async fn repeated_columns_are_numbered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_overflow_is_an_error_and_no_other_number() {
+async fn overflow_is_an_error() {
     let harness = orders().await;
     for (expression, words) in [
         ("big + big", "9000000000000000000 + 9000000000000000000 is out of range"),
@@ -244,7 +252,7 @@ async fn an_overflow_is_an_error_and_no_other_number() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_refused_says_what_to_write() {
+async fn errors_suggest_an_alternative() {
     let harness = orders().await;
     for (sql, words) in [
         ("SELECT to_char(amount, '999') FROM t", "to_char writes dates and times; write a number by"),
@@ -262,7 +270,7 @@ async fn what_is_refused_says_what_to_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_current_time_is_known_and_prunes() {
+async fn now_prunes_reads() {
     let harness = flights().await;
     for sql in [
         "SELECT now() > '2024-01-01' AS v",

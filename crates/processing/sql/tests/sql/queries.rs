@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_is_a_table_with_its_fields_and_where_each_record_lies() {
+async fn topic_is_a_table_with_fields_and_metadata_columns() {
     let harness = flights().await;
     let rows = harness.rows("SELECT * FROM flights WHERE flight = 1").await;
     assert_eq!(
@@ -39,7 +39,7 @@ async fn topics_are_joined_grouped_and_ordered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bad_row_is_counted_and_readable_and_ends_nothing() {
+async fn bad_row_is_counted_and_quarantined() {
     let harness = flights().await;
     let (rows, stats) = harness.run("SELECT count(*) AS n FROM flights").await.expect("rows");
     assert_eq!(rows, [json!({"n": 5})]);
@@ -137,7 +137,7 @@ async fn a_topic_without_a_schema_has_text_and_json_functions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_sees_what_was_there_when_it_began() {
+async fn query_reads_a_snapshot() {
     let harness = Harness::limited(Limits { read_bytes_max: 1, ..Limits::default() });
     harness.topic("t", 1, None).await;
     for n in 0..20 {
@@ -150,7 +150,7 @@ async fn a_query_sees_what_was_there_when_it_began() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_reads_the_same_records_wherever_it_names_a_topic() {
+async fn all_scans_of_a_topic_read_the_same_records() {
     let harness = Harness::new();
     harness.topic("t", 1, None).await;
     harness.append("t", 0, &[(1, None, Some(b"x")), (2, None, Some(b"y"))]).await;
@@ -174,7 +174,7 @@ async fn retention_during_a_query_does_not_fail_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_records_fail_a_query_that_needs_them_and_no_other() {
+async fn damaged_records_fail_only_queries_that_read_them() {
     let harness = Harness::new();
     harness.topic("t", 1, None).await;
     for n in 0..3 {

@@ -74,7 +74,7 @@ async fn a_stream_filters_projects_and_keeps_keys_and_times() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_streams_schema_reads_what_it_writes() {
+async fn stream_output_matches_its_schema() {
     let harness = flights().await;
     let sql = r#"CREATE STREAM s WITH (partitions = 4, on_error = 'dead-letter') AS SELECT carrier, "depDelay" > 30 AS late, at, CAST(flight AS TEXT) AS f FROM flights;"#;
     let spec = harness.engine.create_stream_spec(sql).await.expect("a spec");
@@ -100,7 +100,7 @@ async fn a_streams_schema_reads_what_it_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_star_means_the_fields() {
+async fn wildcard_selects_only_fields() {
     let harness = flights().await;
     let outcome = run(&harness, "CREATE STREAM copy AS SELECT * FROM flights WHERE flight = 1").await;
     assert_eq!(
@@ -112,7 +112,7 @@ async fn a_star_means_the_fields() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tombstone_that_passes_stays_one() {
+async fn tombstones_pass_through() {
     let harness = Harness::new();
     harness.topic("t", 1, Some(FLIGHTS)).await;
     harness.append("t", 0, &[(1, Some("k"), None), (2, Some("l"), Some(br#"{"carrier":"UA","flight":1}"#))]).await;
@@ -137,7 +137,7 @@ async fn a_stream_over_a_topic_without_a_schema_uses_its_text() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_streams_cannot_do_is_named() {
+async fn unsupported_operations_are_named() {
     let harness = flights().await;
     for (query, words) in [
         ("SELECT count(*) FROM flights", "an aggregate"),
@@ -166,6 +166,11 @@ async fn what_streams_cannot_do_is_named() {
         let error = harness.engine.create_stream_spec(&format!("CREATE STREAM s AS {query}")).await.expect_err(query);
         assert!(error.to_string().contains(words), "{query}: {error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deep_and_circular_streams_are_refused() {
+    let harness = flights().await;
     let deep = format!("CREATE STREAM s AS SELECT {}1{} AS a FROM flights", "(".repeat(10_000), ")".repeat(10_000));
     assert!(matches!(harness.engine.create_stream_spec(&deep).await, Err(Error::TooComplex { .. })));
     let itself = harness
@@ -177,7 +182,7 @@ async fn what_streams_cannot_do_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_expression_that_fails_lets_the_host_find_the_record() {
+async fn failing_expression_is_a_guest_error() {
     let harness = flights().await;
     let spec = harness
         .engine

@@ -58,46 +58,57 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     ),
     table(
         "pg_roles",
-        |all| vec![json!({"oid": ROLE, "rolname": all.settings.user})],
+        |snapshot| vec![json!({"oid": ROLE, "rolname": snapshot.settings.user})],
         "oid:int rolname rolsuper=false rolinherit=true rolcreaterole=false rolcreatedb=false rolcanlogin=true
          rolreplication=false rolconnlimit=-1 rolvaliduntil rolbypassrls=false rolconfig:list",
     ),
     table(
         "pg_user",
-        |all| vec![json!({"usesysid": ROLE, "usename": all.settings.user})],
+        |snapshot| vec![json!({"usesysid": ROLE, "usename": snapshot.settings.user})],
         "usename usesysid:int usecreatedb=false usesuper=false",
     ),
     table(
         "pg_settings",
-        |all| all.settings.all().map(|(name, value)| json!({"name": name, "setting": value})).collect(),
+        |snapshot| snapshot.settings.all().map(|(name, value)| json!({"name": name, "setting": value})).collect(),
         "name setting unit category short_desc context=user vartype=string",
     ),
     table(
         "pg_tables",
-        |all| of_kind(all, RelationKind::Topic, "table"),
+        |snapshot| of_kind(snapshot, RelationKind::Topic, "table"),
         "schemaname tablename tableowner tablespace hasindexes=false hasrules=false hastriggers=false rowsecurity=false",
     ),
-    table("pg_views", |all| of_kind(all, RelationKind::View, "view"), "schemaname viewname viewowner definition"),
+    table(
+        "pg_views",
+        |snapshot| of_kind(snapshot, RelationKind::View, "view"),
+        "schemaname viewname viewowner definition",
+    ),
     table(
         "pg_matviews",
-        |all| of_kind(all, RelationKind::MaterializedView, "matview"),
+        |snapshot| of_kind(snapshot, RelationKind::MaterializedView, "matview"),
         "schemaname matviewname matviewowner tablespace hasindexes=false ispopulated=true definition",
     ),
     empty("pg_indexes", "schemaname tablename indexname tablespace indexdef"),
     table(
         "schemata",
-        |all| NAMESPACES.map(|(_, name)| json!({"schema_name": name, "schema_owner": all.settings.user})).into(),
+        |snapshot| {
+            NAMESPACES.map(|(_, name)| json!({"schema_name": name, "schema_owner": snapshot.settings.user})).into()
+        },
         "catalog_name=millstream schema_name schema_owner",
     ),
     table(
         "tables",
-        |all| all.tables.values().map(standard_table).collect(),
+        |snapshot| snapshot.tables.values().map(standard_table).collect(),
         "table_catalog=millstream table_schema table_name table_type is_insertable_into is_typed=NO",
     ),
     table(
         "views",
-        |all| {
-            all.tables.values().filter(|table| table.relation.kind != RelationKind::Topic).map(standard_table).collect()
+        |snapshot| {
+            snapshot
+                .tables
+                .values()
+                .filter(|table| table.relation.kind != RelationKind::Topic)
+                .map(standard_table)
+                .collect()
         },
         "table_catalog=millstream table_schema table_name view_definition check_option=NONE is_updatable=NO",
     ),
@@ -129,7 +140,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     ),
 ];
 
-fn classes(all: &Snapshot) -> Vec<Value> {
+fn classes(snapshot: &Snapshot) -> Vec<Value> {
     let row = |Table { oid, relation, .. }: &Table| {
         let kind = match relation.kind {
             RelationKind::Topic => "r",
@@ -139,11 +150,11 @@ fn classes(all: &Snapshot) -> Vec<Value> {
         let namespace = namespace(&relation.schema).map(|(oid, _)| oid);
         json!({"oid": oid, "relname": relation.name, "relnamespace": namespace, "relkind": kind})
     };
-    all.tables.values().map(row).collect()
+    snapshot.tables.values().map(row).collect()
 }
 
-fn attributes(all: &Snapshot) -> Vec<Value> {
-    columns(all, |table, number, Column { name, data_type, modifier }, is_nullable| {
+fn attributes(snapshot: &Snapshot) -> Vec<Value> {
+    columns(snapshot, |table, number, Column { name, data_type, modifier }, is_nullable| {
         json!({
             "attrelid": table.oid, "attname": name, "atttypid": data_type.oid(), "attlen": types::size(data_type),
             "attnum": number, "attndims": i32::from(types::element(data_type).is_some()), "atttypmod": modifier,
@@ -173,15 +184,15 @@ fn namespaces(_: &Snapshot) -> Vec<Value> {
     NAMESPACES.map(|(oid, name)| json!({"oid": oid, "nspname": name})).into()
 }
 
-fn of_kind(all: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> {
+fn of_kind(snapshot: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> {
     let row = |Table { relation, .. }: &Table| {
         let (name, owner) = (format!("{prefix}name"), format!("{prefix}owner"));
         json!({
-            "schemaname": relation.schema, name: relation.name, owner: all.settings.user,
+            "schemaname": relation.schema, name: relation.name, owner: snapshot.settings.user,
             "definition": relation.definition,
         })
     };
-    all.tables.values().filter(|table| table.relation.kind == kind).map(row).collect()
+    snapshot.tables.values().filter(|table| table.relation.kind == kind).map(row).collect()
 }
 
 /// Unlike PostgreSQL, the information schema lists materialized views, so that Grafana offers them.
@@ -193,8 +204,8 @@ fn standard_table(Table { relation, .. }: &Table) -> Value {
     })
 }
 
-fn standard_columns(all: &Snapshot) -> Vec<Value> {
-    columns(all, |table, number, Column { name, data_type, modifier }, is_nullable| {
+fn standard_columns(snapshot: &Snapshot) -> Vec<Value> {
+    columns(snapshot, |table, number, Column { name, data_type, modifier }, is_nullable| {
         let (precision, scale) = types::precision_and_scale(*modifier).unzip();
         let sql_name = types::element(data_type).map_or_else(|| types::sql_name(data_type, -1), |_| "ARRAY".to_owned());
         json!({
@@ -205,8 +216,8 @@ fn standard_columns(all: &Snapshot) -> Vec<Value> {
     })
 }
 
-fn columns(all: &Snapshot, row: fn(&Table, usize, &Column, bool) -> Value) -> Vec<Value> {
-    let rows = all.tables.values().flat_map(|table| {
+fn columns(snapshot: &Snapshot, row: fn(&Table, usize, &Column, bool) -> Value) -> Vec<Value> {
+    let rows = snapshot.tables.values().flat_map(|table| {
         table
             .columns
             .iter()
@@ -216,6 +227,6 @@ fn columns(all: &Snapshot, row: fn(&Table, usize, &Column, bool) -> Value) -> Ve
     rows.collect()
 }
 
-const fn yes_or_no(truth: bool) -> &'static str {
-    if truth { "YES" } else { "NO" }
+const fn yes_or_no(value: bool) -> &'static str {
+    if value { "YES" } else { "NO" }
 }

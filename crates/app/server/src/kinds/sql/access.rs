@@ -40,7 +40,7 @@ impl Client {
     /// Checks that a new topic would not hide a view.
     pub fn check_no_view(&self, name: &str) -> Result<(), Error> {
         let reason = format!("a view has the name {name:?}; choose another name, or DROP VIEW first");
-        self.session.views.query(name).map_or(Ok(()), |_| Err(Error::Taken { reason }))
+        self.session.views.query(name).map_or(Ok(()), |_| Err(Error::AlreadyExists { reason }))
     }
 }
 

@@ -45,14 +45,14 @@ impl Statements {
                     if !is_last || created.is_view {
                         self.streams.wait_for_results(&created.name, created.generation).await?;
                     }
-                    Ok(done(&stream_tag("CREATE", created.is_view), created.sentence()))
+                    Ok(done(&stream_tag("CREATE", created.is_view), created.message()))
                 }
                 Command::DropStream => {
                     let (tag, (name, _)) =
                         (stream_tag("DROP", drops_view(&request.sql)?), drop_stream_name(&request.sql)?);
-                    let sentence = self.streams.drop(client, &request.sql).await?;
+                    let message = self.streams.drop(client, &request.sql).await?;
                     client.caller.changed(&tag, &format!("stream:{name}"));
-                    Ok(done(&tag, sentence))
+                    Ok(done(&tag, message))
                 }
                 Command::Cancel(id) => {
                     self.queries.cancel(&client.caller, id).map(|()| done("CANCEL", format!("query {id} cancelled")))
@@ -84,8 +84,8 @@ impl Statements {
     }
 }
 
-pub(super) fn done(tag: &str, sentence: String) -> Outcome {
-    Outcome::Done { tag: tag.to_owned(), sentence, left_out: Vec::new() }
+pub(super) fn done(tag: &str, message: String) -> Outcome {
+    Outcome::Done { tag: tag.to_owned(), message, left_out: Vec::new() }
 }
 
 fn stream_tag(verb: &str, is_view: bool) -> String {

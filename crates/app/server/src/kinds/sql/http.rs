@@ -36,9 +36,9 @@ fn encode(outcome: Outcome, wanted: Format, counts: &mut Vec<Count>) -> Rows {
             counts.push(std::mem::replace(&mut rows.left_out, Box::new(Vec::new)));
             millstream_sql::encode(rows, format(wanted)).err_into().boxed()
         }
-        Outcome::Done { sentence, left_out, .. } => {
+        Outcome::Done { message, left_out, .. } => {
             counts.push(Box::new(move || left_out.clone()));
-            let shown = if wanted == Format::Table { Bytes::from(sentence + "\n") } else { Bytes::new() };
+            let shown = if wanted == Format::Table { Bytes::from(message + "\n") } else { Bytes::new() };
             futures::stream::iter([Ok(shown)]).boxed()
         }
     }

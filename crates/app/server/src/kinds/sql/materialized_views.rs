@@ -5,7 +5,7 @@ use millstream_access::Caller;
 use millstream_operations::Schemas;
 use millstream_schema::{SchemaLookup, key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
-use millstream_sql::{StreamSpec, ViewCreation, check_unread, decide_view};
+use millstream_sql::{StreamSpec, ViewCreation, decide_view, refuse_if_read};
 use millstream_task::{Deployment, Error, Host};
 
 impl Streams {
@@ -51,7 +51,7 @@ impl Streams {
             };
             inputs.iter().any(|input| topics.contains(&input)).then(|| named_for(caller, noun, deployment))
         };
-        check_unread(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
+        refuse_if_read(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
         Ok(())
     }
 

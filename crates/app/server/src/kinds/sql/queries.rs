@@ -60,7 +60,7 @@ impl Queries {
 
     /// Cancels a query of the caller, or any query for an administrator.
     pub(super) fn cancel(&self, caller: &Caller, id: u64) -> Result<(), Error> {
-        let listed = self.running.lock().get(&id).and_then(Weak::upgrade).ok_or_else(|| Error::Log {
+        let listed = self.running.lock().get(&id).and_then(Weak::upgrade).ok_or_else(|| Error::Service {
             kind: ErrorKind::NotFound,
             message: format!("query {id} is not running; SHOW QUERIES lists the running ones"),
         })?;

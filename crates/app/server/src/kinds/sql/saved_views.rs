@@ -33,7 +33,7 @@ impl QuorumViews {
         }
         if generation == 1 && self.names().len() >= VIEWS_MAX {
             let message = format!("the cluster has {VIEWS_MAX} views, which is the limit; drop one first");
-            return Err(Error::Log { kind: ErrorKind::Exhausted, message });
+            return Err(Error::Service { kind: ErrorKind::Exhausted, message });
         }
         let record = DeploymentRecord {
             kind: SAVED_VIEW.to_owned(),
@@ -64,14 +64,16 @@ impl Statements {
         client.session.check_view(view).await?;
         let _alone = self.streams.changing.lock().await;
         if self.streams.topics.topic(name).is_some() {
-            return Err(Error::Taken { reason: format!("a topic has the name {name:?}; give the view another name") });
+            return Err(Error::AlreadyExists {
+                reason: format!("a topic has the name {name:?}; give the view another name"),
+            });
         }
         match self.views.query(name).map(|_| view.on_existing) {
             None => {}
             Some(OnExisting::Replace) => client.caller.require(Right::Delete(name))?,
             Some(OnExisting::Keep) => return Ok(done(TAG, format!("view {name} already exists"))),
             Some(OnExisting::Fail) => {
-                return Err(Error::Taken {
+                return Err(Error::AlreadyExists {
                     reason: format!("view {name:?} already exists; use CREATE OR REPLACE VIEW"),
                 });
             }
@@ -101,5 +103,5 @@ impl Statements {
 }
 
 fn refused(error: &millstream_quorum::Error) -> Error {
-    Error::Log { kind: error.kind(), message: error.to_string() }
+    Error::Service { kind: error.kind(), message: error.to_string() }
 }

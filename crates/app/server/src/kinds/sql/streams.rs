@@ -45,7 +45,7 @@ pub struct Created {
 
 impl Created {
     /// Returns the answer to the statement.
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         let noun = if self.is_view { "materialized view" } else { "stream" };
         let done = if self.existed { "already exists" } else { "created" };
         format!("{noun} {} {done}, generation {}", self.name, self.generation)

@@ -23,8 +23,8 @@ impl Statements {
         let writer = RecordWriter::new(insert, &rows.schema, self.streams.schemas.as_ref())?;
         let records = self.writes.collect(&mut rows, writer, topic.partitions, &topic.configs).await?;
         let count = self.writes.commit(&topic, records).await?;
-        let sentence = format!("{}: {count} records appended", topic.name);
-        Ok(Outcome::Done { tag: format!("INSERT 0 {count}"), sentence, left_out: (rows.left_out)() })
+        let message = format!("{}: {count} records appended", topic.name);
+        Ok(Outcome::Done { tag: format!("INSERT 0 {count}"), message, left_out: (rows.left_out)() })
     }
 
     /// Creates the topic only after the query has succeeded.
@@ -45,7 +45,7 @@ impl Statements {
             return table
                 .if_not_exists
                 .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
-                .ok_or(Error::Taken { reason });
+                .ok_or(Error::AlreadyExists { reason });
         }
         let mut rows = self.rows(client, request, &table.query).await?;
         let (schema, schemas) = (table_schema(name, &rows.schema)?, MemorySchemas::new());
@@ -57,14 +57,14 @@ impl Statements {
         let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?;
         let records = self.writes.collect(&mut rows, writer, table.partitions, &table.configs).await?;
         let topic = self.create_topic(client, table, schema).await?;
-        let count = self.writes.commit(&topic, records).await.map_err(|error| Error::Log {
+        let count = self.writes.commit(&topic, records).await.map_err(|error| Error::Service {
             kind: error.kind(),
             message: format!("the topic {name:?} was created, but writing its rows failed: {error}"),
         })?;
         let tag = if count == 0 { CREATE_TABLE.to_owned() } else { format!("SELECT {count}") };
         Ok(Outcome::Done {
             tag,
-            sentence: format!("topic {name} created with {count} records"),
+            message: format!("topic {name} created with {count} records"),
             left_out: (rows.left_out)(),
         })
     }
@@ -81,7 +81,7 @@ impl Statements {
         let registered = schemas.latest(&subject).map(|latest| latest.text.to_string());
         if registered.is_some() && registered != schema {
             let reason = format!("the subject {subject:?} has another schema; delete it, or choose another name");
-            return Err(Error::Taken { reason });
+            return Err(Error::AlreadyExists { reason });
         }
         let topic = self.streams.topics.create(&table.name, table.partitions, &table.configs).await?;
         client.caller.changed(CREATE_TABLE, &format!("topic:{}", table.name));

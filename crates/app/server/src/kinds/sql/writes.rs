@@ -78,7 +78,7 @@ impl Writes {
                 .compute
                 .run(async move { writer.records(&batch, now).map(|new| (records.add(&new, placement), records)) });
             let bytes;
-            (bytes, records) = added.await.map_err(|lost| Error::Lost { reason: lost.to_string() })??;
+            (bytes, records) = added.await.map_err(|error| Error::Aborted { reason: error.to_string() })??;
             records.memory.push(self.reserve(bytes)?);
         }
         Ok(records)
@@ -126,7 +126,7 @@ impl Writes {
 
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
         let permit = u32::try_from(bytes).ok().and_then(|bytes| self.memory.clone().try_acquire_many_owned(bytes).ok());
-        permit.ok_or_else(|| Error::Memory {
+        permit.ok_or_else(|| Error::MemoryLimit {
             limit: self.memory_bytes_max,
             reason: "rows to write are kept until their query ends, unlike those of CREATE STREAM".to_owned(),
         })

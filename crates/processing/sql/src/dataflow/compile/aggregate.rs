@@ -29,7 +29,7 @@ impl Compiler<'_> {
         let below = self.inherit(input);
         let properties = Properties {
             is_append_only: grouping.is_final || (below.is_append_only && accumulators.is_empty()),
-            is_log: false,
+            grows_with_records: false,
             reads_records: below.reads_records,
             keys: unique_keys(keys.len(), &windows),
             times: windows.into_iter().map(|(index, time)| (column(&plan.schema, index), time)).collect(),

@@ -1,19 +1,19 @@
 //! Finds the conditions of a join that limit how far apart in time two matching rows (partners) can be.
 
 use super::Compiler;
-use super::time::{Layer, Time, layer};
+use super::time::{Time, TimeFunction, time_function};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, Join, Operator};
 
 /// One time expression for each side, with `low_ms <= right - left <= high_ms` for all matching pairs of rows.
-pub(super) struct Bound {
+pub(super) struct TimeBound {
     pub(super) sides: [(Expr, Time); 2],
     pub(super) low_ms: i64,
     pub(super) high_ms: i64,
 }
 
-impl Bound {
+impl TimeBound {
     /// Returns for each side the lag after which a row can neither change nor find a new partner.
     pub(super) fn lags_ms(&self) -> [i64; 2] {
         let [left, right] = self.sides.each_ref().map(|side| side.1.lag_ms);
@@ -30,9 +30,9 @@ struct Limit<'a> {
 
 impl Compiler<'_> {
     /// Returns all windows that are join keys. Without any, returns the first interval in the join condition.
-    pub(super) fn bounds(&self, join: &Join, inputs: [usize; 2], pair: &DFSchema) -> Vec<Bound> {
+    pub(super) fn bounds(&self, join: &Join, inputs: [usize; 2], pair: &DFSchema) -> Vec<TimeBound> {
         let equal = join.on.iter().filter_map(|(left, right)| self.bound([left, right], inputs, (0, 0)));
-        let windows: Vec<Bound> = equal.filter(|bound| bound.sides.iter().all(|side| side.1.is_window)).collect();
+        let windows: Vec<TimeBound> = equal.filter(|bound| bound.sides.iter().all(|side| side.1.is_window)).collect();
         if !windows.is_empty() {
             return windows;
         }
@@ -45,12 +45,12 @@ impl Compiler<'_> {
         interval.into_iter().collect()
     }
 
-    fn bound(&self, times: [&Expr; 2], inputs: [usize; 2], (low_ms, high_ms): (i64, i64)) -> Option<Bound> {
+    fn bound(&self, times: [&Expr; 2], inputs: [usize; 2], (low_ms, high_ms): (i64, i64)) -> Option<TimeBound> {
         let side = |index: usize| {
             let time = self.time_of(inputs[index], times[index]).filter(|time| time.closes)?;
             Some((times[index].clone().unalias_nested().data, time))
         };
-        Some(Bound { sides: [side(0)?, side(1)?], low_ms, high_ms })
+        Some(TimeBound { sides: [side(0)?, side(1)?], low_ms, high_ms })
     }
 
     fn limit<'a>(&self, condition: &'a Expr, inputs: [usize; 2], pair: &DFSchema) -> Option<Limit<'a>> {
@@ -60,7 +60,7 @@ impl Compiler<'_> {
             Operator::Gt | Operator::GtEq => (&comparison.right, &comparison.left),
             _ => return None,
         };
-        let ((earlier, earlier_ms), (later, later_ms)) = (unshifted(earlier, pair), unshifted(later, pair));
+        let ((earlier, earlier_ms), (later, later_ms)) = (split_shift(earlier, pair), split_shift(later, pair));
         match (self.side_of(earlier, inputs)?, self.side_of(later, inputs)?) {
             (0, 1) => Some(Limit { times: [earlier, later], is_upper: false, distance_ms: earlier_ms - later_ms }),
             (1, 0) => Some(Limit { times: [later, earlier], is_upper: true, distance_ms: later_ms - earlier_ms }),
@@ -70,9 +70,9 @@ impl Compiler<'_> {
 }
 
 /// Splits an expression into a time and the milliseconds that are added to it.
-fn unshifted<'a>(mut expr: &'a Expr, schema: &DFSchema) -> (&'a Expr, i64) {
+fn split_shift<'a>(mut expr: &'a Expr, schema: &DFSchema) -> (&'a Expr, i64) {
     let mut total_ms = 0;
-    while let Some((Layer::Shift(shift_ms), inner)) = layer(expr, schema) {
+    while let Some((TimeFunction::Shift(shift_ms), inner)) = time_function(expr, schema) {
         (expr, total_ms) = (inner, total_ms + shift_ms);
     }
     (expr, total_ms)

@@ -1,6 +1,6 @@
 //! Compiles joins.
 
-use super::bounds::Bound;
+use super::bounds::TimeBound;
 use super::time::Time;
 use super::{Compiled, Compiler, Properties, codec, column_index, nullable};
 use crate::Error;
@@ -8,13 +8,13 @@ use crate::dataflow::Emit;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
 use crate::dataflow::operator::Operator;
-use crate::dataflow::operator::join::{Alone, Join, Side};
+use crate::dataflow::operator::join::{Join, Side, Unpaired};
 use datafusion::common::{DFSchema, JoinType, NullEquality, Result};
 use datafusion::logical_expr::{Expr, Join as JoinPlan};
 
 /// Number of panes over which the partners of a row are spread in an interval join.
 const PANES_PER_INTERVAL: i64 = 4;
-const FOR_EVER: &str = "this join would keep every record of both sides for ever; either join with the newest record of each key, \
+const UNBOUNDED_STATE: &str = "this join would keep every record of both sides for ever; either join with the newest record of each key, \
     JOIN latest(topic), or limit it in time: AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1 hour', \
     in a materialized view WITH (lateness = '1 minute')";
 const NO_LATENESS: &str = "this join would keep every record of both sides for ever, because records may be late by any time; \
@@ -26,9 +26,9 @@ impl Compiler<'_> {
         let fields = fields.map(|(table, field)| (table.cloned(), field.clone())).collect();
         let pair = DFSchema::new_with_metadata(fields, Default::default())?;
         let (left_keys, right_keys): (Vec<Expr>, Vec<Expr>) = plan.on.iter().cloned().unzip();
-        let (emits_pairs, alone) = shape(plan.join_type);
+        let (emits_pairs, unpaired) = shape(plan.join_type);
         let mut join = Join {
-            sides: [self.side(inputs[0], &left_keys, alone[0])?, self.side(inputs[1], &right_keys, alone[1])?],
+            sides: [self.side(inputs[0], &left_keys, unpaired[0])?, self.side(inputs[1], &right_keys, unpaired[1])?],
             keys: codec(&left_keys, self.schema(inputs[0]))?,
             nulls_match: plan.null_equality == NullEquality::NullEqualsNull,
             filter: plan.filter.as_ref().map(|filter| self.expression(filter, &pair)).transpose()?,
@@ -45,12 +45,13 @@ impl Compiler<'_> {
         }
         let below = inputs.map(|input| self.inherit(input));
         join.is_append_only = below.iter().all(|side| side.is_append_only)
-            && join.sides.iter().all(|side| !matches!(side.alone, Alone::Unmatched | Alone::Marked));
+            && join.sides.iter().all(|side| !matches!(side.unpaired, Unpaired::Unmatched | Unpaired::Marked));
         let is_stream = join.sides.iter().any(|side| side.codec.is_none());
         join.is_append_only |= is_stream;
         let properties = Properties {
             is_append_only: join.is_append_only,
-            is_log: (0..2).any(|side| below[side].is_log && (emits_pairs || alone[side] != Alone::Never)),
+            grows_with_records: (0..2)
+                .any(|side| below[side].grows_with_records && (emits_pairs || unpaired[side] != Unpaired::Never)),
             reads_records: below.iter().any(|side| side.reads_records),
             keys: self.join_keys(&join, inputs, [&left_keys, &right_keys]),
             times,
@@ -58,7 +59,7 @@ impl Compiler<'_> {
         Ok((Operator::Join(Box::new(join)), properties))
     }
 
-    fn side(&mut self, input: usize, keys: &[Expr], alone: Alone) -> Result<Side> {
+    fn side(&mut self, input: usize, keys: &[Expr], unpaired: Unpaired) -> Result<Side> {
         let schema = self.schema(input);
         let is_stored = self.options.emit != Emit::Stream || !self.drafts[input].properties.reads_records;
         Ok(Side {
@@ -67,8 +68,8 @@ impl Compiler<'_> {
             schema: nullable(schema),
             codec: is_stored.then(|| Codec::of(schema.as_arrow())).transpose()?,
             expiry: Expiry::default(),
-            reach_ms: None,
-            alone,
+            partner_range_ms: None,
+            unpaired,
         })
     }
 
@@ -78,10 +79,12 @@ impl Compiler<'_> {
         }
         let is_bounded = is_bounded && self.options.emit != Emit::Stream;
         let expires = is_bounded && self.options.lateness_ms.is_some();
-        if !expires && inputs.iter().all(|input| self.drafts[*input].properties.is_log) {
-            return Err(Error::Invalid { reason: if is_bounded { NO_LATENESS } else { FOR_EVER }.to_owned() }.into());
+        if !expires && inputs.iter().all(|input| self.drafts[*input].properties.grows_with_records) {
+            return Err(
+                Error::Invalid { reason: if is_bounded { NO_LATENESS } else { UNBOUNDED_STATE }.to_owned() }.into()
+            );
         }
-        if (0..2).any(|side| join.sides[side].codec.is_none() && join.sides[1 - side].alone != Alone::Never) {
+        if (0..2).any(|side| join.sides[side].codec.is_none() && join.sides[1 - side].unpaired != Unpaired::Never) {
             let instead = "write topic LEFT JOIN latest(table), or use CREATE MATERIALIZED VIEW";
             return Err(self.refuse("a join that returns rows of the table without a record", instead));
         }
@@ -89,8 +92,8 @@ impl Compiler<'_> {
     }
 
     /// Uses a time bound to expire the stored rows of both sides. Returns the bound's times as they apply to the join's output.
-    fn expire_by(&mut self, mut bound: Bound, join: &mut Join, inputs: [usize; 2]) -> Result<Vec<(Expr, Time)>> {
-        if !(self.adopt(&mut bound.sides[0].1)? && self.adopt(&mut bound.sides[1].1)?) {
+    fn expire_by(&mut self, mut bound: TimeBound, join: &mut Join, inputs: [usize; 2]) -> Result<Vec<(Expr, Time)>> {
+        if !(self.apply_requirements(&mut bound.sides[0].1)? && self.apply_requirements(&mut bound.sides[1].1)?) {
             return Ok(Vec::new());
         }
         let lags_ms = bound.lags_ms();
@@ -100,12 +103,12 @@ impl Compiler<'_> {
         for (index, (expr, time)) in bound.sides.into_iter().enumerate() {
             let side = &mut join.sides[index];
             side.expiry.0.push((self.expression(&expr, self.schema(inputs[index]))?, lags_ms[index]));
-            side.reach_ms = Some([(low, high), (-high, -low)][index]);
-            if self.options.emit == Emit::Final && side.alone == Alone::Unmatched {
-                side.alone = Alone::Expired;
+            side.partner_range_ms = Some([(low, high), (-high, -low)][index]);
+            if self.options.emit == Emit::Final && side.unpaired == Unpaired::Unmatched {
+                side.unpaired = Unpaired::Expired;
             }
             // The output has no event time for a side that is padded with NULL or omitted.
-            if join.sides[1 - index].alone == Alone::Never {
+            if join.sides[1 - index].unpaired == Unpaired::Never {
                 times.push((expr, Time { lag_ms: lags_ms[index] + join.pane_ms - 1, hop: None, ..time }));
             }
         }
@@ -115,34 +118,34 @@ impl Compiler<'_> {
     /// A key of one side stays unique if each of its rows has at most one partner. Keys of both sides are unique together.
     fn join_keys(&self, join: &Join, inputs: [usize; 2], on: [&[Expr]; 2]) -> Vec<Vec<usize>> {
         let mut keys = inputs.map(|input| self.inherit(input).keys);
-        let is_alone = join.sides.each_ref().map(|side| side.alone != Alone::Never);
+        let is_unpaired = join.sides.each_ref().map(|side| side.unpaired != Unpaired::Never);
         if !join.emits_pairs {
-            return std::mem::take(&mut keys[usize::from(is_alone[1])]);
+            return std::mem::take(&mut keys[usize::from(is_unpaired[1])]);
         }
         let is_lookup = [0, 1].map(|side| {
             let joined: Vec<usize> =
                 on[side].iter().filter_map(|key| column_index(key, self.schema(inputs[side]))).collect();
-            !is_alone[side] && keys[side].iter().any(|key| key.iter().all(|column| joined.contains(column)))
+            !is_unpaired[side] && keys[side].iter().any(|key| key.iter().all(|column| joined.contains(column)))
         });
         keys[1].iter_mut().flatten().for_each(|column| *column += join.sides[0].schema.fields().len());
         let kept = (0..2).filter(|side| is_lookup[1 - side]).flat_map(|side| keys[side].clone());
         let both = keys[0].iter().flat_map(|left| keys[1].iter().map(move |right| [left.as_slice(), right].concat()));
-        kept.chain(both.filter(|_| is_alone != [true, true])).collect()
+        kept.chain(both.filter(|_| is_unpaired != [true, true])).collect()
     }
 }
 
 /// Returns whether a join emits pairs, and which rows of each side it emits without a match.
-const fn shape(join_type: JoinType) -> (bool, [Alone; 2]) {
+const fn shape(join_type: JoinType) -> (bool, [Unpaired; 2]) {
     match join_type {
-        JoinType::Inner => (true, [Alone::Never, Alone::Never]),
-        JoinType::Left => (true, [Alone::Unmatched, Alone::Never]),
-        JoinType::Right => (true, [Alone::Never, Alone::Unmatched]),
-        JoinType::Full => (true, [Alone::Unmatched, Alone::Unmatched]),
-        JoinType::LeftSemi => (false, [Alone::Matched, Alone::Never]),
-        JoinType::RightSemi => (false, [Alone::Never, Alone::Matched]),
-        JoinType::LeftAnti => (false, [Alone::Unmatched, Alone::Never]),
-        JoinType::RightAnti => (false, [Alone::Never, Alone::Unmatched]),
-        JoinType::LeftMark => (false, [Alone::Marked, Alone::Never]),
-        JoinType::RightMark => (false, [Alone::Never, Alone::Marked]),
+        JoinType::Inner => (true, [Unpaired::Never, Unpaired::Never]),
+        JoinType::Left => (true, [Unpaired::Unmatched, Unpaired::Never]),
+        JoinType::Right => (true, [Unpaired::Never, Unpaired::Unmatched]),
+        JoinType::Full => (true, [Unpaired::Unmatched, Unpaired::Unmatched]),
+        JoinType::LeftSemi => (false, [Unpaired::Matched, Unpaired::Never]),
+        JoinType::RightSemi => (false, [Unpaired::Never, Unpaired::Matched]),
+        JoinType::LeftAnti => (false, [Unpaired::Unmatched, Unpaired::Never]),
+        JoinType::RightAnti => (false, [Unpaired::Never, Unpaired::Unmatched]),
+        JoinType::LeftMark => (false, [Unpaired::Marked, Unpaired::Never]),
+        JoinType::RightMark => (false, [Unpaired::Never, Unpaired::Marked]),
     }
 }

@@ -5,7 +5,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::optimizer::Optimizer;
-use millstream_sql_dialect::refused;
+use millstream_sql_dialect::unsupported;
 
 /// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
 const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
@@ -36,7 +36,7 @@ fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
     }
     let instead =
         "its value changes without any input; use a column such as _timestamp, or call it in a query over the result";
-    Err(refused(&format!("{}() in a continuous query", call.func.name()), instead).into())
+    Err(unsupported(&format!("{}() in a continuous query", call.func.name()), instead).into())
 }
 
 /// Refuses a scalar subquery that can return several rows. SQL requires an error then, but the optimizer turns the
@@ -44,14 +44,14 @@ fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
 fn check_single_row(expr: &Expr) -> Result<TreeNodeRecursion> {
     if matches!(expr, Expr::ScalarSubquery(scalar) if scalar.subquery.max_rows().is_none_or(|rows| rows > 1)) {
         let what = "a scalar subquery that can have several rows in a continuous query";
-        return Err(refused(what, "use an aggregate such as max in it").into());
+        return Err(unsupported(what, "use an aggregate such as max in it").into());
     }
     Ok(TreeNodeRecursion::Continue)
 }
 
 fn check_no_subquery(expr: &Expr) -> Result<TreeNodeRecursion> {
     if matches!(expr, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)) {
-        return Err(refused("this form of subquery in a continuous query", "write it as a join").into());
+        return Err(unsupported("this form of subquery in a continuous query", "write it as a join").into());
     }
     Ok(TreeNodeRecursion::Continue)
 }

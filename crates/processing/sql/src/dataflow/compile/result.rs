@@ -1,6 +1,6 @@
 //! Last step of the compiler: checks the options against the query, and determines the types and the key of the result.
 
-use super::{Compiler, Draft, Properties, column, nullable};
+use super::{Compiler, DraftNode, Properties, column, nullable};
 use crate::Error;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
@@ -31,7 +31,7 @@ impl Compiler<'_> {
         self.finish_sources()?;
         properties.is_append_only &= retention.is_none();
         let schema = plain_schema(self.schema(root));
-        let node = |draft: Draft<'_>| Node {
+        let node = |draft: DraftNode<'_>| Node {
             schema: nullable(draft.plan.schema()),
             operator: draft.operator,
             inputs: draft.inputs,
@@ -54,7 +54,7 @@ impl Compiler<'_> {
         let (schema, mut expiry) = (self.schema(root), Expiry::default());
         for expr in (0..schema.fields().len()).map(|index| column(schema, index)) {
             if let Some(mut time) = self.time_of(root, &expr).filter(|time| time.is_window)
-                && self.adopt(&mut time)?
+                && self.apply_requirements(&mut time)?
             {
                 let lag_ms = time.lag_ms.saturating_add(if time.is_retained { 0 } else { retention_ms });
                 expiry.0.push((self.expression(&expr, schema)?, lag_ms));
@@ -96,7 +96,7 @@ impl Compiler<'_> {
 
 fn key(result: Properties) -> Key {
     match result.keys.into_iter().next() {
-        Some(mut columns) if !(result.is_append_only && result.is_log) => {
+        Some(mut columns) if !(result.is_append_only && result.grows_with_records) => {
             columns.sort_unstable();
             columns.dedup();
             Key::Columns(columns)

@@ -18,7 +18,7 @@ impl Compiler<'_> {
     pub(super) fn scan(&mut self, scan: &TableScan) -> Result<Compiled> {
         let provider = source_as_provider(&scan.source).ok();
         let topic = provider.as_ref().and_then(|provider| topic_of(provider.as_ref()));
-        let Some((table, is_latest)) = topic.filter(|(table, _)| table.layout.rows == Rows::Good) else {
+        let Some((table, is_latest)) = topic.filter(|(table, _)| table.layout.rows == Rows::Valid) else {
             return Err(
                 self.refuse(&format!("reading {}", scan.table_name), "read topics, latest(topic) or other views")
             );
@@ -36,8 +36,14 @@ impl Compiler<'_> {
         self.sources[source].projection.extend(&columns);
         let of_view = provider.as_ref().and_then(|provider| view_key(provider.as_ref(), scan));
         let keys = of_view.or_else(|| unique_key(layout, &columns, is_latest)).into_iter().collect();
-        let is_log = !is_latest;
-        let properties = Properties { is_append_only: is_log, is_log, reads_records: is_log, keys, times: Vec::new() };
+        let grows_with_records = !is_latest;
+        let properties = Properties {
+            is_append_only: grows_with_records,
+            grows_with_records,
+            reads_records: grows_with_records,
+            keys,
+            times: Vec::new(),
+        };
         Ok((Operator::Scan(Scan { source, latest }), properties))
     }
 

@@ -1,6 +1,6 @@
 //! Compiles constants, filters, projections, unions and unnest.
 
-use super::{Compiled, Compiler, Properties, QUERY_IT, column, column_index, nullable};
+use super::{Compiled, Compiler, Properties, USE_A_QUERY, column, column_index, nullable};
 use crate::dataflow::Emit;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::operator::{Operator, unnest};
@@ -46,7 +46,7 @@ impl Compiler<'_> {
         let parts = || inputs.iter().map(|input| &self.drafts[*input].properties);
         let properties = Properties {
             is_append_only: parts().all(|part| part.is_append_only),
-            is_log: parts().any(|part| part.is_log),
+            grows_with_records: parts().any(|part| part.grows_with_records),
             reads_records: parts().any(|part| part.reads_records),
             ..Properties::default()
         };
@@ -62,7 +62,7 @@ impl Compiler<'_> {
         let is_list = |index: usize| matches!(schema.field(index).data_type(), DataType::List(_));
         let index = match unnest.list_type_columns.as_slice() {
             [(index, list)] if is_plain && list.depth == 1 && is_list(*index) => *index,
-            _ => return Err(self.refuse("unnest of anything but one array", QUERY_IT)),
+            _ => return Err(self.refuse("unnest of anything but one array", USE_A_QUERY)),
         };
         let start = self.time_of(input, &column(schema, index)).map(|time| time.of_hop(self.drafts.len()));
         let times = start.map(|time| (column(&unnest.schema, index), time)).into_iter().collect();

@@ -6,7 +6,7 @@
 use super::{Compiler, column};
 use crate::dataflow::Emit;
 use crate::dataflow::operator::Operator;
-use crate::dataflow::operator::join::Alone;
+use crate::dataflow::operator::join::Unpaired;
 use crate::windows::{DAY_MS, HopStarts, LENGTH_MS_MAX, interval_ms};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -33,12 +33,12 @@ pub(super) struct Time {
     pub(super) is_retained: bool,
     /// Node of the hopping window of which this is the start or the end.
     pub(super) hop: Option<usize>,
-    /// Changes that [`Compiler::adopt`] must make to upstream nodes so that `lag_ms` is guaranteed.
-    pub(super) needs: Vec<Need>,
+    /// Changes that [`Compiler::apply_requirements`] must make to upstream nodes so that `lag_ms` is guaranteed.
+    pub(super) requirements: Vec<Requirement>,
 }
 
 #[derive(Clone)]
-pub(super) enum Need {
+pub(super) enum Requirement {
     /// A source must use this expression as its event time and drop late rows.
     EventTime { source: usize, time: Expr },
     /// A side of a join must forget the rows of closed windows, so that the table no longer corrects them.
@@ -47,7 +47,7 @@ pub(super) enum Need {
 
 /// A function of a time.
 #[derive(Clone, Copy)]
-pub(super) enum Layer {
+pub(super) enum TimeFunction {
     /// Adds milliseconds.
     Shift(i64),
     /// Rounds down by less than this many milliseconds.
@@ -59,10 +59,12 @@ impl Time {
         Self { hop: Some(node), ..self }
     }
 
-    fn through(self, layer: Layer) -> Self {
-        match layer {
-            Layer::Shift(shift_ms) => Self { lag_ms: self.lag_ms - shift_ms, ..self },
-            Layer::Bin(size_ms) => Self { lag_ms: self.lag_ms + size_ms - 1, is_window: true, hop: None, ..self },
+    fn apply_function(self, time_function: TimeFunction) -> Self {
+        match time_function {
+            TimeFunction::Shift(shift_ms) => Self { lag_ms: self.lag_ms - shift_ms, ..self },
+            TimeFunction::Bin(size_ms) => {
+                Self { lag_ms: self.lag_ms + size_ms - 1, is_window: true, hop: None, ..self }
+            }
         }
     }
 
@@ -73,7 +75,7 @@ impl Time {
             is_window: self.is_window && other.is_window,
             is_retained: self.is_retained && other.is_retained,
             hop: None,
-            needs: [self.needs, other.needs].concat(),
+            requirements: [self.requirements, other.requirements].concat(),
         }
     }
 }
@@ -83,14 +85,14 @@ impl Compiler<'_> {
     pub(super) fn time_of(&self, node: usize, expr: &Expr) -> Option<Time> {
         let (draft, schema, expr) = (&self.drafts[node], self.schema(node), expr.clone().unalias_nested().data);
         let known = |expr: &Expr| draft.properties.times.iter().find(|time| time.0 == *expr).map(|time| time.1.clone());
-        if let Some(time) = peel(&expr, schema, &known) {
+        if let Some(time) = strip_functions(&expr, schema, &known) {
             return Some(time);
         }
         let below =
             |input: usize| self.time_of(input, &substitute(&expr, schema, &|index| column(self.schema(input), index))?);
         match (&draft.operator, draft.plan) {
             (Operator::Scan(scan), _) if scan.latest.is_none() => {
-                peel(&expr, schema, &|expr| event_time(scan.source, expr, schema))
+                strip_functions(&expr, schema, &|expr| event_time(scan.source, expr, schema))
             }
             (_, LogicalPlan::Projection(plan)) => {
                 self.time_of(draft.inputs[0], &substitute(&expr, schema, &|index| plan.expr[index].clone())?)
@@ -105,23 +107,23 @@ impl Compiler<'_> {
             (Operator::Join(join), _) => {
                 let side = self.side_of(&expr, [draft.inputs[0], draft.inputs[1]])?;
                 let is_table = !self.drafts[draft.inputs[1 - side]].properties.reads_records;
-                (is_table && join.sides[1 - side].alone == Alone::Never)
-                    .then(|| self.time_beside_table(node, side, expr))?
+                (is_table && join.sides[1 - side].unpaired == Unpaired::Never)
+                    .then(|| self.time_through_table_join(node, side, expr))?
             }
             _ => None,
         }
     }
 
     /// Applies `time.needs`, so that the lag is guaranteed. Returns whether this time can be used to expire state.
-    pub(super) fn adopt(&mut self, time: &mut Time) -> Result<bool> {
+    pub(super) fn apply_requirements(&mut self, time: &mut Time) -> Result<bool> {
         if self.options.lateness_ms.is_none() {
             return Ok(false);
         }
-        for need in std::mem::take(&mut time.needs) {
+        for need in std::mem::take(&mut time.requirements) {
             match need {
-                Need::EventTime { source, time } => self.set_event_time(source, &time)?,
-                Need::Forget { .. } if !time.closes => {}
-                Need::Forget { join, side, time, lag_ms } => {
+                Requirement::EventTime { source, time } => self.set_event_time(source, &time)?,
+                Requirement::Forget { .. } if !time.closes => {}
+                Requirement::Forget { join, side, time, lag_ms } => {
                     let time = self.expression(&time, self.schema(self.drafts[join].inputs[side]))?;
                     if let Operator::Join(join) = &mut self.drafts[join].operator {
                         join.sides[side].expiry.0.push((time, lag_ms));
@@ -140,7 +142,7 @@ impl Compiler<'_> {
     }
 
     /// Traces a time through a join with a table. A change of the table also corrects old windows, until they are final or deleted.
-    fn time_beside_table(&self, join: usize, side: usize, expr: Expr) -> Option<Time> {
+    fn time_through_table_join(&self, join: usize, side: usize, expr: Expr) -> Option<Time> {
         let mut time = self.time_of(self.drafts[join].inputs[side], &expr)?;
         let is_single = time.is_window && !expr.get_type(self.schema(join)).ok()?.is_nested();
         match (self.options.emit, self.options.retention_ms) {
@@ -151,7 +153,7 @@ impl Compiler<'_> {
             }
             _ => time.closes = false,
         }
-        time.needs.push(Need::Forget { join, side, time: expr, lag_ms: time.lag_ms });
+        time.requirements.push(Requirement::Forget { join, side, time: expr, lag_ms: time.lag_ms });
         Some(time)
     }
 
@@ -177,34 +179,39 @@ fn changes_zone(expr: &Expr) -> bool {
 }
 
 /// Splits off the outermost function of a time, if its effect is bounded.
-pub(super) fn layer<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(Layer, &'a Expr)> {
-    let (layer, inner): (Layer, &Expr) = match expr {
-        Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => (Layer::Bin(DAY_MS), &cast.expr),
-        Expr::Cast(cast) if utc_unit(expr, schema)? >= utc_unit(&cast.expr, schema)? => (Layer::Shift(0), &cast.expr),
+pub(super) fn time_function<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(TimeFunction, &'a Expr)> {
+    let (time_function, inner): (TimeFunction, &Expr) = match expr {
+        Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => (TimeFunction::Bin(DAY_MS), &cast.expr),
+        Expr::Cast(cast) if utc_unit(expr, schema)? >= utc_unit(&cast.expr, schema)? => {
+            (TimeFunction::Shift(0), &cast.expr)
+        }
         Expr::BinaryExpr(sum) => match (interval_ms(&sum.left), sum.op, interval_ms(&sum.right)) {
-            (None, Arithmetic::Plus, Some(shift_ms)) => (Layer::Shift(shift_ms), &sum.left),
-            (None, Arithmetic::Minus, Some(shift_ms)) => (Layer::Shift(-shift_ms), &sum.left),
-            (Some(shift_ms), Arithmetic::Plus, None) => (Layer::Shift(shift_ms), &sum.right),
+            (None, Arithmetic::Plus, Some(shift_ms)) => (TimeFunction::Shift(shift_ms), &sum.left),
+            (None, Arithmetic::Minus, Some(shift_ms)) => (TimeFunction::Shift(-shift_ms), &sum.left),
+            (Some(shift_ms), Arithmetic::Plus, None) => (TimeFunction::Shift(shift_ms), &sum.right),
             _ => return None,
         },
-        Expr::ScalarFunction(call) => bin(call).map(|(size_ms, inner)| (Layer::Bin(size_ms), inner))?,
+        Expr::ScalarFunction(call) => bin(call).map(|(size_ms, inner)| (TimeFunction::Bin(size_ms), inner))?,
         _ => return None,
     };
-    let (Layer::Shift(length_ms) | Layer::Bin(length_ms)) = layer;
+    let (TimeFunction::Shift(length_ms) | TimeFunction::Bin(length_ms)) = time_function;
     let is_exact = utc_unit(inner, schema)? != TimeUnit::Second || length_ms % 1000 == 0;
-    (is_exact && length_ms.abs() <= LENGTH_MS_MAX).then_some((layer, inner))
+    (is_exact && length_ms.abs() <= LENGTH_MS_MAX).then_some((time_function, inner))
 }
 
 /// Strips the outer functions of a time until `base` recognizes the remaining expression.
-fn peel(expr: &Expr, schema: &DFSchema, base: &dyn Fn(&Expr) -> Option<Time>) -> Option<Time> {
-    base(expr)
-        .or_else(|| layer(expr, schema).and_then(|(layer, inner)| Some(peel(inner, schema, base)?.through(layer))))
+fn strip_functions(expr: &Expr, schema: &DFSchema, base: &dyn Fn(&Expr) -> Option<Time>) -> Option<Time> {
+    base(expr).or_else(|| {
+        time_function(expr, schema).and_then(|(time_function, inner)| {
+            Some(strip_functions(inner, schema, base)?.apply_function(time_function))
+        })
+    })
 }
 
 fn event_time(source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
-    let is_time = layer(expr, schema).is_none() && expr.any_column_refs() && utc_unit(expr, schema).is_some();
-    let needs = is_time.then(|| vec![Need::EventTime { source, time: unnormalize_col(expr.clone()) }])?;
-    Some(Time { lag_ms: 1, closes: true, needs, ..Time::default() })
+    let is_time = time_function(expr, schema).is_none() && expr.any_column_refs() && utc_unit(expr, schema).is_some();
+    let requirements = is_time.then(|| vec![Requirement::EventTime { source, time: unnormalize_col(expr.clone()) }])?;
+    Some(Time { lag_ms: 1, closes: true, requirements, ..Time::default() })
 }
 
 /// Returns the maximum window size of a binning function, and its time argument.

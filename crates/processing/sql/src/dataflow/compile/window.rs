@@ -86,7 +86,8 @@ impl Compiler<'_> {
         properties.keys.splice(0..0, key);
         let times =
             windows.into_iter().map(|(index, time)| (keys[index].clone().unalias_nested().data, time)).collect();
-        let properties = Properties { is_append_only: top.grouping.is_final, is_log: false, times, ..properties };
+        let properties =
+            Properties { is_append_only: top.grouping.is_final, grows_with_records: false, times, ..properties };
         Ok((Operator::TopN(top), properties))
     }
 
@@ -102,7 +103,7 @@ impl Compiler<'_> {
             return Err(self.refuse_window());
         };
         let mut time = self.time_of(input, expr);
-        let closes = time.as_mut().map_or(Ok(false), |time| self.adopt(time))?;
+        let closes = time.as_mut().map_or(Ok(false), |time| self.apply_requirements(time))?;
         let is_final = closes && self.options.emit == Emit::Final;
         let session = Session {
             rows: self.new_table(),

@@ -1,8 +1,8 @@
 //! Aggregate functions that support retraction. The state of a function for one group is a cell of bytes.
 
-use super::Grouped;
+use super::BatchGroups;
 use super::float_sum::FloatSum;
-use crate::dataflow::codec::{Codec, Encoded};
+use crate::dataflow::codec::{Codec, EncodedRows};
 use crate::dataflow::delta::{Delta, Expression, conform};
 use crate::dataflow::store::{Blob, Slot, Store, after_number, number};
 use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt32Array};
@@ -38,7 +38,7 @@ pub(crate) struct Accumulator {
 }
 
 /// A row that contributes to the aggregate.
-struct Term {
+struct Contribution {
     row: usize,
     group: usize,
     weight: i64,
@@ -46,20 +46,32 @@ struct Term {
 
 impl Accumulator {
     /// Applies a batch to the cells of its groups.
-    pub(super) fn update(&self, input: &Delta, grouped: &Grouped, cells: &mut [Blob], store: &mut Store) -> Result<()> {
-        let (arguments, mut terms) = self.terms(input, grouped)?;
+    pub(super) fn update(
+        &self,
+        input: &Delta,
+        grouped: &BatchGroups,
+        cells: &mut [Blob],
+        store: &mut Store,
+    ) -> Result<()> {
+        let (arguments, mut contributions) = self.contributions(input, grouped)?;
         if let Some(codec) = &self.distinct {
-            self.keep_distinct(&codec.encode_keys(&arguments)?, &mut terms, grouped, store);
+            self.keep_distinct(&codec.encode_keys(&arguments)?, &mut contributions, grouped, store);
         }
         match &self.function {
-            Function::Count => add_counts(&terms, cells),
-            Function::ExactSum { .. } => add_exact(&arguments[0], &terms, cells)?,
-            Function::FloatSum { .. } => add_floats(&arguments[0], &terms, cells)?,
-            Function::First(codec) if self.is_append_only => keep_first(&codec.encode(&arguments)?, &terms, cells),
+            Function::Count => add_counts(&contributions, cells),
+            Function::ExactSum { .. } => add_exact(&arguments[0], &contributions, cells)?,
+            Function::FloatSum { .. } => add_floats(&arguments[0], &contributions, cells)?,
+            Function::First(codec) if self.is_append_only => {
+                keep_first(&codec.encode(&arguments)?, &contributions, cells)
+            }
             Function::First(codec) => {
                 let rows = codec.encode(&arguments)?;
-                for term in terms {
-                    store.add(grouped.slot(self.table, term.group), rows.get(term.row), term.weight);
+                for contribution in contributions {
+                    store.add(
+                        grouped.slot(self.table, contribution.group),
+                        rows.get(contribution.row),
+                        contribution.weight,
+                    );
                 }
                 for (group, cell) in cells.iter_mut().enumerate() {
                     let first = store.bucket(grouped.slot(self.table, group)).and_then(|bucket| bucket.iter().next());
@@ -92,50 +104,58 @@ impl Accumulator {
     }
 
     /// Evaluates the arguments for the rows that pass the filter.
-    fn terms(&self, input: &Delta, grouped: &Grouped) -> Result<(Vec<ArrayRef>, Vec<Term>)> {
-        let (mut input, mut groups) = (Cow::Borrowed(input), Cow::Borrowed(grouped.groups.of_row.as_slice()));
+    fn contributions(&self, input: &Delta, grouped: &BatchGroups) -> Result<(Vec<ArrayRef>, Vec<Contribution>)> {
+        let (mut input, mut groups) = (Cow::Borrowed(input), Cow::Borrowed(grouped.groups.group_of_row.as_slice()));
         if let Some(filter) = &self.filter {
             let rows = input.matching(filter)?;
             groups = rows.iter().map(|row| groups[*row]).collect();
             input = Cow::Owned(input.take(&rows)?);
         }
         let arguments = input.evaluate_all(&self.arguments)?;
-        let term = |(row, (group, weight)): (usize, (&usize, &i64))| Term { row, group: *group, weight: *weight };
-        let mut terms: Vec<Term> = groups.iter().zip(&input.weights).enumerate().map(term).collect();
+        let contribution =
+            |(row, (group, weight)): (usize, (&usize, &i64))| Contribution { row, group: *group, weight: *weight };
+        let mut contributions: Vec<Contribution> =
+            groups.iter().zip(&input.weights).enumerate().map(contribution).collect();
         if let Some(nulls) = arguments.last().filter(|_| self.skips_nulls).and_then(|value| value.logical_nulls()) {
-            terms.retain(|term| nulls.is_valid(term.row));
+            contributions.retain(|contribution| nulls.is_valid(contribution.row));
         }
-        Ok((arguments, terms))
+        Ok((arguments, contributions))
     }
 
     /// Keeps the terms that add the first copy of a value to a group, or retract the last.
-    fn keep_distinct(&self, values: &Encoded, terms: &mut Vec<Term>, grouped: &Grouped, store: &mut Store) {
+    fn keep_distinct(
+        &self,
+        values: &EncodedRows,
+        contributions: &mut Vec<Contribution>,
+        grouped: &BatchGroups,
+        store: &mut Store,
+    ) {
         let mut key = Vec::new();
-        terms.retain_mut(|term| {
-            let group = grouped.slot(self.table, term.group);
+        contributions.retain_mut(|contribution| {
+            let group = grouped.slot(self.table, contribution.group);
             key.clear();
             key.extend_from_slice(group.key);
-            key.extend_from_slice(values.get(term.row));
+            key.extend_from_slice(values.get(contribution.row));
             let slot = Slot { key: &key, ..group };
             if self.is_append_only && store.bucket(slot).is_some() {
                 return false;
             }
-            let old = store.add(slot, &[], term.weight);
-            term.weight = i64::from(old + term.weight > 0) - i64::from(old > 0);
-            term.weight != 0
+            let old = store.add(slot, &[], contribution.weight);
+            contribution.weight = i64::from(old + contribution.weight > 0) - i64::from(old > 0);
+            contribution.weight != 0
         });
     }
 }
 
-fn add_counts(terms: &[Term], cells: &mut [Blob]) {
+fn add_counts(contributions: &[Contribution], cells: &mut [Blob]) {
     let mut counts: Vec<i64> = cells.iter().map(|cell| number(cell)).collect();
-    terms.iter().for_each(|term| counts[term.group] += term.weight);
+    contributions.iter().for_each(|contribution| counts[contribution.group] += contribution.weight);
     cells.iter_mut().zip(counts).for_each(|(cell, count)| *cell = Blob::from_slice(&count.to_le_bytes()));
 }
 
-fn keep_first(rows: &Encoded, terms: &[Term], cells: &mut [Blob]) {
-    for term in terms {
-        let (row, cell) = (rows.get(term.row), &mut cells[term.group]);
+fn keep_first(rows: &EncodedRows, contributions: &[Contribution], cells: &mut [Blob]) {
+    for contribution in contributions {
+        let (row, cell) = (rows.get(contribution.row), &mut cells[contribution.group]);
         if cell.is_empty() || row < cell.as_slice() {
             cell.clear();
             cell.extend_from_slice(row);
@@ -143,28 +163,28 @@ fn keep_first(rows: &Encoded, terms: &[Term], cells: &mut [Blob]) {
     }
 }
 
-fn add_floats(values: &ArrayRef, terms: &[Term], cells: &mut [Blob]) -> Result<()> {
+fn add_floats(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Blob]) -> Result<()> {
     let values = conform(values.clone(), &DataType::Float64)?;
     let values = values.as_primitive::<Float64Type>();
     let mut sums: Vec<FloatSum> = cells.iter().map(|cell| FloatSum::read(cell)).collect();
-    for term in terms {
-        sums[term.group].add(values.value(term.row), term.weight).ok_or_else(out_of_range)?;
+    for contribution in contributions {
+        sums[contribution.group].add(values.value(contribution.row), contribution.weight).ok_or_else(out_of_range)?;
     }
     cells.iter_mut().zip(sums).for_each(|(cell, sum)| *cell = sum.write());
     Ok(())
 }
 
-fn add_exact(values: &ArrayRef, terms: &[Term], cells: &mut [Blob]) -> Result<()> {
+fn add_exact(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Blob]) -> Result<()> {
     let values = match values.as_primitive_opt::<Decimal128Type>() {
         Some(decimals) => decimals.clone(),
         None => crate::windows::ticks(values)?.unary(i128::from),
     };
     let mut sums: Vec<(i64, i128)> = cells.iter().map(|cell| read_exact(cell)).collect();
-    for term in terms {
-        let (count, sum) = &mut sums[term.group];
-        let product = values.value(term.row).checked_mul(term.weight.into());
+    for contribution in contributions {
+        let (count, sum) = &mut sums[contribution.group];
+        let product = values.value(contribution.row).checked_mul(contribution.weight.into());
         *sum = product.and_then(|product| sum.checked_add(product)).ok_or_else(out_of_range)?;
-        *count += term.weight;
+        *count += contribution.weight;
     }
     for (cell, (count, sum)) in cells.iter_mut().zip(sums) {
         *cell = Blob::from_slice(&count.to_le_bytes());

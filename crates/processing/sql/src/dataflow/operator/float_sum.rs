@@ -10,23 +10,33 @@ use smallvec::SmallVec;
 pub(super) struct FloatSum {
     count: i64,
     /// Number of positive infinities. NaN counts as an infinity of both signs.
-    above: i64,
+    positive_infinities: i64,
     /// Number of negative infinities.
-    below: i64,
+    negative_infinities: i64,
     /// Parts in ascending magnitude.
     parts: SmallVec<[f64; 4]>,
 }
 
 impl FloatSum {
     pub(super) fn read(cell: &[u8]) -> Self {
-        let [count, above, below, parts @ ..] = cell.as_chunks::<8>().0 else { return Self::default() };
-        let [count, above, below] = [*count, *above, *below].map(i64::from_le_bytes);
-        Self { count, above, below, parts: parts.iter().copied().map(f64::from_le_bytes).collect() }
+        let [count, positive_infinities, negative_infinities, parts @ ..] = cell.as_chunks::<8>().0 else {
+            return Self::default();
+        };
+        let [count, positive_infinities, negative_infinities] =
+            [*count, *positive_infinities, *negative_infinities].map(i64::from_le_bytes);
+        Self {
+            count,
+            positive_infinities,
+            negative_infinities,
+            parts: parts.iter().copied().map(f64::from_le_bytes).collect(),
+        }
     }
 
     pub(super) fn write(&self) -> Blob {
         let mut cell = Blob::with_capacity(8 * (3 + self.parts.len()));
-        cell.extend_from_slice([self.count, self.above, self.below].map(i64::to_le_bytes).as_flattened());
+        cell.extend_from_slice(
+            [self.count, self.positive_infinities, self.negative_infinities].map(i64::to_le_bytes).as_flattened(),
+        );
         self.parts.iter().for_each(|part| cell.extend_from_slice(&part.to_le_bytes()));
         cell
     }
@@ -35,8 +45,8 @@ impl FloatSum {
     pub(super) fn add(&mut self, value: f64, weight: i64) -> Option<()> {
         self.count += weight;
         if !value.is_finite() {
-            self.above += if value == f64::NEG_INFINITY { 0 } else { weight };
-            self.below += if value == f64::INFINITY { 0 } else { weight };
+            self.positive_infinities += if value == f64::NEG_INFINITY { 0 } else { weight };
+            self.negative_infinities += if value == f64::INFINITY { 0 } else { weight };
             return Some(());
         }
         let product = value * weight as f64;
@@ -47,7 +57,7 @@ impl FloatSum {
     }
 
     pub(super) fn total(&self) -> Option<f64> {
-        (self.count != 0).then(|| match (self.above, self.below) {
+        (self.count != 0).then(|| match (self.positive_infinities, self.negative_infinities) {
             (0, 0) => self.parts.iter().rev().fold(0.0, |sum, part| sum + part),
             (_, 0) => f64::INFINITY,
             (0, _) => f64::NEG_INFINITY,

@@ -3,7 +3,7 @@
 //! The value of a stored row is its number of copies, followed by its number of matches if the join type needs it.
 
 use super::Step;
-use super::probe::{Keyed, Partner, Probe};
+use super::probe::{KeyedRows, Partner, Probe};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
 use crate::dataflow::expiry::Expiry;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Rows of a side that appear in the output without a partner.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Alone {
+pub(crate) enum Unpaired {
     Never,
     /// Outer and anti joins.
     Unmatched,
@@ -36,8 +36,8 @@ pub(crate) struct Side {
     pub(crate) codec: Option<Codec>,
     pub(crate) expiry: Expiry,
     /// Lowest and highest expiry of a row's partners, relative to the row's own expiry. `None` if the range is unbounded.
-    pub(crate) reach_ms: Option<(i64, i64)>,
-    pub(crate) alone: Alone,
+    pub(crate) partner_range_ms: Option<(i64, i64)>,
+    pub(crate) unpaired: Unpaired,
 }
 
 pub(crate) struct Join {
@@ -70,22 +70,22 @@ impl Join {
                 side.store(step.store, slot, rows.get(row), [copies, found.matches[row]]);
             }
         }
-        if side.alone == Alone::Expired {
+        if side.unpaired == Unpaired::Expired {
             let rows: Vec<usize> = (0..keyed.delta.len()).filter(|row| !keyed.can_match(*row)).collect();
-            return self.emit_alone(index, &keyed.delta.take(&rows)?, &vec![0; rows.len()], step);
+            return self.emit_unpaired(index, &keyed.delta.take(&rows)?, &vec![0; rows.len()], step);
         }
-        self.emit_alone(index, &keyed.delta, &found.matches, step)
+        self.emit_unpaired(index, &keyed.delta, &found.matches, step)
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         for (index, side) in self.sides.iter().enumerate() {
             let panes = step.store.expire(side.table, watermark_ms);
-            let (Alone::Expired, Some(codec)) = (side.alone, &side.codec) else { continue };
+            let (Unpaired::Expired, Some(codec)) = (side.unpaired, &side.codec) else { continue };
             let entries = panes.iter().flat_map(|pane| pane.entries());
             let unmatched = entries.filter(|(_, _, value)| number(after_number(value)) == 0);
             let (rows, weights): (Vec<_>, _) = unmatched.map(|(_, row, value)| (row, number(value))).unzip();
             let rows = Delta::new(&side.schema, codec.decode(rows)?, weights)?;
-            self.emit_alone(index, &rows, &vec![0; rows.len()], step)?;
+            self.emit_unpaired(index, &rows, &vec![0; rows.len()], step)?;
         }
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Join {
         expiry.saturating_add(expiry.saturating_neg().rem_euclid(self.pane_ms))
     }
 
-    fn keyed(&self, side: &Side, input: &Delta) -> Result<Keyed> {
+    fn keyed(&self, side: &Side, input: &Delta) -> Result<KeyedRows> {
         let delta = match &side.codec {
             // An update of columns that the join does not read must not visit all partners.
             Some(codec) if input.weights.iter().any(|weight| *weight < 0) => input.consolidated(codec)?,
@@ -103,7 +103,7 @@ impl Join {
         let keys = delta.evaluate_all(&side.keys)?;
         let nulls = keys.iter().filter(|_| !self.nulls_match).map(|key| key.logical_nulls());
         let nulls = nulls.fold(None, |all, one| NullBuffer::union(all.as_ref(), one.as_ref()));
-        Ok(Keyed { keys: self.keys.encode_keys(&keys)?, nulls, expiries: side.expiry.of(&delta)?, delta })
+        Ok(KeyedRows { keys: self.keys.encode_keys(&keys)?, nulls, expiries: side.expiry.of(&delta)?, delta })
     }
 
     /// Changes the number of matches of stored rows, and corrects those that gain their first match or lose their last.
@@ -120,7 +120,7 @@ impl Join {
             let value = step.store.get(slot, &row).unwrap_or_default();
             let (copies, old) = (number(value), number(after_number(value)));
             side.store(step.store, slot, &row, [copies, old + change]);
-            if side.alone != Alone::Expired && (old == 0 || old + change == 0) {
+            if side.unpaired != Unpaired::Expired && (old == 0 || old + change == 0) {
                 rows.push(row);
                 weights.extend([-copies, copies]);
                 matches.extend([old, old + change]);
@@ -128,20 +128,20 @@ impl Join {
         }
         let Some(codec) = side.codec.as_ref().filter(|_| !rows.is_empty()) else { return Ok(()) };
         let columns = codec.decode(rows.iter().flat_map(|row| [row.as_slice(); 2]))?;
-        self.emit_alone(index, &Delta::new(&side.schema, columns, weights)?, &matches, step)
+        self.emit_unpaired(index, &Delta::new(&side.schema, columns, weights)?, &matches, step)
     }
 
     /// Emits those rows of one side that appear without a partner, given the number of matches of each.
-    fn emit_alone(&self, index: usize, rows: &Delta, matches: &[i64], step: &mut Step<'_>) -> Result<()> {
-        let wants_match = match self.sides[index].alone {
-            Alone::Never => return Ok(()),
-            Alone::Marked => {
+    fn emit_unpaired(&self, index: usize, rows: &Delta, matches: &[i64], step: &mut Step<'_>) -> Result<()> {
+        let wants_match = match self.sides[index].unpaired {
+            Unpaired::Never => return Ok(()),
+            Unpaired::Marked => {
                 let mut columns = rows.columns().to_vec();
                 columns.push(Arc::new(matches.iter().map(|count| Some(*count > 0)).collect::<BooleanArray>()));
                 return step.emit_for(rows, columns);
             }
-            Alone::Matched => true,
-            Alone::Unmatched | Alone::Expired => false,
+            Unpaired::Matched => true,
+            Unpaired::Unmatched | Unpaired::Expired => false,
         };
         let rows = rows.take(&(0..rows.len()).filter(|row| (matches[*row] > 0) == wants_match).collect::<Vec<_>>())?;
         let others = self.sides[1 - index].schema.fields().iter().filter(|_| self.emits_pairs);
@@ -156,7 +156,7 @@ impl Side {
     /// Stores the copies and matches of a row.
     fn store(&self, store: &mut Store, slot: Slot<'_>, row: &[u8], counts: [i64; 2]) {
         let value = counts.map(i64::to_le_bytes);
-        let value = if self.alone == Alone::Never { value[0].as_slice() } else { value.as_flattened() };
+        let value = if self.unpaired == Unpaired::Never { value[0].as_slice() } else { value.as_flattened() };
         store.set(slot, row, (counts[0] != 0).then_some(value));
     }
 }

@@ -1,8 +1,8 @@
 //! Finds the stored partners of the rows that arrive on one side of a join.
 
 use super::Step;
-use super::join::{Alone, Join};
-use crate::dataflow::codec::Encoded;
+use super::join::{Join, Unpaired};
+use crate::dataflow::codec::EncodedRows;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::store::{Blob, NEVER, number};
 use arrow::buffer::NullBuffer;
@@ -15,14 +15,14 @@ const CANDIDATES_MAX: usize = 4096;
 const WEIGHT_MAX: u64 = 1 << 40;
 
 /// Arriving rows with their join keys.
-pub(super) struct Keyed {
+pub(super) struct KeyedRows {
     pub(super) delta: Delta,
-    pub(super) keys: Encoded,
+    pub(super) keys: EncodedRows,
     pub(super) nulls: Option<NullBuffer>,
     pub(super) expiries: Vec<i64>,
 }
 
-impl Keyed {
+impl KeyedRows {
     pub(super) fn can_match(&self, row: usize) -> bool {
         self.nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row))
     }
@@ -48,7 +48,7 @@ pub(super) struct Probe<'a> {
     join: &'a Join,
     /// Side of the arriving rows.
     index: usize,
-    keyed: &'a Keyed,
+    keyed: &'a KeyedRows,
     pair_bytes: usize,
     pub(super) pairs: Vec<Delta>,
     /// Number of matches of each arriving row.
@@ -58,35 +58,35 @@ pub(super) struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn run(join: &'a Join, index: usize, keyed: &'a Keyed, step: &Step<'_>) -> Result<Self> {
+    pub(super) fn run(join: &'a Join, index: usize, keyed: &'a KeyedRows, step: &Step<'_>) -> Result<Self> {
         let matches = vec![0; keyed.delta.len()];
         let mut probe =
             Self { join, index, keyed, pair_bytes: 0, pairs: Vec::new(), matches, partners: HashMap::new() };
         let mut candidates = Vec::new();
         for row in (0..keyed.delta.len()).filter(|row| keyed.can_match(*row)) {
-            for (expiry, pane) in step.store.panes(join.sides[1 - index].table, probe.reach(row)) {
+            for (expiry, pane) in step.store.panes(join.sides[1 - index].table, probe.partner_panes(row)) {
                 let Some(bucket) = pane.buckets.get(keyed.keys.get(row)) else { continue };
                 for (stored, value) in bucket.iter() {
                     candidates.push(Candidate { row, expiry: *expiry, stored, copies: number(value) });
                     if candidates.len() == CANDIDATES_MAX {
-                        probe.test(&std::mem::take(&mut candidates))?;
+                        probe.match_candidates(&std::mem::take(&mut candidates))?;
                         step.check_size(probe.pair_bytes)?;
                     }
                 }
             }
         }
-        probe.test(&candidates)?;
+        probe.match_candidates(&candidates)?;
         Ok(probe)
     }
 
     /// Returns the panes that can have partners of a row.
-    fn reach(&self, row: usize) -> RangeInclusive<i64> {
+    fn partner_panes(&self, row: usize) -> RangeInclusive<i64> {
         let pane = |distance| self.join.pane(self.keyed.expiries[row].saturating_add(distance));
-        self.join.sides[self.index].reach_ms.map_or(i64::MIN..=NEVER, |(low, high)| pane(low)..=pane(high))
+        self.join.sides[self.index].partner_range_ms.map_or(i64::MIN..=NEVER, |(low, high)| pane(low)..=pane(high))
     }
 
     /// Records the candidates that satisfy the join condition.
-    fn test(&mut self, candidates: &[Candidate<'_>]) -> Result<()> {
+    fn match_candidates(&mut self, candidates: &[Candidate<'_>]) -> Result<()> {
         let (join, keyed) = (self.join, self.keyed);
         let other = &join.sides[1 - self.index];
         let Some(codec) = other.codec.as_ref().filter(|_| !candidates.is_empty()) else { return Ok(()) };
@@ -99,7 +99,7 @@ impl<'a> Probe<'a> {
         for pair in &passed {
             let Candidate { row, expiry, stored, copies } = candidates[*pair];
             self.matches[row] += copies;
-            if other.alone != Alone::Never {
+            if other.unpaired != Unpaired::Never {
                 let partner = Partner { expiry, key: keyed.keys.get(row), row: Blob::from_slice(stored) };
                 *self.partners.entry(partner).or_default() += pairs.weights[*pair];
             }

@@ -49,13 +49,13 @@ impl Session {
             let span = arriving.iter().map(|row| times.value(*row));
             let span = span.fold((i64::MAX, i64::MIN), |(from, to), time| (from.min(time), to.max(time)));
             let span = (!self.grouping.is_final).then(|| self.widen(step.store.bucket(slot), span));
-            self.label(step.store.bucket(slot).zip(span), -1, &mut members);
+            self.assign_sessions(step.store.bucket(slot).zip(span), -1, &mut members);
             for row in &arriving {
                 let mut item = Blob::from_slice(&sortable(times.value(*row)));
                 item.extend_from_slice(rows.get(*row));
                 step.store.add(slot, &item, input.weights[*row]);
             }
-            self.label(step.store.bucket(slot).zip(span), 1, &mut members);
+            self.assign_sessions(step.store.bucket(slot).zip(span), 1, &mut members);
             let retracts = arriving.iter().any(|row| input.weights[*row] < 0);
             if let Some(time) = first_time(step.store, slot).filter(|time| retracts || Some(*time) != first) {
                 self.set_timer(step.store, slot.key, time);
@@ -76,7 +76,7 @@ impl Session {
                     break;
                 }
                 let from = members.len();
-                self.label(step.store.bucket(slot).zip(Some(span)), 1, &mut members);
+                self.assign_sessions(step.store.bucket(slot).zip(Some(span)), 1, &mut members);
                 members[from..].iter().for_each(|member| step.store.set(slot, &member.item, None));
             }
         }
@@ -107,7 +107,7 @@ impl Session {
     }
 
     /// Appends the rows of a span that consists of whole sessions.
-    fn label(&self, span: Option<(&Bucket, (i64, i64))>, sign: i64, members: &mut Vec<Member>) {
+    fn assign_sessions(&self, span: Option<(&Bucket, (i64, i64))>, sign: i64, members: &mut Vec<Member>) {
         let Some((bucket, (from, to))) = span else { return };
         let rows =
             bucket.range((Included(&sortable(from)), Unbounded)).map(|(item, copies)| (time_of(item), item, copies));

@@ -30,16 +30,16 @@ fn after(view: &mut View, records: &[Record]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn unsupported_statements_are_refused_with_a_way_out() {
-    let (database, mut wrong) = (database().await, Vec::new());
+async fn unsupported_statements_name_an_alternative() {
+    let (database, mut failures) = (database().await, Vec::new());
     for line in read_lines("src/dataflow/tests/refused.txt") {
         let parts: Vec<&str> = line.split("; ").collect();
         let message = database.view(parts[1], options(parts[0])).await.err().map(|error| error.to_string());
         if !message.as_ref().is_some_and(|message| message.contains(parts[2])) {
-            wrong.push(format!("{line}: {message:?}"));
+            failures.push(format!("{line}: {message:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn state_limit_names_the_view_and_changes_nothing() {
     let options = Options { state_bytes_max: 2000, ..options("") };
     let mut view = database().await.view("SELECT k, count(*) FROM a GROUP BY k", options).await.unwrap();
     let error = view.push(&(0..100).map(|k| row("a", k, 0)).collect::<Vec<_>>()).err();
-    assert_eq!(error, Some(Error::State { view: "v".to_owned(), limit: 2000 }));
+    assert_eq!(error, Some(Error::StateLimit { view: "v".to_owned(), limit: 2000 }));
     assert_eq!(after(&mut view, &[row("a", 1, 0)]), ["1 1"]);
 }
 
@@ -124,7 +124,7 @@ async fn ratio_of_counts_waits_for_the_first_row() {
 }
 
 #[tokio::test]
-async fn stream_joins_the_table_as_it_is() {
+async fn stream_joins_the_current_table() {
     let mut view = view("stream", "SELECT a.n, b.n AS m FROM a LEFT JOIN latest(b) ON a.k = b.k WHERE a.n > 0").await;
     let mut push = |records: &[Record]| {
         let (rows, origins) = view.push(records).unwrap().appended.unwrap();

@@ -1,8 +1,8 @@
 //! A batch engine over in-memory topics, and a view with its result and changelog.
 
-use crate::dataflow::{Dataflow, Emit, Input, Key, Options, Program, Pushed, compile};
+use crate::dataflow::{Dataflow, Emit, Input, Key, Options, Program, PushOutput, compile};
 use crate::topic::prune::Scope;
-use crate::topic::rows::Maker;
+use crate::topic::rows::RowBuilder;
 use crate::{Engine, EngineConfig, Error, Limits, NoSystem};
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -84,10 +84,13 @@ impl Database {
             plan.and_then(|plan| compile(&state, &plan, options)).map_err(|error| context.explain(error))
         });
         let program: Arc<Program> = Arc::new(compiled.await.unwrap()?);
-        let makers =
-            program.sources.iter().map(|source| Maker::new(&source.layout, &source.projection, self.schemas.clone()));
-        let (makers, flow) = (makers.collect(), Dataflow::new(program.clone())?);
-        let mut view = View { program, flow, makers, offset: 0, result: BTreeMap::new(), changelog: BTreeMap::new() };
+        let row_builders = program
+            .sources
+            .iter()
+            .map(|source| RowBuilder::new(&source.layout, &source.projection, self.schemas.clone()));
+        let (row_builders, flow) = (row_builders.collect(), Dataflow::new(program.clone())?);
+        let mut view =
+            View { program, flow, row_builders, offset: 0, result: BTreeMap::new(), changelog: BTreeMap::new() };
         view.set_idle(false);
         Ok(view)
     }
@@ -96,7 +99,7 @@ impl Database {
 pub(super) struct View {
     pub(super) program: Arc<Program>,
     pub(super) flow: Dataflow,
-    makers: Vec<Maker>,
+    row_builders: Vec<RowBuilder>,
     offset: i64,
     /// Committed rows by key.
     result: BTreeMap<String, String>,
@@ -105,14 +108,16 @@ pub(super) struct View {
 
 impl View {
     /// Pushes records of one partition.
-    pub(super) fn push(&mut self, records: &[Record]) -> Result<Pushed, Error> {
-        let mut pushed = Pushed { late: Vec::new(), appended: None };
+    pub(super) fn push(&mut self, records: &[Record]) -> Result<PushOutput, Error> {
+        let mut pushed = PushOutput { late: Vec::new(), appended: None };
         let (mut columns, partition) = (columns(records), records[0].partition);
         columns.offsets = (self.offset..).take(records.len()).collect();
         self.offset += records.len() as i64;
         let tombstones: Vec<bool> = records.iter().map(|record| record.value.is_null()).collect();
-        for source in (0..self.makers.len()).filter(|source| self.program.sources[*source].topic == records[0].topic) {
-            let rows = self.makers[source].make(&columns, partition, &Scope::ALL)?.batch;
+        for source in
+            (0..self.row_builders.len()).filter(|source| self.program.sources[*source].topic == records[0].topic)
+        {
+            let rows = self.row_builders[source].build(&columns, partition, &Scope::ALL)?.batch;
             assert_eq!(rows.num_rows(), records.len());
             pushed =
                 self.flow.push(Input { source, partition, rows: &rows, tombstones: &tombstones, now_ms: NOW_MS })?;
@@ -159,7 +164,7 @@ impl View {
     }
 
     fn set_idle(&mut self, is_idle: bool) {
-        for source in 0..self.makers.len() {
+        for source in 0..self.row_builders.len() {
             (0..PARTITIONS).for_each(|partition| self.flow.set_idle(source, partition, is_idle));
         }
     }

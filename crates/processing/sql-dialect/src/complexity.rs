@@ -10,7 +10,7 @@ mod token_count;
 pub(crate) use table_count::check_tables;
 
 use crate::Error;
-use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERIES_DEEP_MAX, TYPE_DEPTH_MAX};
+use crate::limits::{NESTING_MAX, OPERATORS_MAX, STATEMENT_BYTES_MAX, SUBQUERY_DEPTH_MAX, TYPE_DEPTH_MAX};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
@@ -47,13 +47,13 @@ const OPERATORS: &[Keyword] = &[
 ];
 
 /// A token with the byte offset of its start.
-pub struct Placed {
+pub struct PositionedToken {
     pub token: Token,
-    pub at: usize,
+    pub offset: usize,
 }
 
 /// Splits a text into tokens, including white space and comments.
-pub fn tokens(text: &str) -> Result<Vec<Placed>, Error> {
+pub fn tokens(text: &str) -> Result<Vec<PositionedToken>, Error> {
     if text.len() > STATEMENT_BYTES_MAX {
         return Err(Error::TooComplex { what: "a size in bytes of", value: text.len(), limit: STATEMENT_BYTES_MAX });
     }
@@ -61,22 +61,23 @@ pub fn tokens(text: &str) -> Result<Vec<Placed>, Error> {
         .tokenize_with_location()
         .map_err(|error| Error::Syntax { reason: error.to_string() })?;
     // The tokenizer returns lines and columns, both starting at 1. This converts them to byte offsets.
-    let mut places = text.char_indices().chain([(text.len(), '\n')]).scan((1, 1), |(line, column), (at, character)| {
-        let place = (*line, *column, at);
-        (*line, *column) = if character == '\n' { (*line + 1, 1) } else { (*line, *column + 1) };
-        Some(place)
-    });
-    let mut placed = Vec::with_capacity(found.len());
+    let mut places =
+        text.char_indices().chain([(text.len(), '\n')]).scan((1, 1), |(line, column), (offset, character)| {
+            let place = (*line, *column, offset);
+            (*line, *column) = if character == '\n' { (*line + 1, 1) } else { (*line, *column + 1) };
+            Some(place)
+        });
+    let mut positioned = Vec::with_capacity(found.len());
     for one in found.into_iter().filter(|one| one.token != Token::EOF) {
         let start = (one.span.start.line, one.span.start.column);
-        let Some((.., at)) = places.find(|(line, column, _)| (*line, *column) == start) else {
+        let Some((.., offset)) = places.find(|(line, column, _)| (*line, *column) == start) else {
             return Err(Error::Internal {
                 reason: format!("a token at {}:{} is outside of its text", start.0, start.1),
             });
         };
-        placed.push(Placed { token: one.token, at });
+        positioned.push(PositionedToken { token: one.token, offset });
     }
-    Ok(placed)
+    Ok(positioned)
 }
 
 /// Splits a text at its semicolons and omits empty statements.
@@ -87,10 +88,10 @@ pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
     let tokens = tokens(text)?;
     let mut statements = Vec::new();
     let mut from = 0;
-    for statement in tokens.split_inclusive(|placed| placed.token == Token::SemiColon) {
-        let last = statement.last().filter(|placed| placed.token == Token::SemiColon);
-        let to = last.map_or(text.len(), |placed| placed.at);
-        if statement.iter().any(|placed| !matches!(placed.token, Token::Whitespace(_) | Token::SemiColon)) {
+    for statement in tokens.split_inclusive(|positioned| positioned.token == Token::SemiColon) {
+        let last = statement.last().filter(|positioned| positioned.token == Token::SemiColon);
+        let to = last.map_or(text.len(), |positioned| positioned.offset);
+        if statement.iter().any(|positioned| !matches!(positioned.token, Token::Whitespace(_) | Token::SemiColon)) {
             statements.push(text[from..to].trim().to_owned());
         }
         from = to + usize::from(last.is_some());
@@ -99,24 +100,25 @@ pub fn split_statements(text: &str) -> Result<Vec<String>, Error> {
 }
 
 /// Checks the nesting depth and the numbers of operators and tokens of one statement.
-pub fn check_depth(tokens: &[Placed]) -> Result<(), Error> {
+pub fn check_depth(tokens: &[PositionedToken]) -> Result<(), Error> {
     let mut depth = Depth::default();
-    let solid = tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_)));
+    let significant =
+        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)));
     let mut previous = None;
-    for token in solid {
+    for token in significant {
         // A sign at the start of an item of a list does not continue a chain of operators.
         if (previous, token) != (Some(&Token::Comma), &Token::Minus) {
-            depth.see(token);
+            depth.add(token);
         }
         if let Some(previous) = previous.replace(token) {
-            depth.see_type(previous, token);
+            depth.add_type(previous, token);
         }
     }
     for (what, value, limit) in [
-        ("a nesting depth of", depth.deepest, NESTING_MAX),
-        ("a depth of queries in queries of", depth.queries_deepest, SUBQUERIES_DEEP_MAX),
+        ("a nesting depth of", depth.depth_max, NESTING_MAX),
+        ("a depth of queries in queries of", depth.query_depth_max, SUBQUERY_DEPTH_MAX),
         ("an operator count of", depth.operators + depth.row_operators_max, OPERATORS_MAX),
-        ("a depth of types of", depth.types_deepest, TYPE_DEPTH_MAX),
+        ("a depth of types of", depth.type_depth_max, TYPE_DEPTH_MAX),
     ] {
         if value > limit {
             return Err(Error::TooComplex { what, value, limit });
@@ -140,21 +142,21 @@ struct Depth {
     open: Vec<Level>,
     /// Levels of types since the last comma outside of brackets.
     types: usize,
-    types_deepest: usize,
+    type_depth_max: usize,
     queries: usize,
-    deepest: usize,
-    queries_deepest: usize,
+    depth_max: usize,
+    query_depth_max: usize,
     operators: usize,
     after_open: bool,
     /// Number of operators before the outermost `VALUES`, while its rows follow.
-    before_rows: Option<usize>,
+    operators_before_rows: Option<usize>,
     row_operators_max: usize,
     /// Number of operators at the last period, unless a comma followed it.
-    at_period: Option<usize>,
+    operators_at_period: Option<usize>,
 }
 
 impl Depth {
-    fn see(&mut self, token: &Token) {
+    fn add(&mut self, token: &Token) {
         if self.open.is_empty() {
             self.between_rows(token);
         }
@@ -169,10 +171,10 @@ impl Depth {
             Token::Word(word) => self.word(word.keyword, after_open),
             // The first period of a name qualifies it. Each further one can access a field.
             Token::Period => {
-                self.operators += usize::from(self.at_period == Some(self.operators));
-                self.at_period = Some(self.operators);
+                self.operators += usize::from(self.operators_at_period == Some(self.operators));
+                self.operators_at_period = Some(self.operators);
             }
-            Token::Comma => self.at_period = None,
+            Token::Comma => self.operators_at_period = None,
             Token::Number(..) | Token::SingleQuotedString(_) | Token::SemiColon => {}
             Token::Placeholder(_) => {}
             // Any other token can be an operator between expressions or before one, and can therefore make the syntax
@@ -182,7 +184,7 @@ impl Depth {
     }
 
     /// Counts the levels of `int[][]`, `ARRAY<ARRAY<int>>` and `INTERVAL INTERVAL`, which need more stack than operators.
-    fn see_type(&mut self, previous: &Token, token: &Token) {
+    fn add_type(&mut self, previous: &Token, token: &Token) {
         match (previous, token) {
             (_, Token::Comma) if self.open.is_empty() => self.types = 0,
             (Token::RBracket, Token::LBracket) => self.types += 1,
@@ -190,19 +192,21 @@ impl Depth {
             (Token::Word(word), Token::Word(_)) if word.keyword == Keyword::INTERVAL => self.types += 1,
             _ => {}
         }
-        self.types_deepest = self.types_deepest.max(self.types);
+        self.type_depth_max = self.type_depth_max.max(self.types);
     }
 
     /// The rows of `VALUES` are siblings in the syntax tree, so only the largest one counts.
     fn between_rows(&mut self, token: &Token) {
-        match (token, self.before_rows) {
-            (Token::Word(word), _) if word.keyword == Keyword::VALUES => self.before_rows = Some(self.operators),
+        match (token, self.operators_before_rows) {
+            (Token::Word(word), _) if word.keyword == Keyword::VALUES => {
+                self.operators_before_rows = Some(self.operators)
+            }
             (Token::Comma, Some(before)) => {
                 self.row_operators_max = self.row_operators_max.max(self.operators - before);
                 self.operators = before;
             }
             (Token::LParen, _) => {}
-            _ => self.before_rows = None,
+            _ => self.operators_before_rows = None,
         }
     }
 
@@ -215,7 +219,7 @@ impl Depth {
                 if let Some(query) = self.open.last_mut() {
                     *query = Level::Query;
                     self.queries += 1;
-                    self.queries_deepest = self.queries_deepest.max(self.queries);
+                    self.query_depth_max = self.query_depth_max.max(self.queries);
                 }
             }
             _ if OPERATORS.contains(&keyword) => self.operators += 1,
@@ -225,7 +229,7 @@ impl Depth {
 
     fn open(&mut self, level: Level) {
         self.open.push(level);
-        self.deepest = self.deepest.max(self.open.len());
+        self.depth_max = self.depth_max.max(self.open.len());
     }
 
     fn close(&mut self) {
@@ -240,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_are_cut_outside_of_strings_and_comments() {
+    fn statements_split_outside_strings_and_comments() {
         let text = "SELECT ';' AS a; -- a ; comment\nSELECT \"x;y\" FROM t /* ; */;;\n SELECT $$;$$ ;";
         let statements = split_statements(text).expect("tokens");
         assert_eq!(statements, ["SELECT ';' AS a", "-- a ; comment\nSELECT \"x;y\" FROM t /* ; */", "SELECT $$;$$"]);

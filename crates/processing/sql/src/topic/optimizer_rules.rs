@@ -16,8 +16,8 @@ type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 pub(crate) fn physical_rules() -> Vec<Rule> {
     let rules = PhysicalOptimizer::new().rules.into_iter();
     let except = |rule: Rule| match rule.name() {
-        "CombinePartialFinalAggregate" => Arc::new(Unless { rule, skips: asks_for_ends }) as Rule,
-        "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(Unless { rule, skips: repeats_column_name }),
+        "CombinePartialFinalAggregate" => Arc::new(ConditionalRule { rule, skips: aggregates_positions }) as Rule,
+        "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(ConditionalRule { rule, skips: repeats_column_name }),
         _ => rule,
     };
     rules.map(except).collect()
@@ -25,12 +25,12 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
 
 /// A rule that is not applied to plans with an operator for which `skips` is true.
 #[derive(Debug)]
-struct Unless {
+struct ConditionalRule {
     rule: Rule,
     skips: fn(&dyn ExecutionPlan) -> bool,
 }
 
-impl PhysicalOptimizerRule for Unless {
+impl PhysicalOptimizerRule for ConditionalRule {
     fn optimize(
         &self,
         plan: Arc<dyn ExecutionPlan>,
@@ -56,9 +56,9 @@ fn repeats_column_name(node: &dyn ExecutionPlan) -> bool {
     !schema.fields().iter().all(|field| names.insert(field.name()))
 }
 
-/// Matches aggregates such as `max(_offset)`. Only a partial aggregate publishes a dynamic filter ([`super::needed`]).
+/// Matches aggregates such as `max(_offset)`. Only a partial aggregate publishes a dynamic filter ([`super::dynamic_filter`]).
 /// For a topic with one partition, DataFusion would combine it with the final aggregate.
-fn asks_for_ends(node: &dyn ExecutionPlan) -> bool {
+fn aggregates_positions(node: &dyn ExecutionPlan) -> bool {
     let Some(aggregate) = node.downcast_ref::<AggregateExec>() else { return false };
     let is_end = |name: &str| name == "min" || name == "max";
     *aggregate.mode() == AggregateMode::Partial

@@ -3,7 +3,7 @@
 //! The operators for `ORDER BY _offset DESC LIMIT 5` and `max(_timestamp)` publish a filter that matches all rows that could still change
 //! their result. The scan of a topic uses it to decide which offsets it reads next and when it stops.
 
-use super::prune::{Scope, bound, compared, position_named};
+use super::prune::{Scope, bound, comparison_scope, position_named};
 use datafusion::common::ScalarValue;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::Operator;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 const ALTERNATIVES_MAX: usize = 16;
 
 /// Returns whether `filter` is a dynamic filter on partitions, offsets or timestamps.
-pub(super) fn is_about_positions(filter: &Arc<dyn PhysicalExpr>) -> bool {
+pub(super) fn filters_positions(filter: &Arc<dyn PhysicalExpr>) -> bool {
     filter.is::<DynamicFilterPhysicalExpr>()
         && collect_columns(filter).iter().any(|column| position_named(column.name()).is_some())
 }
 
 /// Returns scopes that together contain every record that currently matches `filter`.
-pub(super) fn needed(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusionError> {
+pub(super) fn current_scopes(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusionError> {
     let scopes = alternatives(filter)?;
     Ok(if scopes.len() > ALTERNATIVES_MAX { vec![Scope::ALL] } else { scopes })
 }
@@ -54,7 +54,7 @@ fn alternatives(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusion
         }
         op => {
             let value = literal(binary.right()).and_then(bound);
-            Ok(vec![column(binary.left()).zip(value).map_or(Scope::ALL, |(at, value)| compared(at, *op, value))])
+            Ok(vec![column(binary.left()).zip(value).map_or(Scope::ALL, |(at, value)| comparison_scope(at, *op, value))])
         }
     }
 }
@@ -76,22 +76,25 @@ mod tests {
     fn a_filter_of_order_by_and_limit_becomes_scopes() {
         let schema = crate::topic::layout::Layout::of(
             "t",
-            crate::topic::layout::Rows::Good,
+            crate::topic::layout::Rows::Valid,
             &millstream_schema::MemorySchemas::new(),
         );
         let schema = schema.expect("a layout").schema;
         let of = |name: &str| col(name, &schema).expect("a column");
-        let two = |a, op, b| binary(a, op, b, &schema).expect("an expression");
-        let above = two(of("_offset"), Operator::Gt, lit(7i64));
-        let with_null = two(is_null(of("_offset")).expect("an expression"), Operator::Or, above.clone());
+        let binary_expr = |a, op, b| binary(a, op, b, &schema).expect("an expression");
+        let above = binary_expr(of("_offset"), Operator::Gt, lit(7i64));
+        let with_null = binary_expr(is_null(of("_offset")).expect("an expression"), Operator::Or, above.clone());
         let only = |from, to| Scope { offsets: (from, to), ..Scope::ALL };
-        assert_eq!(needed(&with_null).expect("scopes"), [only(8, i64::MAX)]);
-        let below = two(of("_offset"), Operator::Lt, lit(3i64));
-        let ends = two(below.clone(), Operator::Or, above.clone());
-        assert_eq!(needed(&ends).expect("scopes"), [only(i64::MIN, 2), only(8, i64::MAX)]);
-        assert_eq!(needed(&two(above, Operator::And, lit(true))).expect("scopes"), [only(8, i64::MAX)]);
-        assert_eq!(needed(&lit(false)).expect("scopes"), []);
-        let other = two(of("_value"), Operator::Gt, lit("a"));
-        assert_eq!(needed(&two(below, Operator::Or, other)).expect("scopes"), [only(i64::MIN, 2), Scope::ALL]);
+        assert_eq!(current_scopes(&with_null).expect("scopes"), [only(8, i64::MAX)]);
+        let below = binary_expr(of("_offset"), Operator::Lt, lit(3i64));
+        let ends = binary_expr(below.clone(), Operator::Or, above.clone());
+        assert_eq!(current_scopes(&ends).expect("scopes"), [only(i64::MIN, 2), only(8, i64::MAX)]);
+        assert_eq!(current_scopes(&binary_expr(above, Operator::And, lit(true))).expect("scopes"), [only(8, i64::MAX)]);
+        assert_eq!(current_scopes(&lit(false)).expect("scopes"), []);
+        let other = binary_expr(of("_value"), Operator::Gt, lit("a"));
+        assert_eq!(
+            current_scopes(&binary_expr(below, Operator::Or, other)).expect("scopes"),
+            [only(i64::MIN, 2), Scope::ALL]
+        );
     }
 }

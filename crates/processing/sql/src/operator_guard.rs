@@ -23,13 +23,13 @@ use datafusion::physical_plan::unnest::UnnestExec;
 use datafusion::physical_plan::windows::WindowAggExec;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::StreamExt;
-use millstream_sql_dialect::{Watch, volume};
+use millstream_sql_dialect::{QueryBudget, array_bytes};
 use std::fmt;
 use std::sync::Arc;
 
 /// Batch size of a plan that reads a topic from its ends. Operators buffer this many rows, so a small size lets rows
 /// reach the operator that stops the scan sooner.
-pub(crate) const ROWS_OF_ENDS: usize = 32;
+pub(crate) const TWO_ENDED_BATCH_ROWS: usize = 32;
 
 /// Operator that passes on the rows of `inner`.
 #[derive(Debug)]
@@ -50,25 +50,27 @@ enum RowUse {
 }
 
 /// Returns whether a scan in `plan` reads a topic from its ends.
-pub(crate) fn reads_ends(plan: &Arc<dyn ExecutionPlan>) -> Result<bool, DataFusionError> {
-    plan.exists(|node| Ok(node.downcast_ref::<TopicExec>().is_some_and(TopicExec::reads_ends)))
+pub(crate) fn is_two_ended(plan: &Arc<dyn ExecutionPlan>) -> Result<bool, DataFusionError> {
+    plan.exists(|node| Ok(node.downcast_ref::<TopicExec>().is_some_and(TopicExec::is_two_ended)))
 }
 
 /// Wraps the operators of `plan` that need it.
-pub(crate) fn guarded(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-    let around = |inner, rows| Arc::new(Guarded { inner, rows }) as Arc<dyn ExecutionPlan>;
-    let reads_ends = reads_ends(&plan)?;
+pub(crate) fn guard_operators(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+    let wrap = |inner, rows| Arc::new(Guarded { inner, rows }) as Arc<dyn ExecutionPlan>;
+    let is_two_ended = is_two_ended(&plan)?;
     let guarded = plan.transform_up(|node| {
-        if let Some(filter) = node.downcast_ref::<FilterExec>().filter(|_| reads_ends) {
-            return Ok(Transformed::yes(Arc::new(filter.with_batch_size(ROWS_OF_ENDS)?) as Arc<dyn ExecutionPlan>));
+        if let Some(filter) = node.downcast_ref::<FilterExec>().filter(|_| is_two_ended) {
+            return Ok(Transformed::yes(
+                Arc::new(filter.with_batch_size(TWO_ENDED_BATCH_ROWS)?) as Arc<dyn ExecutionPlan>
+            ));
         }
         if let Some(unnest) = node.downcast_ref::<UnnestExec>() {
             let lists = unnest.list_column_indices().iter().map(|list| list.index_in_input_schema).collect();
-            let input = around(unnest.input().clone(), RowUse::Unnested(lists));
-            return Ok(Transformed::yes(around(replace_children_if_necessary(node, vec![input])?, RowUse::Passed)));
+            let input = wrap(unnest.input().clone(), RowUse::Unnested(lists));
+            return Ok(Transformed::yes(wrap(replace_children_if_necessary(node, vec![input])?, RowUse::Passed)));
         }
         if let Some(window) = node.downcast_ref::<WindowAggExec>() {
-            let input = around(window.input().clone(), RowUse::Kept);
+            let input = wrap(window.input().clone(), RowUse::Kept);
             return Ok(Transformed::yes(replace_children_if_necessary(node, vec![input])?));
         }
         let makes_rows = node.children().is_empty()
@@ -77,16 +79,16 @@ pub(crate) fn guarded(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionP
             || node.is::<NestedLoopJoinExec>()
             || node.is::<PiecewiseMergeJoinExec>()
             || node.is::<SortMergeJoinExec>();
-        Ok(if makes_rows { Transformed::yes(around(node, RowUse::Passed)) } else { Transformed::no(node) })
+        Ok(if makes_rows { Transformed::yes(wrap(node, RowUse::Passed)) } else { Transformed::no(node) })
     })?;
     Ok(guarded.data)
 }
 
 impl RowUse {
-    fn check(&self, batch: &RecordBatch, kept: &MemoryReservation) -> Result<(), DataFusionError> {
+    fn check(&self, batch: &RecordBatch, reservation: &MemoryReservation) -> Result<(), DataFusionError> {
         match self {
             Self::Passed => Ok(()),
-            Self::Kept => kept.try_grow(batch.get_array_memory_size()),
+            Self::Kept => reservation.try_grow(batch.get_array_memory_size()),
             Self::Unnested(lists) => check_copies(batch, lists),
         }
     }
@@ -94,11 +96,11 @@ impl RowUse {
 
 /// Fails if the copies of one row would exceed the maximum size of a value.
 fn check_copies(batch: &RecordBatch, lists: &[usize]) -> Result<(), DataFusionError> {
-    let Some(watch) = Watch::current() else { return Ok(()) };
+    let Some(budget) = QueryBudget::current() else { return Ok(()) };
     let others = batch.columns().iter().enumerate().filter(|(index, _)| !lists.contains(index));
     let others: Vec<&ArrayRef> = others.map(|(_, column)| column).collect();
-    let width = |from, rows| others.iter().map(|column| volume(&column.slice(from, rows))).sum::<usize>();
-    let fits = |bytes: usize, items: usize| bytes.saturating_mul(items) <= watch.value_bytes_max();
+    let width = |from, rows| others.iter().map(|column| array_bytes(&column.slice(from, rows))).sum::<usize>();
+    let fits = |bytes: usize, items: usize| bytes.saturating_mul(items) <= budget.value_bytes_max();
     for list in lists.iter().filter_map(|index| batch.column(*index).as_list_opt::<i32>()) {
         let lengths = || list.offsets().lengths();
         if fits(width(0, batch.num_rows()), lengths().max().unwrap_or(0)) {
@@ -157,13 +159,13 @@ impl ExecutionPlan for Guarded {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
-        let kept = MemoryConsumer::new("rows of a window").register(context.memory_pool());
+        let reservation = MemoryConsumer::new("rows of a window").register(context.memory_pool());
         let input = self.inner.execute(partition, context)?;
-        let (schema, fate) = (input.schema(), self.rows.clone());
+        let (schema, row_use) = (input.schema(), self.rows.clone());
         let rows = input.map(move |batch| {
-            Watch::check_current()?;
+            QueryBudget::check_current()?;
             let batch = batch?;
-            fate.check(&batch, &kept)?;
+            row_use.check(&batch, &reservation)?;
             Ok(batch)
         });
         Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(schema, rows))))

@@ -2,7 +2,7 @@
 //! `json_array_elements(x)` becomes `unnest(json_array_elements(x))`. DataFusion has no functions that return rows.
 
 use crate::Error;
-use crate::statement::refused;
+use crate::statement::unsupported;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, Select,
@@ -22,7 +22,7 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
         Statement::Statement(sql) => match sql.visit(&mut Rewriter) {
             ControlFlow::Continue(()) => Ok(()),
-            ControlFlow::Break(name) => Err(refused(&format!("this argument of {name}"), "pass a plain value")),
+            ControlFlow::Break(name) => Err(unsupported(&format!("this argument of {name}"), "pass a plain value")),
         },
         _ => Ok(()),
     }
@@ -59,7 +59,7 @@ impl VisitorMut for Rewriter {
         | TableFactor::Function { name, args, alias, with_ordinality, .. } = table
             && let Some(array_exprs) = lists(name, args)?
         {
-            let column = Ident::new(if known(name).is_some() { "value" } else { "unnest" });
+            let column = Ident::new(if function_name(name).is_some() { "value" } else { "unnest" });
             let alias = alias.take().or_else(|| Some(alias_of(column)));
             let with_ordinality = *with_ordinality;
             *table = TableFactor::UNNEST {
@@ -84,7 +84,7 @@ impl VisitorMut for Rewriter {
 
 /// Returns the lists whose elements a table function returns, or `None` for other functions.
 fn lists(name: &ObjectName, args: &[FunctionArg]) -> ControlFlow<String, Option<Vec<Expr>>> {
-    if let Some(name) = known(name) {
+    if let Some(name) = function_name(name) {
         return ControlFlow::Continue(Some(vec![call(&name, args.to_vec())]));
     }
     if !["unnest", "pg_catalog.unnest"].contains(&name.to_string().to_ascii_lowercase().as_str()) {
@@ -106,10 +106,10 @@ const fn alias_of(name: Ident) -> TableAlias {
 
 fn returns_rows(expr: &Expr) -> Option<String> {
     let Expr::Function(call) = expr else { return None };
-    known(&call.name)
+    function_name(&call.name)
 }
 
-fn known(name: &ObjectName) -> Option<String> {
+fn function_name(name: &ObjectName) -> Option<String> {
     let name = name.to_string().to_ascii_lowercase();
     FUNCTIONS.contains(&name.as_str()).then_some(name)
 }

@@ -4,13 +4,13 @@
 //! rewrite can turn into a chain has commas. The number of these tokens therefore bounds the depth. The only exception
 //! is data: the rows of `VALUES` and the simple items of `IN (...)` and `[...]` stay siblings, so the largest one counts.
 
-use super::Placed;
+use super::PositionedToken;
 use crate::Error;
 use crate::limits::TOKENS_MAX;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-pub(super) fn check(tokens: &[Placed]) -> Result<(), Error> {
+pub(super) fn check(tokens: &[PositionedToken]) -> Result<(), Error> {
     match count(tokens) {
         value if value > TOKENS_MAX => {
             Err(Error::TooComplex { what: "a count of keywords and symbols of", value, limit: TOKENS_MAX })
@@ -19,10 +19,12 @@ pub(super) fn check(tokens: &[Placed]) -> Result<(), Error> {
     }
 }
 
-fn count(tokens: &[Placed]) -> usize {
+fn count(tokens: &[PositionedToken]) -> usize {
     let (mut outer, mut group) = (Vec::new(), Group::default());
     let mut is_after_in = false;
-    for token in tokens.iter().map(|placed| &placed.token).filter(|token| !matches!(token, Token::Whitespace(_))) {
+    for token in
+        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)))
+    {
         match token {
             Token::LParen | Token::LBracket | Token::LBrace => {
                 let list = if is_after_in || *token == Token::LBracket { List::Values } else { List::Other };
@@ -114,7 +116,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::guard::tokens;
+    use crate::complexity::tokens;
 
     /// Returns whether the count grows when `link` is repeated once more between `start` and `end`.
     fn grows(start: &str, link: &str, end: &str) -> bool {

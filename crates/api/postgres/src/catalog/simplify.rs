@@ -1,7 +1,7 @@
 //! Removes the parts of a catalog query that cannot have rows. Topics have no indexes, constraints, defaults or
 //! triggers, so these catalog tables are always empty, and the queries about them use SQL that the engine cannot plan.
 
-use super::syntax::{array, call, cast, is_null, item_name, null, sql_type, take, truth};
+use super::syntax::{array, boolean, call, cast, is_null, item_name, null, sql_type, take};
 use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
@@ -33,7 +33,7 @@ impl VisitorMut for Simplifier<'_> {
                 SelectItem::ExprWithAlias { expr: null(), alias: Ident::with_quote('"', name) }
             };
             select.projection = names.into_iter().enumerate().map(column).collect();
-            (select.from, select.selection) = (Vec::new(), Some(truth(false)));
+            (select.from, select.selection) = (Vec::new(), Some(boolean(false)));
             (select.distinct, select.having) = (None, None);
             select.group_by = GroupByExpr::Expressions(Vec::new(), Vec::new());
         }
@@ -109,7 +109,7 @@ fn constant(expr: &Expr) -> Option<Expr> {
     match expr {
         Expr::Subquery(query) => is_empty(&query.body).then(null),
         Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. } => {
-            is_empty(&subquery.body).then(|| truth(*negated))
+            is_empty(&subquery.body).then(|| boolean(*negated))
         }
         Expr::Function(function) if matches!(&function.args, FunctionArguments::Subquery(query) if is_empty(&query.body)) => {
             Some(cast(array([]), sql_type("text[]")?))
@@ -131,7 +131,7 @@ fn has_groups(select: &Select) -> bool {
 fn is_empty(body: &SetExpr) -> bool {
     let is_emptied = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr, .. } if is_null(expr));
     match body {
-        SetExpr::Select(select) => select.selection == Some(truth(false)) && select.projection.iter().all(is_emptied),
+        SetExpr::Select(select) => select.selection == Some(boolean(false)) && select.projection.iter().all(is_emptied),
         SetExpr::Query(query) => is_empty(&query.body),
         SetExpr::SetOperation { left, right, .. } => is_empty(left) && is_empty(right),
         _ => false,
