@@ -1,7 +1,7 @@
 //! PostgreSQL's wire protocol (version 3.0) and catalog over the SQL engine.
 //!
 //! ```text
-//! client --> negotiate (TLS, first packet) --Hello--> Server::serve (login, session) --> Statements
+//! client --> negotiate (TLS, first packet) --Hello--> Server::serve (login, session) --> statements::Connection
 //!            on the node that it connects to          on the home node
 //! ```
 //!
@@ -13,7 +13,6 @@ mod error;
 mod login;
 mod message;
 mod negotiation;
-mod ports;
 mod server;
 mod session;
 mod settings;
@@ -21,6 +20,5 @@ mod values;
 mod wire;
 
 pub use negotiation::{Hello, Negotiated, negotiate, refuse};
-pub use ports::{Logins, Statements};
 pub use server::Server;
 pub use wire::Io;

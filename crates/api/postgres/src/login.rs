@@ -1,11 +1,13 @@
 //! The startup message, and the login by SCRAM-SHA-256 or a client certificate.
 
+use crate::Hello;
 use crate::error::{Error, code};
 use crate::message::Fields;
 use crate::wire::{LOGIN_BYTES_MAX, Reader, Writer};
-use crate::{Hello, Logins, Statements};
 use bytes::Bytes;
+use millstream_access::{Access, Caller};
 use millstream_sasl::{Credential, Exchange, Scram, Step, Users};
+use millstream_statements::{Connection, Statements};
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
@@ -17,13 +19,14 @@ const MECHANISM: &str = "SCRAM-SHA-256";
 
 /// An accepted client.
 pub(crate) struct Client {
-    pub(crate) statements: Arc<dyn Statements>,
+    pub(crate) connection: Arc<Connection>,
     /// Parameters of the startup message.
     pub(crate) parameters: BTreeMap<String, String>,
 }
 
 pub(crate) struct Login<'a> {
-    pub(crate) logins: &'a dyn Logins,
+    pub(crate) access: &'a Arc<Access>,
+    pub(crate) statements: &'a Arc<Statements>,
     pub(crate) reader: &'a mut Reader,
     pub(crate) writer: &'a mut Writer,
 }
@@ -32,14 +35,14 @@ impl Login<'_> {
     pub(crate) async fn run(mut self, hello: Hello) -> Result<Client, Error> {
         let parameters = self.startup(Fields(hello.packet.into()))?;
         let user = parameters.get("user").ok_or_else(|| Error::protocol("the startup message has no user"))?;
-        let is_anonymous = !hello.needs_login && !self.logins.needs_login();
-        let statements = match &hello.principal {
-            Some(principal) => self.logins.certified(principal, hello.from),
-            None if is_anonymous => self.logins.anonymous(hello.from),
+        let is_anonymous = !hello.needs_login && !self.access.needs_login();
+        let caller = match &hello.principal {
+            Some(principal) => self.access.certified(principal, hello.from),
+            None if is_anonymous => self.access.anonymous(hello.from),
             None => self.scram(user, hello.from).await?,
         };
         self.writer.send(&Authentication::Ok)?;
-        Ok(Client { statements, parameters })
+        Ok(Client { connection: Arc::new(Connection::new(self.statements.clone(), caller)), parameters })
     }
 
     fn startup(&mut self, mut packet: Fields) -> Result<BTreeMap<String, String>, Error> {
@@ -58,13 +61,14 @@ impl Login<'_> {
         Ok(parameters)
     }
 
-    async fn scram(&mut self, user: &str, from: IpAddr) -> Result<Arc<dyn Statements>, Error> {
+    async fn scram(&mut self, user: &str, from: IpAddr) -> Result<Caller, Error> {
         // psql disconnects here to prompt for the password, so a login attempt counts only once the first SASL message arrives.
         let mut first = Fields(self.challenge_client(Authentication::SASL(vec![MECHANISM.to_owned()])).await?);
         if first.text()? != MECHANISM {
             return Err(Error::new(code::INVALID_AUTHORIZATION, format!("the only SASL mechanism is {MECHANISM}")));
         }
-        let credential = StartupUser(self.logins.begin(user, from)?);
+        self.access.begin_login(user, from).map_err(millstream_sql::Error::from)?;
+        let credential = StartupUser(self.access.credential(Scram::Sha256, user));
         let mut exchange = Exchange::of_user(Scram::Sha256, hex::encode(random::<18>()?), user.to_owned());
         let mut token = first.value()?.unwrap_or_default();
         let signature = loop {
@@ -79,9 +83,9 @@ impl Login<'_> {
         // Tools match on the exact text of this PostgreSQL error.
         let failed =
             |_| Error::new(code::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"));
-        let statements = self.logins.end(user, from, signature.is_some()).map_err(failed)?;
+        let caller = self.access.end_login(user, from, signature.is_some()).map_err(failed)?;
         self.writer.send(&Authentication::SASLFinal(signature.unwrap_or_default().into()))?;
-        Ok(statements)
+        Ok(caller)
     }
 
     async fn challenge_client(&mut self, request: Authentication) -> Result<Bytes, Error> {

@@ -1,5 +1,6 @@
 //! The sessions of the home node: their limit, their loop over messages, and cancel requests.
 
+use crate::Hello;
 use crate::error::{Error, code};
 use crate::login::{Login, random};
 use crate::message::{Fields, Message};
@@ -7,8 +8,9 @@ use crate::negotiation::CANCEL_REQUEST;
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::wire::{self, Io, LOGIN_TIME_MAX, MESSAGE_BYTES_MAX, Reader, Writer};
-use crate::{Hello, Logins};
+use millstream_access::Access;
 use millstream_runtime::Runtime;
+use millstream_statements::Statements;
 use parking_lot::Mutex;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use std::collections::HashMap;
@@ -23,15 +25,16 @@ type Key = (i32, i32);
 /// Serves connections until the tasks of its runtime are stopped.
 pub struct Server {
     runtime: Runtime,
-    logins: Arc<dyn Logins>,
+    access: Arc<Access>,
+    statements: Arc<Statements>,
     sessions_max: usize,
     sessions: Mutex<HashMap<Key, (IpAddr, Weak<Notify>)>>,
 }
 
 impl Server {
     #[must_use]
-    pub fn new(runtime: Runtime, logins: Arc<dyn Logins>, sessions_max: usize) -> Self {
-        Self { runtime, logins, sessions_max, sessions: Mutex::default() }
+    pub fn new(runtime: Runtime, access: Arc<Access>, statements: Arc<Statements>, sessions_max: usize) -> Self {
+        Self { runtime, access, statements, sessions_max, sessions: Mutex::default() }
     }
 
     /// Serves a connection from its first packet to its end. `address_max` is the limit of sessions for its address.
@@ -60,19 +63,19 @@ impl Server {
             return Ok(());
         }
         let from = hello.from;
-        let login = Login { logins: self.logins.as_ref(), reader, writer }.run(hello);
+        let login = Login { access: &self.access, statements: &self.statements, reader, writer }.run(hello);
         let client = tokio::time::timeout(LOGIN_TIME_MAX, login).await.map_err(std::io::Error::from)??;
         let ((process, secret), cancelled) = self.register(from, address_max)?;
         writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
         let settings = Settings::new(&client, process);
-        let mut session = Session::start(writer, client.statements.clone(), settings).await?;
+        let mut session = Session::start(writer, client.connection.clone(), settings).await?;
         loop {
             let (tag, body) = reader.next(MESSAGE_BYTES_MAX).await?;
             if tag == Message::TERMINATE {
                 return Ok(());
             }
             let ended = |_| Error::new(code::INVALID_AUTHORIZATION, "the users of the node have changed; log in again");
-            client.statements.check_login().map_err(ended)?;
+            client.connection.caller().require_current().map_err(ended)?;
             let timeout = session.statement_timeout();
             let handled = tokio::select! {
                 biased;

@@ -10,7 +10,6 @@ use self::cursor::Cursor;
 use self::extended::{Portal, Prepared};
 use self::registry::Registry;
 use self::statement::Statement;
-use crate::Statements;
 use crate::catalog::PostgresFrontend;
 use crate::error::{Error, code};
 use crate::message::{Formats, Message};
@@ -18,6 +17,7 @@ use crate::settings::Settings;
 use crate::wire::Writer;
 use bytes::Bytes;
 use millstream_sql::{Outcome, Parameter, Request, split_statements};
+use millstream_statements::Connection;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::ParameterStatus;
 use std::collections::HashMap;
@@ -29,7 +29,7 @@ const PORTALS_MAX: usize = 32;
 
 pub(crate) struct Session<'a> {
     writer: &'a mut Writer,
-    statements: Arc<dyn Statements>,
+    connection: Arc<Connection>,
     settings: Settings,
     /// Values of the settings as the client knows them.
     reported: HashMap<&'static str, String>,
@@ -54,12 +54,12 @@ enum Response {
 impl<'a> Session<'a> {
     pub(crate) async fn start(
         writer: &'a mut Writer,
-        statements: Arc<dyn Statements>,
+        connection: Arc<Connection>,
         settings: Settings,
     ) -> Result<Self, Error> {
         let mut session = Self {
             writer,
-            statements,
+            connection,
             settings,
             reported: HashMap::new(),
             transaction: TransactionStatus::Idle,
@@ -173,7 +173,7 @@ impl<'a> Session<'a> {
             Statement::Query(sql) | Statement::Change(sql) => sql,
         };
         let (request, frontend) = self.request(sql, parameters);
-        match self.statements.execute(request).await? {
+        match self.connection.execute(request).await? {
             Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(frontend.columns(&rows.schema), rows)))),
             Outcome::Done { tag, left_out, .. } => {
                 cursor::warn_left_out(&left_out, self.writer)?;

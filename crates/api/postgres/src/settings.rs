@@ -80,7 +80,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(client: &Client, process: i32) -> Self {
-        let user = client.statements.user().to_owned();
+        let user = client.connection.caller().name().to_owned();
         let mut settings =
             Self { user, process, initial: BTreeMap::new(), session: BTreeMap::new(), local: BTreeMap::new() };
         let options = client.parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());

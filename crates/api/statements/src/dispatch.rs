@@ -1,33 +1,72 @@
 //! Runs one statement for a caller, whatever its protocol.
 
-use super::access::{CallerAccess, Client};
-use super::measured::Meter;
-use super::queries::Queries;
-use super::saved_views::QuorumViews;
-use super::streams::{Created, Streams};
-use super::writes::Writes;
+use crate::Ports;
+use crate::metrics::QueryMetrics;
+use crate::permissions::{CallerAccess, Client};
+use crate::queries::Queries;
+use crate::saved_views::QuorumViews;
+use crate::streams::{Created, Streams};
+use crate::system::System;
+use crate::writes::Writes;
 use futures::future::BoxFuture;
 use millstream_access::Caller;
-use millstream_sql::{Command, Engine, Error, Outcome, Request, Rows, Session, drop_stream_name, drops_view};
+use millstream_runtime::Runtime;
+use millstream_sql::{
+    Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind, drop_stream_name,
+    drops_view,
+};
 use std::sync::Arc;
 
+/// Runs SQL statements with the permissions of their callers.
 pub struct Statements {
-    pub(super) engine: Arc<Engine>,
-    pub(super) streams: Streams,
-    pub(super) views: Arc<QuorumViews>,
-    pub(super) writes: Arc<Writes>,
-    pub(super) queries: Arc<Queries>,
-    pub(super) meter: Meter,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) streams: Streams,
+    pub(crate) views: Arc<QuorumViews>,
+    pub(crate) writes: Arc<Writes>,
+    pub(crate) queries: Arc<Queries>,
+    pub(crate) query_metrics: QueryMetrics,
 }
 
 impl Statements {
-    pub(super) fn client(&self, caller: Caller) -> Client {
+    /// Starts the SQL engine and registers streams with the task host.
+    ///
+    /// # Errors
+    /// DataFusion cannot be set up, which is a bug.
+    pub fn start(ports: Ports, limits: Limits) -> Result<Arc<Self>, Error> {
+        let Ports { runtime, topics, host, .. } = &ports;
+        let queries = Arc::new(Queries::default());
+        let views = Arc::new(QuorumViews(ports.quorum.clone()));
+        let writes = Arc::new(Writes::new(runtime.clone(), topics.clone(), &limits));
+        let streams = Streams {
+            topics: topics.clone(),
+            schemas: ports.schemas.clone(),
+            lookup: ports.lookup.clone(),
+            host: host.clone(),
+            clock: runtime.clock.clone(),
+            results_timeout: limits.time_max,
+            ddl_lock: Default::default(),
+        };
+        let engine = Arc::new(Engine::new(EngineConfig {
+            topics: topics.clone(),
+            schemas: ports.lookup.clone(),
+            system: Arc::new(System { ports: ports.clone(), views: views.clone(), queries: queries.clone() }),
+            runtime: Runtime { tasks: ports.query_tasks.clone(), ..runtime.clone() },
+            limits,
+        })?);
+        engine.watch_views(host.watch());
+        engine.watch_failures(host.clone());
+        host.register(Arc::new(StreamKind::new(engine.clone())));
+        let query_metrics = QueryMetrics::new(runtime, &ports.metrics);
+        Ok(Arc::new(Self { engine, streams, views, writes, queries, query_metrics }))
+    }
+
+    pub(crate) fn client(&self, caller: Caller) -> Client {
         let access = Arc::new(CallerAccess { caller: caller.clone(), host: self.streams.host.clone() });
         Client { caller, session: Session { engine: self.engine.clone(), access, views: self.views.clone() } }
     }
 
     /// Runs one statement. If it creates a stream and is not the last statement, it waits so that the next statement sees the stream's results.
-    pub(super) fn run<'a>(
+    pub(crate) fn run<'a>(
         &'a self,
         client: &'a Client,
         request: Request,
@@ -62,7 +101,7 @@ impl Statements {
     }
 
     /// Creates a stream or a materialized view.
-    pub(super) async fn deploy(&self, client: &Client, sql: &str) -> Result<Created, Error> {
+    pub(crate) async fn deploy(&self, client: &Client, sql: &str) -> Result<Created, Error> {
         let spec = client.session.create_stream_spec(sql).await?;
         let created = self.streams.create(client, sql, spec).await?;
         if !created.existed {
@@ -72,19 +111,19 @@ impl Statements {
     }
 
     /// Starts `query`, which is the statement of the request or its last part.
-    pub(super) async fn rows(&self, client: &Client, request: &Request, query: &str) -> Result<Rows, Error> {
-        let mut measured = self.meter.begin();
-        let listed = self.queries.add(&client.caller, &request.sql, self.streams.clock.now());
+    pub(crate) async fn rows(&self, client: &Client, request: &Request, query: &str) -> Result<Rows, Error> {
+        let mut measurement = self.query_metrics.start();
+        let running_query = self.queries.add(&client.caller, &request.sql, self.streams.clock.now());
         let planned =
-            listed.unless_cancelled(client.session.query(Request { sql: query.to_owned(), ..request.clone() }));
-        let query = planned.await.map_err(|error| measured.failed(error))?;
-        measured.count(query.watch_stats());
-        let rows = listed.rows(query);
-        Ok(Rows { batches: measured.follow(rows.batches), ..rows })
+            running_query.until_cancelled(client.session.query(Request { sql: query.to_owned(), ..request.clone() }));
+        let query = planned.await.map_err(|error| measurement.fail(error))?;
+        measurement.set_stats(query.watch_stats());
+        let rows = running_query.rows(query);
+        Ok(Rows { batches: measurement.track(rows.batches), ..rows })
     }
 }
 
-pub(super) fn done(tag: &str, message: String) -> Outcome {
+pub(crate) fn done(tag: &str, message: String) -> Outcome {
     Outcome::Done { tag: tag.to_owned(), message, left_out: Vec::new() }
 }
 

@@ -1,30 +1,29 @@
 //! Creation and deletion of materialized views with their topics and schemas.
 
-use super::streams::{Created, Streams, key_of, named_for, schemas_failed};
+use crate::streams::{Created, Streams, describe_for, schemas_error, stream_key};
 use millstream_access::Caller;
-use millstream_operations::Schemas;
-use millstream_schema::{SchemaLookup, key_subject, value_subject};
+use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{StreamSpec, ViewCreation, decide_view, refuse_if_read};
 use millstream_task::{Deployment, Error, Host};
 
 impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
-    pub(super) async fn create_view(&self, caller: &Caller, mut spec: StreamSpec) -> Result<Created, Error> {
-        let found = self.found(caller, &key_of(&spec.name), &spec.output).await?;
-        spec.partitions = spec.partitions.or(found.stream.as_ref().and_then(|old| old.partitions));
-        let creation = decide_view(&spec, &found, &self.specs(), self.schemas.as_ref())?;
+    pub(crate) async fn create_view(&self, caller: &Caller, mut spec: StreamSpec) -> Result<Created, Error> {
+        let existing_names = self.existing_names(caller, &stream_key(&spec.name), &spec.output).await?;
+        spec.partitions = spec.partitions.or(existing_names.stream.as_ref().and_then(|old| old.partitions));
+        let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
         if creation == ViewCreation::Exists {
-            return Ok(self.existing(&spec));
+            return Ok(self.unchanged(&spec));
         }
-        self.check(&spec, found.stream.as_ref()).await?;
-        match &found.stream {
+        self.check(&spec, existing_names.stream.as_ref()).await?;
+        match &existing_names.stream {
             None => self.adopt_topic(&mut spec).await?,
             Some(old) if creation == ViewCreation::Recreate => self.drop_view(caller, old).await?,
             Some(_) => {}
         }
-        let unused = found.stream.and_then(|old| old.late_topic).filter(|_| spec.late_topic.is_none());
-        let checked = self.schemas.latest(&spec.subject()).map(|latest| latest.version);
+        let unused = existing_names.stream.and_then(|old| old.late_topic).filter(|_| spec.late_topic.is_none());
+        let checked = self.lookup.latest(&spec.subject()).map(|latest| latest.version);
         let created = self.deploy(spec, checked).await?;
         if let Some(topic) = unused {
             self.delete_topic(&topic).await?;
@@ -33,13 +32,13 @@ impl Streams {
     }
 
     /// Deletes a stream or a view, but not its topics.
-    pub(super) async fn delete(&self, caller: &Caller, name: &str) -> Result<(), Error> {
-        let _alone = self.changing.lock().await;
-        let spec = self.host.deployment(&key_of(name)).as_ref().and_then(StreamSpec::of);
+    pub(crate) async fn delete(&self, caller: &Caller, name: &str) -> Result<(), Error> {
+        let _guard = self.ddl_lock.lock().await;
+        let spec = self.host.deployment(&stream_key(name)).as_ref().and_then(StreamSpec::of);
         if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
             self.check_no_readers(caller, &view)?;
         }
-        self.host.delete(&key_of(name)).await
+        self.host.delete(&stream_key(name)).await
     }
 
     fn check_no_readers(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
@@ -49,16 +48,16 @@ impl Streams {
                 Some(spec) => (spec.noun(), spec.inputs().to_vec()),
                 None => (deployment.key.kind.as_str(), self.host.deployment_status(&deployment.key)?.inputs),
             };
-            inputs.iter().any(|input| topics.contains(&input)).then(|| named_for(caller, noun, deployment))
+            inputs.iter().any(|input| topics.contains(&input)).then(|| describe_for(caller, noun, deployment))
         };
         refuse_if_read(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
         Ok(())
     }
 
     /// Deletes a view with its state, results and late rows. Its dead letters remain.
-    pub(super) async fn drop_view(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
+    pub(crate) async fn drop_view(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
         self.check_no_readers(caller, view)?;
-        self.host.delete(&key_of(&view.name)).await?;
+        self.host.delete(&stream_key(&view.name)).await?;
         for topic in std::iter::once(&view.output).chain(&view.late_topic) {
             self.delete_topic(topic).await?;
         }
@@ -79,8 +78,8 @@ impl Streams {
             self.topics.delete(&topic).await?;
         }
         for subject in [key_subject(name), value_subject(name)] {
-            if self.schemas.latest(&subject).is_some() {
-                self.schemas.delete_subject(&subject, false).await.map_err(schemas_failed)?;
+            if self.lookup.latest(&subject).is_some() {
+                self.schemas.delete_subject(&subject, false).await.map_err(schemas_error)?;
             }
         }
         Ok(())
@@ -88,7 +87,7 @@ impl Streams {
 }
 
 /// Returns the row of `system.materialized_views` if the deployment is a view.
-pub(super) fn system_row(host: &Host, deployment: &Deployment) -> Option<MaterializedViewRow> {
+pub(crate) fn system_row(host: &Host, deployment: &Deployment) -> Option<MaterializedViewRow> {
     let (spec, status) = (StreamSpec::of(deployment)?, host.deployment_status(&deployment.key)?);
     Some(MaterializedViewRow {
         key_columns: spec.view?.key_columns,

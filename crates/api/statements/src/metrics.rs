@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Clone)]
-pub struct Meter {
+pub(crate) struct QueryMetrics {
     clock: Arc<dyn Clock>,
     metrics: Metrics,
     rows: Counter,
     quarantined: Counter,
 }
 
-impl Meter {
-    pub fn new(runtime: &Runtime, metrics: &Metrics) -> Self {
+impl QueryMetrics {
+    pub(crate) fn new(runtime: &Runtime, metrics: &Metrics) -> Self {
         Self {
             clock: runtime.clock.clone(),
             metrics: metrics.clone(),
@@ -26,50 +26,50 @@ impl Meter {
     }
 
     /// Starts the measurement of a query.
-    pub fn begin(&self) -> Measured {
-        Measured { meter: self.clone(), begun: self.clock.elapsed(), outcome: "abandoned", stats: None }
+    pub(crate) fn start(&self) -> Measurement {
+        Measurement { query_metrics: self.clone(), started: self.clock.elapsed(), outcome: "abandoned", stats: None }
     }
 }
 
 /// Measurement of one query, recorded on drop.
-pub struct Measured {
-    meter: Meter,
-    begun: Duration,
+pub(crate) struct Measurement {
+    query_metrics: QueryMetrics,
+    started: Duration,
     outcome: &'static str,
     stats: Option<Box<dyn Fn() -> Stats + Send>>,
 }
 
-impl Measured {
+impl Measurement {
     /// Marks the query as failed and passes its error on.
-    pub fn failed(&mut self, error: Error) -> Error {
+    pub(crate) fn fail(&mut self, error: Error) -> Error {
         self.outcome = "failed";
         error
     }
 
     /// Marks the query as done after its last row, unless it has failed.
-    fn ended(&mut self) {
+    fn finish(&mut self) {
         if self.outcome != "failed" {
             self.outcome = "done";
         }
     }
 
     /// Sets the source of the row counts.
-    pub fn count(&mut self, stats: impl Fn() -> Stats + Send + 'static) {
+    pub(crate) fn set_stats(&mut self, stats: impl Fn() -> Stats + Send + 'static) {
         self.stats = Some(Box::new(stats));
     }
 
     /// Wraps the rows of the query. The measurement ends with them.
-    pub fn follow<T: Send + 'static>(
+    pub(crate) fn track<T: Send + 'static>(
         self,
         rows: impl Stream<Item = Result<T, Error>> + Send + 'static,
     ) -> BoxStream<'static, Result<T, Error>> {
         let state = (rows.boxed(), self);
-        let step = |(mut rows, mut measured): (BoxStream<'static, Result<T, Error>>, Self)| async move {
+        let step = |(mut rows, mut measurement): (BoxStream<'static, Result<T, Error>>, Self)| async move {
             match rows.next().await {
-                Some(Ok(piece)) => Some((Ok(piece), (rows, measured))),
-                Some(Err(error)) => Some((Err(measured.failed(error)), (rows, measured))),
+                Some(Ok(item)) => Some((Ok(item), (rows, measurement))),
+                Some(Err(error)) => Some((Err(measurement.fail(error)), (rows, measurement))),
                 None => {
-                    measured.ended();
+                    measurement.finish();
                     None
                 }
             }
@@ -78,14 +78,14 @@ impl Measured {
     }
 }
 
-impl Drop for Measured {
+impl Drop for Measurement {
     fn drop(&mut self) {
-        let took = self.meter.clock.elapsed().saturating_sub(self.begun);
-        self.meter.metrics.histogram(&catalogue::QUERY_TIME, &[self.outcome]).observe(took);
+        let elapsed = self.query_metrics.clock.elapsed().saturating_sub(self.started);
+        self.query_metrics.metrics.histogram(&catalogue::QUERY_TIME, &[self.outcome]).observe(elapsed);
         if let Some(stats) = &self.stats {
             let stats = stats();
-            self.meter.rows.add(stats.rows_returned);
-            self.meter.quarantined.add(stats.bad_rows);
+            self.query_metrics.rows.add(stats.rows_returned);
+            self.query_metrics.quarantined.add(stats.bad_rows);
         }
     }
 }

@@ -1,21 +1,21 @@
 //! Permissions of a caller inside SQL.
 
-use super::streams::key_of;
+use crate::streams::stream_key;
 use millstream_access::{Caller, Right};
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
 use serde_json::{Map, Value, json};
 
 /// A caller with its view of the engine.
-pub struct Client {
-    pub caller: Caller,
-    pub session: Session,
+pub(crate) struct Client {
+    pub(crate) caller: Caller,
+    pub(crate) session: Session,
 }
 
 impl Client {
     /// Checks that the caller may deploy a stream or materialized view in the place of `stored`.
-    pub fn require_new_stream(&self, spec: &StreamSpec, stored: Option<&Deployment>) -> Result<(), Error> {
-        self.caller.require_deployment(&key_of(&spec.name), &json!(spec))?;
+    pub(crate) fn require_new_stream(&self, spec: &StreamSpec, stored: Option<&Deployment>) -> Result<(), Error> {
+        self.caller.require_deployment(&stream_key(&spec.name), &json!(spec))?;
         // If an empty topic with the view's name exists, the materialized view deletes and recreates that topic.
         if spec.view.is_some() {
             self.caller.require(Right::Create(&spec.output))?;
@@ -27,7 +27,7 @@ impl Client {
     }
 
     /// Checks that the caller may replace or drop a stream. That deletes the topics of a materialized view.
-    pub fn require_stored_stream(&self, stored: &Deployment) -> Result<(), Error> {
+    pub(crate) fn require_stored_stream(&self, stored: &Deployment) -> Result<(), Error> {
         self.caller.require_stored(stored)?;
         let Some(view) = StreamSpec::of(stored).filter(|spec| spec.view.is_some()) else { return Ok(()) };
         Ok(view
@@ -38,16 +38,16 @@ impl Client {
     }
 
     /// Checks that a new topic would not hide a view.
-    pub fn check_no_view(&self, name: &str) -> Result<(), Error> {
+    pub(crate) fn check_no_view(&self, name: &str) -> Result<(), Error> {
         let reason = format!("a view has the name {name:?}; choose another name, or DROP VIEW first");
         self.session.views.query(name).map_or(Ok(()), |_| Err(Error::AlreadyExists { reason }))
     }
 }
 
 /// Implements the SQL engine's `Access` port for one caller.
-pub struct CallerAccess {
-    pub caller: Caller,
-    pub host: Host,
+pub(crate) struct CallerAccess {
+    pub(crate) caller: Caller,
+    pub(crate) host: Host,
 }
 
 impl Access for CallerAccess {

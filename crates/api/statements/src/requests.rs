@@ -1,12 +1,11 @@
-//! Implements the HTTP API's port for SQL statements.
+//! Requests without a connection, as the HTTP API sends them. Their results are encoded as bytes.
 
-use super::Statements;
+use crate::Statements;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
-use millstream_admin::Sql;
 use millstream_operations::{Condition, Format, LeftOut, Matches, QueryAnswer};
 use millstream_record::Columns;
 use millstream_sql::{Outcome, Parameter, Request, split_statements};
@@ -18,9 +17,9 @@ use std::sync::Arc;
 
 /// Size limit for the results of all statements of a request except the last. They are buffered until the last
 /// statement has started.
-const EARLIER_BYTES_MAX: usize = 64 << 20;
+const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
-const fn format(format: Format) -> millstream_sql::Format {
+const fn engine_format(format: Format) -> millstream_sql::Format {
     match format {
         Format::Table => millstream_sql::Format::Table,
         Format::Json => millstream_sql::Format::Json,
@@ -30,25 +29,25 @@ const fn format(format: Format) -> millstream_sql::Format {
 }
 
 /// Encodes the result of a statement, and adds the counter of its skipped records to `counts`.
-fn encode(outcome: Outcome, wanted: Format, counts: &mut Vec<Count>) -> Rows {
+fn encode(outcome: Outcome, format: Format, counts: &mut Vec<LeftOutCount>) -> Body {
     match outcome {
         Outcome::Rows(mut rows) => {
             counts.push(std::mem::replace(&mut rows.left_out, Box::new(Vec::new)));
-            millstream_sql::encode(rows, format(wanted)).err_into().boxed()
+            millstream_sql::encode(rows, engine_format(format)).err_into().boxed()
         }
         Outcome::Done { message, left_out, .. } => {
             counts.push(Box::new(move || left_out.clone()));
-            let shown = if wanted == Format::Table { Bytes::from(message + "\n") } else { Bytes::new() };
-            futures::stream::iter([Ok(shown)]).boxed()
+            let text = if format == Format::Table { Bytes::from(message + "\n") } else { Bytes::new() };
+            futures::stream::iter([Ok(text)]).boxed()
         }
     }
 }
 
-type Rows = BoxStream<'static, Result<Bytes, TaskError>>;
-type Count = Box<dyn Fn() -> Vec<millstream_sql::LeftOut> + Send>;
+type Body = BoxStream<'static, Result<Bytes, TaskError>>;
+type LeftOutCount = Box<dyn Fn() -> Vec<millstream_sql::LeftOut> + Send>;
 
 /// Sums the skipped records of several statements by topic.
-fn total(counts: &[Count]) -> Vec<LeftOut> {
+fn total(counts: &[LeftOutCount]) -> Vec<LeftOut> {
     let mut topics: BTreeMap<String, u64> = BTreeMap::new();
     for one in counts.iter().flat_map(|count| count()) {
         *topics.entry(one.topic).or_default() += one.records;
@@ -56,14 +55,14 @@ fn total(counts: &[Count]) -> Vec<LeftOut> {
     topics.into_iter().map(|(topic, records)| LeftOut { topic, records }).collect()
 }
 
-#[async_trait]
-impl Sql for Statements {
-    async fn query(
+impl Statements {
+    /// Runs statements one after another and encodes their rows. `values` are those of `$1`, `$2` and so on.
+    pub async fn query(
         &self,
         caller: &Caller,
         sql: &str,
         values: Vec<Value>,
-        wanted: Format,
+        format: Format,
     ) -> Result<QueryAnswer, TaskError> {
         let statements = split_statements(sql)?;
         if statements.is_empty() {
@@ -72,7 +71,7 @@ impl Sql for Statements {
                 "the request has no statement: write one, such as SHOW TABLES",
             ));
         }
-        if wanted == Format::Arrow && statements.len() > 1 {
+        if format == Format::Arrow && statements.len() > 1 {
             let message = format!(
                 "the request has {} statements, but an Arrow stream has the rows of one: send them one by one",
                 statements.len()
@@ -82,41 +81,44 @@ impl Sql for Statements {
         let client = self.client(caller.clone());
         let parameters: Vec<_> = values.into_iter().map(|value| Parameter { value, sql_type: None }).collect();
         let request = |sql: String| Request { sql, parameters: parameters.clone(), frontend: None };
-        let content_type = format(wanted).media_type();
+        let content_type = engine_format(format).media_type();
         // Each statement starts only after the previous one has returned its last row.
         let (last, first) =
             statements.split_last().map(|(last, first)| (last.to_string(), first.to_vec())).unwrap_or_default();
         let (mut bodies, mut counts) = (Vec::new(), Vec::new());
         let mut bytes = 0;
         for statement in first {
-            let mut rows = encode(self.run(&client, request(statement), false).await?, wanted, &mut counts);
-            while let Some(piece) = rows.try_next().await? {
-                bytes += piece.len();
-                if bytes > EARLIER_BYTES_MAX {
+            let mut rows = encode(self.run(&client, request(statement), false).await?, format, &mut counts);
+            while let Some(chunk) = rows.try_next().await? {
+                bytes += chunk.len();
+                if bytes > BUFFERED_BYTES_MAX {
                     let message = format!(
-                        "the statements before the last have answers of more than {EARLIER_BYTES_MAX} bytes, which are kept until it begins; \
+                        "the statements before the last have answers of more than {BUFFERED_BYTES_MAX} bytes, which are kept until it begins; \
                          send the statements one by one"
                     );
                     return Err(TaskError::new(ErrorKind::Exhausted, message));
                 }
-                bodies.push(piece);
+                bodies.push(chunk);
             }
         }
-        let rows = encode(self.run(&client, request(last), true).await?, wanted, &mut counts);
+        let rows = encode(self.run(&client, request(last), true).await?, format, &mut counts);
         let body = futures::stream::iter(bodies.into_iter().map(Ok)).chain(rows).boxed();
         Ok(QueryAnswer { content_type, body, left_out: Box::new(move || total(&counts)) })
     }
 
-    async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
+    /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
+    pub async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
         let created = self.deploy(&self.client(caller.clone()), sql).await?;
         Ok((created.name, created.generation))
     }
 
-    async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), TaskError> {
+    /// Deletes a stream, or a materialized view that no deployment reads. It does not check the right to do so.
+    pub async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), TaskError> {
         self.streams.delete(caller, name).await
     }
 
-    async fn follow(&self, caller: &Caller, query: &str) -> Result<Rows, TaskError> {
+    /// Returns the rows of a query and then their changes, as JSON lines.
+    pub async fn follow(&self, caller: &Caller, query: &str) -> Result<Body, TaskError> {
         let follower = self.client(caller.clone()).session.follow(query).await?;
         let (caller, topic) = (caller.clone(), follower.topic().to_owned());
         // The response is endless, so it must stop when the caller loses the permission.
@@ -128,18 +130,19 @@ impl Sql for Statements {
         Ok(checked.boxed())
     }
 
-    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+    /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
+    pub async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
         caller.require(Right::Read(topic))?;
         let condition = self.engine.condition(topic, text).await?;
-        Ok(Arc::new(Compiled(condition)))
+        Ok(Arc::new(CompiledCondition(condition)))
     }
 }
 
-/// Adapts a compiled SQL condition to the HTTP API's port.
-struct Compiled(millstream_sql::Condition);
+/// Adapts a compiled SQL condition to the port of record selection.
+struct CompiledCondition(millstream_sql::Condition);
 
 #[async_trait]
-impl Condition for Compiled {
+impl Condition for CompiledCondition {
     async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, TaskError> {
         let matches = self.0.matches(partition, records).await?;
         Ok(Matches { rows: matches.rows, unfit: matches.unfit })

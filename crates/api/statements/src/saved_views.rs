@@ -1,12 +1,11 @@
 //! `CREATE VIEW` and `DROP VIEW`. The metadata log stores the views, and ACLs cover their names like those of topics.
 
-use super::Statements;
-use super::access::Client;
-use super::dispatch::done;
-use crate::adapters::deployments::SAVED_VIEW;
+use crate::Statements;
+use crate::dispatch::done;
+use crate::permissions::Client;
 use millstream_access::Right;
 use millstream_metadata::DeploymentRecord;
-use millstream_metadata::deployments::{Delete, Put};
+use millstream_metadata::deployments::{Delete, Put, SAVED_VIEW};
 use millstream_quorum::Handle as Quorum;
 use millstream_sql::system_rows::ViewRow;
 use millstream_sql::{CreateView, Error, OnExisting, Outcome, SavedViews};
@@ -16,10 +15,10 @@ use serde_json::json;
 const VIEWS_MAX: usize = 1_000;
 const QUERY_BYTES_MAX: usize = 64 << 10;
 
-pub struct QuorumViews(pub Quorum);
+pub(crate) struct QuorumViews(pub(crate) Quorum);
 
 impl QuorumViews {
-    pub fn rows(&self) -> impl Iterator<Item = ViewRow> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = ViewRow> {
         self.names().into_iter().filter_map(|name| {
             let query = self.query(&name)?;
             Some(ViewRow { sql: format!("CREATE VIEW \"{name}\" AS {query}"), name, query })
@@ -41,7 +40,7 @@ impl QuorumViews {
             generation,
             value: json!({"query": query}),
         };
-        self.0.ask(Put(record)).await.map_err(|error| refused(&error))
+        self.0.ask(Put(record)).await.map_err(|error| quorum_error(&error))
     }
 }
 
@@ -57,12 +56,12 @@ impl SavedViews for QuorumViews {
 }
 
 impl Statements {
-    pub(super) async fn create_view(&self, client: &Client, view: &CreateView) -> Result<Outcome, Error> {
+    pub(crate) async fn create_view(&self, client: &Client, view: &CreateView) -> Result<Outcome, Error> {
         const TAG: &str = "CREATE VIEW";
         let name = &view.name;
-        super::tables::check_new_name(client, name)?;
+        crate::tables::check_new_name(client, name)?;
         client.session.check_view(view).await?;
-        let _alone = self.streams.changing.lock().await;
+        let _guard = self.streams.ddl_lock.lock().await;
         if self.streams.topics.topic(name).is_some() {
             return Err(Error::AlreadyExists {
                 reason: format!("a topic has the name {name:?}; give the view another name"),
@@ -83,13 +82,13 @@ impl Statements {
         Ok(done(TAG, format!("view {name} created")))
     }
 
-    pub(super) async fn drop_view(&self, client: &Client, name: &str, if_exists: bool) -> Result<Outcome, Error> {
+    pub(crate) async fn drop_view(&self, client: &Client, name: &str, if_exists: bool) -> Result<Outcome, Error> {
         const TAG: &str = "DROP VIEW";
         client.caller.require(Right::Delete(name))?;
-        let _alone = self.streams.changing.lock().await;
+        let _guard = self.streams.ddl_lock.lock().await;
         if self.views.query(name).is_some() {
             let delete = Delete { kind: SAVED_VIEW.to_owned(), name: name.to_owned() };
-            self.views.0.ask(delete).await.map_err(|error| refused(&error))?;
+            self.views.0.ask(delete).await.map_err(|error| quorum_error(&error))?;
             client.caller.changed(TAG, &format!("view:{name}"));
         } else if self.streams.topics.topic(name).is_some() {
             let reason =
@@ -102,6 +101,6 @@ impl Statements {
     }
 }
 
-fn refused(error: &millstream_quorum::Error) -> Error {
+fn quorum_error(error: &millstream_quorum::Error) -> Error {
     Error::Service { kind: error.kind(), message: error.to_string() }
 }

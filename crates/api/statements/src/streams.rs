@@ -1,7 +1,6 @@
 //! Creation and deletion of streams. The schemas of the output are registered before the stream is deployed.
 
-use super::access::Client;
-use crate::adapters::schemas::QuorumSchemas;
+use crate::permissions::Client;
 use millstream_access::{Caller, Right};
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
@@ -20,44 +19,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Poll interval for the progress of a new stream.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub struct Streams {
-    pub topics: Arc<dyn Topics>,
-    pub schemas: Arc<QuorumSchemas>,
+pub(crate) struct Streams {
+    pub(crate) topics: Arc<dyn Topics>,
+    pub(crate) schemas: Arc<dyn Schemas>,
+    pub(crate) lookup: Arc<dyn SchemaLookup>,
     /// Task host that runs the streams.
-    pub host: Host,
-    pub clock: Arc<dyn Clock>,
+    pub(crate) host: Host,
+    pub(crate) clock: Arc<dyn Clock>,
     /// Longest wait for the results of a new stream.
-    pub results_wait: Duration,
+    pub(crate) results_timeout: Duration,
     /// Held during a statement, because its checks and changes take several steps.
-    pub changing: tokio::sync::Mutex<()>,
+    pub(crate) ddl_lock: tokio::sync::Mutex<()>,
 }
 
 /// Result of a `CREATE STREAM` statement.
-pub struct Created {
-    pub name: String,
-    pub generation: u32,
+pub(crate) struct Created {
+    pub(crate) name: String,
+    pub(crate) generation: u32,
     /// True if the stream existed before and was not changed.
-    pub existed: bool,
-    pub is_view: bool,
+    pub(crate) existed: bool,
+    pub(crate) is_view: bool,
 }
 
 impl Created {
     /// Returns the answer to the statement.
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         let noun = if self.is_view { "materialized view" } else { "stream" };
         let done = if self.existed { "already exists" } else { "created" };
         format!("{noun} {} {done}, generation {}", self.name, self.generation)
     }
 }
 
-pub(super) fn key_of(name: &str) -> DeploymentKey {
+pub(crate) fn stream_key(name: &str) -> DeploymentKey {
     DeploymentKey { kind: DeploymentKind::Stream, name: name.to_owned() }
 }
 
 /// Names a deployment in a message, unless the caller may not see it.
-pub(super) fn named_for(caller: &Caller, noun: &str, deployment: &Deployment) -> String {
+pub(crate) fn describe_for(caller: &Caller, noun: &str, deployment: &Deployment) -> String {
     if caller.sees(deployment) {
         format!("{noun} {:?}", deployment.key.name)
     } else {
@@ -65,7 +65,7 @@ pub(super) fn named_for(caller: &Caller, noun: &str, deployment: &Deployment) ->
     }
 }
 
-pub(super) fn schemas_failed(error: SchemasError) -> TaskError {
+pub(crate) fn schemas_error(error: SchemasError) -> TaskError {
     match error {
         SchemasError::Metadata(error) => TaskError::new(error.kind(), error.to_string()),
         SchemasError::Other(error) => error,
@@ -74,9 +74,9 @@ pub(super) fn schemas_failed(error: SchemasError) -> TaskError {
 
 impl Streams {
     /// Runs one `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
-    pub async fn create(&self, client: &Client, sql: &str, spec: StreamSpec) -> Result<Created, TaskError> {
-        let _alone = self.changing.lock().await;
-        client.require_new_stream(&spec, self.host.deployment(&key_of(&spec.name)).as_ref())?;
+    pub(crate) async fn create(&self, client: &Client, sql: &str, spec: StreamSpec) -> Result<Created, TaskError> {
+        let _guard = self.ddl_lock.lock().await;
+        client.require_new_stream(&spec, self.host.deployment(&stream_key(&spec.name)).as_ref())?;
         if spec.view.is_some() {
             // The view deletes an empty topic with its name, and creates it again with other options.
             if self.topics.topic(&spec.output).is_some() {
@@ -84,21 +84,22 @@ impl Streams {
             }
             return self.create_view(&client.caller, spec).await;
         }
-        let checked = self.schemas.latest(&spec.subject()).map(|latest| latest.version);
-        let found = self.found(&client.caller, &key_of(&spec.name), &spec.output).await?;
-        let Creation::Deploy { spec, .. } = decide_stream(sql, spec.clone(), &found, self.schemas.as_ref())? else {
-            return Ok(self.existing(&spec));
+        let checked = self.lookup.latest(&spec.subject()).map(|latest| latest.version);
+        let existing_names = self.existing_names(&client.caller, &stream_key(&spec.name), &spec.output).await?;
+        let Creation::Deploy { spec, .. } = decide_stream(sql, spec.clone(), &existing_names, self.lookup.as_ref())?
+        else {
+            return Ok(self.unchanged(&spec));
         };
-        self.check(&spec, found.stream.as_ref()).await?;
+        self.check(&spec, existing_names.stream.as_ref()).await?;
         self.deploy(*spec, checked).await
     }
 
     /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.
-    pub async fn drop(&self, client: &Client, sql: &str) -> Result<String, TaskError> {
+    pub(crate) async fn drop(&self, client: &Client, sql: &str) -> Result<String, TaskError> {
         let (name, if_exists) = drop_stream_name(sql)?;
         let noun = if drops_view(sql)? { "materialized view" } else { "stream" };
-        let _alone = self.changing.lock().await;
-        let stored = self.host.deployment(&key_of(&name));
+        let _guard = self.ddl_lock.lock().await;
+        let stored = self.host.deployment(&stream_key(&name));
         stored.iter().try_for_each(|stored| client.require_stored_stream(stored))?;
         match stored.as_ref().and_then(StreamSpec::of) {
             None if if_exists => {}
@@ -111,23 +112,23 @@ impl Streams {
                 return Err(TaskError::new(ErrorKind::Invalid, message));
             }
             Some(spec) if spec.view.is_some() => self.drop_view(&client.caller, &spec).await?,
-            Some(_) => self.host.delete(&key_of(&name)).await?,
+            Some(_) => self.host.delete(&stream_key(&name)).await?,
         }
         Ok(format!("{noun} {name} dropped"))
     }
 
     /// Returns the stored streams and views.
-    pub(super) fn specs(&self) -> Vec<StreamSpec> {
+    pub(crate) fn specs(&self) -> Vec<StreamSpec> {
         self.host.deployments().iter().filter_map(StreamSpec::of).collect()
     }
 
-    pub(super) fn existing(&self, spec: &StreamSpec) -> Created {
-        let generation = self.host.deployment(&key_of(&spec.name)).map_or(0, |stored| stored.generation);
+    pub(crate) fn unchanged(&self, spec: &StreamSpec) -> Created {
+        let generation = self.host.deployment(&stream_key(&spec.name)).map_or(0, |stored| stored.generation);
         Created { name: spec.name.clone(), generation, existed: true, is_view: spec.view.is_some() }
     }
 
     /// Validates a spec that replaces `old`, before anything is changed.
-    pub(super) async fn check(&self, spec: &StreamSpec, old: Option<&StreamSpec>) -> Result<(), TaskError> {
+    pub(crate) async fn check(&self, spec: &StreamSpec, old: Option<&StreamSpec>) -> Result<(), TaskError> {
         check_not_internal(&spec.output)?;
         if spec.view.is_none() && self.specs().iter().any(|other| other.view.is_some() && other.output == spec.output) {
             let message = format!("only the materialized view {:?} writes to its topic; choose another", spec.output);
@@ -139,23 +140,23 @@ impl Streams {
                 format!("the topic {topic:?} for late rows already exists; delete it, or choose another name");
             return Err(TaskError::new(ErrorKind::Conflict, message));
         }
-        self.host.validate(&key_of(&spec.name), json!(spec)).await
+        self.host.validate(&stream_key(&spec.name), json!(spec)).await
     }
 
     /// Registers the schemas and deploys. `checked` is the version of the output's schema that the spec is based on.
-    pub(super) async fn deploy(&self, mut spec: StreamSpec, checked: Option<i32>) -> Result<Created, TaskError> {
+    pub(crate) async fn deploy(&self, mut spec: StreamSpec, checked: Option<i32>) -> Result<Created, TaskError> {
         for OwnedSchema { subject, schema_type, text } in spec.owned_schemas() {
             let is_avro = schema_type == millstream_schema::SchemaType::Avro;
             let schema_type = if is_avro { SchemaType::Avro } else { SchemaType::Json };
             let schema = Content { schema_type, text, references: Vec::new() };
             let checked_against = (subject == spec.subject()).then_some(checked);
             let register = Register { subject: subject.clone(), schema, checked_against };
-            let registered = self.schemas.register(register).await.map_err(schemas_failed)?;
+            let registered = self.schemas.register(register).await.map_err(schemas_error)?;
             if let Some(view) = &mut spec.view {
                 view.schema_ids.insert(subject, registered.id);
             }
         }
-        let generation = self.host.deploy(key_of(&spec.name), json!(spec)).await?.generation;
+        let generation = self.host.deploy(stream_key(&spec.name), json!(spec)).await?.generation;
         Ok(Created { name: spec.name, generation, existed: false, is_view: spec.view.is_some() })
     }
 
@@ -164,10 +165,10 @@ impl Streams {
     ///
     /// # Errors
     /// The stream failed, or it needs too long.
-    pub async fn wait_for_results(&self, name: &str, generation: u32) -> Result<(), TaskError> {
-        let key = key_of(name);
+    pub(crate) async fn wait_for_results(&self, name: &str, generation: u32) -> Result<(), TaskError> {
+        let key = stream_key(name);
         let noun = self.host.deployment(&key).as_ref().and_then(StreamSpec::of).map_or("stream", |spec| spec.noun());
-        let deadline = self.clock.elapsed() + self.results_wait;
+        let deadline = self.clock.elapsed() + self.results_timeout;
         while self.clock.elapsed() < deadline {
             let status = self.host.deployment_status(&key).filter(|status| status.generation == generation);
             match status {
@@ -177,7 +178,7 @@ impl Streams {
                     return Err(TaskError::new(ErrorKind::Invalid, message));
                 }
                 Some(status) if status.caught_up || status.state == State::Paused => return Ok(()),
-                _ => self.clock.sleep(LOOK).await,
+                _ => self.clock.sleep(POLL_INTERVAL).await,
             }
         }
         let message = format!(
@@ -187,7 +188,7 @@ impl Streams {
     }
 
     /// Looks up the existing stream `key` and the topic `output`.
-    pub(super) async fn found(
+    pub(crate) async fn existing_names(
         &self,
         caller: &Caller,
         key: &DeploymentKey,
@@ -202,7 +203,7 @@ impl Streams {
         let others = self.host.status().into_iter().filter(|other| other.key != *key);
         let writers = others.filter(|other| other.outputs.iter().any(|topic| topic == output));
         let writers = writers.filter_map(|other| self.host.deployment(&other.key));
-        let writers = writers.map(|other| named_for(caller, other.key.kind.as_str(), &other)).collect();
+        let writers = writers.map(|other| describe_for(caller, other.key.kind.as_str(), &other)).collect();
         Ok(ExistingNames { stream, topic: Some(ExistingTopic { has_records, writers }) })
     }
 }

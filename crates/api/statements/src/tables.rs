@@ -1,26 +1,25 @@
 //! `INSERT` and `CREATE TABLE`.
 
-use super::Statements;
-use super::access::Client;
-use super::dispatch::done;
-use super::streams::schemas_failed;
+use crate::Statements;
+use crate::dispatch::done;
+use crate::permissions::Client;
+use crate::streams::schemas_error;
 use millstream_access::Right;
 use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema, SchemaType as StoredType};
-use millstream_operations::Schemas;
-use millstream_schema::{MemorySchemas, SchemaLookup, SchemaType, value_subject};
+use millstream_schema::{MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{CreateTable, Error, Insert, Outcome, RecordWriter, Request, table_schema};
 use millstream_task::{TopicView, check_not_internal};
 
 const CREATE_TABLE: &str = "CREATE TABLE";
 
 impl Statements {
-    pub(super) async fn insert(&self, client: &Client, request: &Request, insert: &Insert) -> Result<Outcome, Error> {
+    pub(crate) async fn insert(&self, client: &Client, request: &Request, insert: &Insert) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(&insert.topic))?;
-        let topic = self.writable(&insert.topic)?;
+        let topic = self.writable_topic(&insert.topic)?;
         let query = client.session.insert_query(insert)?;
         let mut rows = self.rows(client, request, &query).await?;
-        let writer = RecordWriter::new(insert, &rows.schema, self.streams.schemas.as_ref())?;
+        let writer = RecordWriter::new(insert, &rows.schema, self.streams.lookup.as_ref())?;
         let records = self.writes.collect(&mut rows, writer, topic.partitions, &topic.configs).await?;
         let count = self.writes.commit(&topic, records).await?;
         let message = format!("{}: {count} records appended", topic.name);
@@ -28,7 +27,7 @@ impl Statements {
     }
 
     /// Creates the topic only after the query has succeeded.
-    pub(super) async fn create_table(
+    pub(crate) async fn create_table(
         &self,
         client: &Client,
         request: &Request,
@@ -75,10 +74,10 @@ impl Statements {
         table: &CreateTable,
         schema: Option<String>,
     ) -> Result<TopicView, Error> {
-        let _alone = self.streams.changing.lock().await;
+        let _guard = self.streams.ddl_lock.lock().await;
         client.check_no_view(&table.name)?;
         let (subject, schemas) = (value_subject(&table.name), &self.streams.schemas);
-        let registered = schemas.latest(&subject).map(|latest| latest.text.to_string());
+        let registered = self.streams.lookup.latest(&subject).map(|latest| latest.text.to_string());
         if registered.is_some() && registered != schema {
             let reason = format!("the subject {subject:?} has another schema; delete it, or choose another name");
             return Err(Error::AlreadyExists { reason });
@@ -87,15 +86,12 @@ impl Statements {
         client.caller.changed(CREATE_TABLE, &format!("topic:{}", table.name));
         if let Some(text) = schema.filter(|_| registered.is_none()) {
             let schema = Schema { schema_type: StoredType::Json, text, references: Vec::new() };
-            schemas
-                .register(Register { subject, schema, checked_against: Some(None) })
-                .await
-                .map_err(schemas_failed)?;
+            schemas.register(Register { subject, schema, checked_against: Some(None) }).await.map_err(schemas_error)?;
         }
         Ok(topic)
     }
 
-    fn writable(&self, name: &str) -> Result<TopicView, Error> {
+    fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
         check_not_internal(name)?;
         if self.streams.specs().iter().any(|spec| spec.view.is_some() && spec.output == name) {
             return Err(Error::Invalid {
@@ -108,7 +104,7 @@ impl Statements {
 }
 
 /// Checks that the caller may give this name to a topic or view.
-pub(super) fn check_new_name(client: &Client, name: &str) -> Result<(), Error> {
+pub(crate) fn check_new_name(client: &Client, name: &str) -> Result<(), Error> {
     millstream_metadata::topics::check_name(name).map_err(|error| Error::Invalid { reason: error.to_string() })?;
     check_not_internal(name)?;
     Ok(client.caller.require(Right::Create(name))?)

@@ -19,7 +19,7 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Upper bound for the bytes that a record or header needs besides its content.
 const OVERHEAD_BYTES: usize = 32;
 
-pub struct Writes {
+pub(crate) struct Writes {
     runtime: Runtime,
     topics: Arc<dyn Topics>,
     /// One permit per byte that the collected records of all statements may have.
@@ -31,7 +31,7 @@ pub struct Writes {
 
 /// Collected records of a statement.
 #[derive(Default)]
-pub struct Records {
+pub(crate) struct Records {
     /// Batches with their sizes, by partition.
     batches: BTreeMap<i32, Vec<(Columns, usize)>>,
     count: usize,
@@ -48,7 +48,7 @@ struct Placement {
 }
 
 impl Writes {
-    pub fn new(runtime: Runtime, topics: Arc<dyn Topics>, limits: &Limits) -> Self {
+    pub(crate) fn new(runtime: Runtime, topics: Arc<dyn Topics>, limits: &Limits) -> Self {
         let memory_bytes_max = limits.memory_bytes_max.min(Semaphore::MAX_PERMITS);
         Self {
             runtime,
@@ -60,7 +60,7 @@ impl Writes {
     }
 
     /// Converts all rows to batches for a topic with these partitions and options.
-    pub async fn collect(
+    pub(crate) async fn collect(
         &self,
         rows: &mut Rows,
         writer: RecordWriter,
@@ -85,7 +85,7 @@ impl Writes {
     }
 
     /// Writes the records and returns their number. The write continues if the caller goes away.
-    pub async fn commit(self: &Arc<Self>, topic: &TopicView, records: Records) -> Result<usize, Error> {
+    pub(crate) async fn commit(self: &Arc<Self>, topic: &TopicView, records: Records) -> Result<usize, Error> {
         let (writes, topic, (sender, written)) = (self.clone(), topic.clone(), oneshot::channel());
         self.runtime.tasks.spawn_until_stopped("write the rows of a statement", async move {
             // The caller may have gone.
@@ -106,7 +106,7 @@ impl Writes {
             [(partition, batch)] => return self.topics.append(partition, batch).await.map(drop),
             _ => {}
         }
-        let _alone = self.transaction.lock().await;
+        let _guard = self.transaction.lock().await;
         let written = self.transact(&batches).await;
         if written.is_err()
             && let Err(error) = self.topics.abort(TRANSACTIONAL_ID).await

@@ -6,6 +6,8 @@ pub mod controller;
 pub mod deployments;
 pub mod groups;
 pub mod known_cluster;
+#[cfg(feature = "sql")]
+pub mod log_tables;
 pub mod measures;
 pub mod nodes;
 pub mod producer;

@@ -6,4 +6,3 @@ pub mod connectors;
 pub mod functions;
 #[cfg(feature = "sql")]
 pub mod sql;
-pub mod tier;

@@ -8,6 +8,7 @@ mod error;
 mod kinds;
 mod node;
 mod settings;
+mod tier;
 
 pub use adapters::controller::options_of_lost_topic;
 pub use cluster::{init_cluster, new_token, read_token};

@@ -54,8 +54,8 @@ impl Cold {
 
     /// Loads the manifests of the image's topics, so that their logs open with the right log start offset.
     pub async fn load(&self, image: &Image) {
-        let wanted = remote(image);
-        let loads = wanted.iter().map(|(id, name)| async move {
+        let partitions = remote_partitions(image);
+        let loads = partitions.iter().map(|(id, name)| async move {
             if let Err(error) = self.tier.load(name, *id).await {
                 tracing::warn!(topic = %name, partition = id.partition.0, %error, "cold offsets can't be read yet; retrying");
             }
@@ -85,8 +85,8 @@ impl Cold {
             let failed = |reason: String| Error::Part { what: "cold storage", reason: format!("{folder}: {reason}") };
             let recovered = self.tier.recover_one(handle.topic(), handle.id()).await;
             let recovered = recovered.map_err(|error| failed(error.to_string()))?;
-            let begun = begin_where_the_store_ends(&handle, &recovered).await;
-            begun.map_err(|error| failed(error.to_string()))?;
+            let started = start_at_remote_end(&handle, &recovered).await;
+            started.map_err(|error| failed(error.to_string()))?;
             if recovered.end < known_end {
                 // The newest records were only on the lost disk. Their offsets are not used again.
                 let continued = async {
@@ -113,7 +113,7 @@ impl Cold {
             // The store may still hold objects of topics whose remote storage was turned off before this start.
             let off =
                 |topic: &&Arc<Topic>| topic.config.remote_log_delete_on_disable && !topic.config.remote_storage_enable;
-            let mut known: BTreeMap<TopicId, String> = named(quorum.image().topics().filter(off));
+            let mut known: BTreeMap<TopicId, String> = names_by_id(quorum.image().topics().filter(off));
             let mut images = quorum.watch();
             // The manifests were loaded at startup.
             let mut was_home = true;
@@ -124,8 +124,8 @@ impl Cold {
                     if !was_home {
                         cold.reload(&image).await;
                     }
-                    cold.round(&quorum, &partitions).await;
-                    cold.forget(&quorum.image(), &partitions, &mut known).await;
+                    cold.upload_round(&quorum, &partitions).await;
+                    cold.delete_abandoned(&quorum.image(), &partitions, &mut known).await;
                 }
                 cold.follow_leaders(&quorum, &partitions).await;
                 was_home = is_home;
@@ -141,11 +141,11 @@ impl Cold {
 
     /// Reads all manifests again, because another node has written them since.
     async fn reload(&self, image: &Image) {
-        remote(image).iter().for_each(|(id, _)| self.tier.forget(*id));
+        remote_partitions(image).iter().for_each(|(id, _)| self.tier.forget(*id));
         self.load(image).await;
     }
 
-    async fn round(&self, quorum: &Quorum, partitions: &Partitions) {
+    async fn upload_round(&self, quorum: &Quorum, partitions: &Partitions) {
         for handle in partitions
             .all()
             .into_iter()
@@ -169,12 +169,12 @@ impl Cold {
 
     /// Deletes the remote segments of topics that were deleted, or whose remote storage was turned off, while this node
     /// ran.
-    async fn forget(&self, image: &Image, partitions: &Partitions, known: &mut BTreeMap<TopicId, String>) {
+    async fn delete_abandoned(&self, image: &Image, partitions: &Partitions, known: &mut BTreeMap<TopicId, String>) {
         let is_off = |id: &TopicId| image.topic(*id).is_none_or(|topic| !topic.config.remote_storage_enable);
         let gone: Vec<(TopicId, String)> =
             known.iter().filter(|(id, _)| is_off(id)).map(|(id, name)| (*id, name.clone())).collect();
         for (id, name) in gone {
-            match self.leave(id, &name, partitions).await {
+            match self.disable_remote_storage(id, &name, partitions).await {
                 Ok(true) => drop(known.remove(&id)),
                 Ok(false) => {}
                 Err(error) => {
@@ -182,12 +182,12 @@ impl Cold {
                 }
             }
         }
-        known.extend(named(image.topics().filter(|topic| topic.config.remote_storage_enable)));
+        known.extend(names_by_id(image.topics().filter(|topic| topic.config.remote_storage_enable)));
     }
 
     /// Moves the log start of a topic to its local log and deletes its remote segments. Does nothing until all its logs
     /// have applied the change of `remote.storage.enable`.
-    async fn leave(&self, id: TopicId, name: &str, partitions: &Partitions) -> Result<bool, Error> {
+    async fn disable_remote_storage(&self, id: TopicId, name: &str, partitions: &Partitions) -> Result<bool, Error> {
         let logs: Vec<PartitionHandle> =
             partitions.all().into_iter().filter(|handle| handle.id().topic == id).collect();
         if logs.iter().any(|handle| handle.config().remote_storage_enable) {
@@ -225,7 +225,7 @@ fn is_lost(handle: &PartitionHandle, log_end: Offset) -> bool {
 }
 
 /// Starts an empty local log at the end of the remote log.
-async fn begin_where_the_store_ends(
+async fn start_at_remote_end(
     handle: &PartitionHandle,
     recovered: &RecoveredPartition,
 ) -> Result<(), millstream_storage::Error> {
@@ -240,12 +240,12 @@ async fn begin_where_the_store_ends(
 }
 
 /// Maps topic ids to names.
-fn named<'a>(topics: impl Iterator<Item = &'a Arc<Topic>>) -> BTreeMap<TopicId, String> {
+fn names_by_id<'a>(topics: impl Iterator<Item = &'a Arc<Topic>>) -> BTreeMap<TopicId, String> {
     topics.map(|topic| (topic.id, topic.name.to_string())).collect()
 }
 
 /// Lists the partitions of topics with remote storage, with their topic names.
-fn remote(image: &Image) -> Vec<(TopicPartition, Arc<str>)> {
+fn remote_partitions(image: &Image) -> Vec<(TopicPartition, Arc<str>)> {
     let topics = image.topics().filter(|topic| topic.config.remote_storage_enable);
     topics
         .flat_map(|topic| {

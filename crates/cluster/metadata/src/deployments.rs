@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Maximum size of a deployment in bytes. Larger content belongs in a topic.
 pub const VALUE_LEN_MAX: usize = 1 << 20;
 
+/// Kind under which the metadata stores the views of `CREATE VIEW`. They have no tasks.
+pub const SAVED_VIEW: &str = "sql-view";
+
 /// Request to store a deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Put(pub DeploymentRecord);

@@ -123,7 +123,7 @@ impl Session<'_> {
         types.resize(parameter_count(sql)?.max(declared.len()), Type::UNKNOWN);
         if types.contains(&Type::UNKNOWN) {
             let (request, _) = self.request(sql, types.iter().map(parameter::null).collect());
-            let inferred = self.statements.session().parameter_types(request).await?;
+            let inferred = self.connection.session().parameter_types(request).await?;
             for (data_type, inferred) in types.iter_mut().zip(&inferred).filter(|(known, _)| **known == Type::UNKNOWN) {
                 *data_type = types::of_arrow(inferred);
             }
@@ -135,7 +135,7 @@ impl Session<'_> {
         match &prepared.statement {
             Statement::Query(sql) => {
                 let (request, frontend) = self.request(sql, prepared.types.iter().map(parameter::null).collect());
-                let schema = self.statements.session().columns(request).await?;
+                let schema = self.connection.session().columns(request).await?;
                 Ok(Some(frontend.columns(&schema)))
             }
             Statement::Show(name) => Ok(Some(self.show(name)?.columns)),

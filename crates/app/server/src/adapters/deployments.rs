@@ -1,16 +1,13 @@
 //! Storage of deployments in the metadata log.
 
 use async_trait::async_trait;
-use millstream_metadata::deployments::{Delete, Put};
+use millstream_metadata::deployments::{Delete, Put, SAVED_VIEW};
 use millstream_metadata::{DeploymentRecord, Image};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Tasks;
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
 use millstream_types::ErrorKind;
 use tokio::sync::watch;
-
-/// Kind under which the metadata stores the views of `CREATE VIEW`. They have no tasks.
-pub const SAVED_VIEW: &str = "sql-view";
 
 /// Deployments of the cluster.
 pub struct QuorumDeployments {

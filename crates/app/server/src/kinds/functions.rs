@@ -9,7 +9,7 @@ use millstream_function::{Functions, LogLine, Logs, Ports, TopicComponents};
 use millstream_operations::{Components, DryRun};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Host, Kind, Plan, Topics};
+use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Host, Topics};
 use millstream_telemetry::Metrics;
 use millstream_wasm::{Engine, EngineLimits};
 use serde_json::{Value, json};
@@ -40,44 +40,26 @@ pub fn start(
     let components = Arc::new(TopicComponents::new(topics.clone()));
     let functions =
         Arc::new(Functions::new(Ports { engine, components, topics, schemas, logs: logs.clone(), metrics }));
-    host.register(Arc::new(SharedFunctions(functions.clone())));
-    let kept = logs.clone();
+    host.register(functions.clone());
+    let retained_logs = logs.clone();
     runtime.tasks.spawn_until_stopped("logs of deleted functions are dropped", async move {
         while deployments.changed().await.is_ok() {
             let now = deployments.borrow_and_update();
             let is_function = |one: &&Deployment| one.key.kind == DeploymentKind::Function;
             let names: BTreeSet<&str> = now.iter().filter(is_function).map(|one| one.key.name.as_str()).collect();
-            kept.retain(|function| names.contains(function));
+            retained_logs.retain(|function| names.contains(function));
         }
     });
-    Ok(Arc::new(Uploads { functions, logs }))
+    Ok(Arc::new(NodeComponents { functions, logs }))
 }
 
-/// Shares one instance between the task host and the API for uploads.
-struct SharedFunctions(Arc<Functions>);
-
-#[async_trait]
-impl Kind for SharedFunctions {
-    fn kind(&self) -> DeploymentKind {
-        self.0.kind()
-    }
-
-    async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
-        self.0.validate(deployment).await
-    }
-
-    async fn plan(&self, deployment: &Deployment) -> Result<Plan, TaskError> {
-        self.0.plan(deployment).await
-    }
-}
-
-struct Uploads {
+struct NodeComponents {
     functions: Arc<Functions>,
     logs: Logs,
 }
 
 #[async_trait]
-impl Components for Uploads {
+impl Components for NodeComponents {
     async fn put(&self, component: Bytes) -> Result<String, TaskError> {
         let hash =
             self.functions.upload(component).await.map_err(|error| TaskError::new(error.kind(), error.to_string()))?;

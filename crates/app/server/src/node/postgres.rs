@@ -4,7 +4,6 @@
 use super::address_quota::{AddressLimit, AddressQuota};
 use super::core::Core;
 use crate::cluster::{HomeFinder, Links};
-use crate::kinds::sql::{NodeLogins, Statements};
 use crate::{Error, Settings};
 use arc_swap::ArcSwapOption;
 use millstream_access::Access;
@@ -13,6 +12,7 @@ use millstream_net::Tls;
 use millstream_peer::{Channel, Stream};
 use millstream_postgres::{Hello, Io, Negotiated, Server, negotiate, refuse};
 use millstream_runtime::Runtime;
+use millstream_statements::Statements;
 use millstream_types::BrokerId;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -85,8 +85,8 @@ impl Sessions {
 
     /// Serves later sessions with `statements`, until the tasks of `runtime` stop.
     pub fn replace(&self, runtime: Runtime, statements: Arc<Statements>) {
-        let logins = Arc::new(NodeLogins { access: self.access.clone(), statements });
-        self.server.store(Some(Arc::new(Server::new(runtime, logins, self.sessions_max))));
+        let server = Server::new(runtime, self.access.clone(), statements, self.sessions_max);
+        self.server.store(Some(Arc::new(server)));
     }
 
     /// Accepts the connections of clients and of other nodes. Returns the address for clients.

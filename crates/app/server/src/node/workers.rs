@@ -5,6 +5,8 @@ use super::http::Routers;
 use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::deployments::QuorumDeployments;
 use crate::adapters::groups::CoordinatorGroups;
+#[cfg(feature = "sql")]
+use crate::adapters::log_tables::NodeLogTables;
 use crate::adapters::measures::NodeMeasures;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::Workers;
@@ -48,11 +50,11 @@ impl Parts {
     }
 
     #[cfg(feature = "sql")]
-    fn start_sql(&self, runtime: &Runtime, parts: kinds::sql::Parts) -> Result<Arc<dyn millstream_admin::Sql>, Error> {
-        let sessions = Runtime { tasks: parts.queries.clone(), ..runtime.clone() };
-        let statements = kinds::sql::start(runtime, &self.settings, parts)?;
+    fn start_sql(&self, ports: millstream_statements::Ports) -> Result<Arc<dyn millstream_admin::Sql>, Error> {
+        let sessions = Runtime { tasks: ports.query_tasks.clone(), ..ports.runtime.clone() };
+        let statements = kinds::sql::start(&self.settings, ports)?;
         self.postgres.replace(sessions, statements.clone());
-        Ok(statements)
+        Ok(Arc::new(kinds::sql::HttpSql(statements)))
     }
 
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
@@ -86,15 +88,20 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     #[cfg(not(feature = "functions"))]
     let components = None;
     #[cfg(feature = "sql")]
-    let sql = {
-        let (cluster, groups, cold) = (cluster.clone(), groups.clone(), core.cold.clone());
-        let (log, connectors, running) = (log.clone(), core.connector_types.clone(), Arc::default());
-        let system =
-            kinds::sql::System { cluster, groups, host: host.clone(), log, cold, connectors, queries: running };
-        let (topics, schemas, metrics, queries) = (topics.clone(), schemas.clone(), metrics.clone(), queries.clone());
-        let sql = kinds::sql::Parts { topics, schemas, system, host: host.clone(), metrics, queries };
-        Some(parts.start_sql(runtime, sql)?)
-    };
+    let sql = Some(parts.start_sql(millstream_statements::Ports {
+        runtime: runtime.clone(),
+        query_tasks: queries.clone(),
+        metrics: metrics.clone(),
+        quorum: core.quorum.clone(),
+        topics: topics.clone(),
+        schemas: schemas.clone(),
+        lookup: schemas.clone(),
+        host: host.clone(),
+        cluster: cluster.clone(),
+        groups: groups.clone(),
+        connector_types: core.connector_types.clone(),
+        log_tables: Arc::new(NodeLogTables { cluster: cluster.clone(), log: log.clone(), cold: core.cold.clone() }),
+    })?);
     #[cfg(not(feature = "sql"))]
     let sql = None;
     let api = Api {

@@ -24,7 +24,7 @@ struct Port {
     log: LogTopics,
 }
 
-fn refused(error: &TierError) -> Error {
+fn tier_error(error: &TierError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
 
@@ -69,7 +69,7 @@ impl Port {
             let message = format!("{} already has records; it is not changed", handle.folder().display());
             return Err(Error::new(ErrorKind::Conflict, message));
         }
-        let restored = super::begin_where_the_store_ends(&handle, recovered).await;
+        let restored = super::start_at_remote_end(&handle, recovered).await;
         restored.map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 }
@@ -88,11 +88,11 @@ impl Tiering for Port {
         for handle in self.cold_partitions(topic).await? {
             handle.roll().await.map_err(|error| failed(&error))?;
             let source = self.cold.source(&self.log.quorum, &handle);
-            let done = self.cold.tier.offload(&source).await.map_err(|error| refused(&error))?;
+            let done = self.cold.tier.offload(&source).await.map_err(|error| tier_error(&error))?;
             segments += done.segments;
             bytes += done.bytes;
             if drop_local {
-                dropped += self.cold.tier.drop_local(&source).await.map_err(|error| refused(&error))?;
+                dropped += self.cold.tier.drop_local(&source).await.map_err(|error| tier_error(&error))?;
             }
         }
         Ok((segments, bytes, dropped))
@@ -102,7 +102,7 @@ impl Tiering for Port {
         let mut offsets = 0;
         for handle in self.cold_partitions(topic).await? {
             let source = self.cold.source(&self.log.quorum, &handle);
-            for lost in self.cold.tier.accept_loss(&source).await.map_err(|error| refused(&error))? {
+            for lost in self.cold.tier.accept_loss(&source).await.map_err(|error| tier_error(&error))? {
                 tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted; readers skip them");
                 offsets += lost.end - lost.start;
             }
@@ -111,7 +111,7 @@ impl Tiering for Port {
     }
 
     async fn recover(&self, topic: &str) -> Result<i32, Error> {
-        let recovered = self.cold.tier.recover(topic).await.map_err(|error| refused(&error))?;
+        let recovered = self.cold.tier.recover(topic).await.map_err(|error| tier_error(&error))?;
         let partitions = i32::try_from(recovered.partitions.len()).unwrap_or(i32::MAX);
         let create = Create {
             name: recovered.name.clone(),

@@ -54,7 +54,9 @@ fn alternatives(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusion
         }
         op => {
             let value = literal(binary.right()).and_then(bound);
-            Ok(vec![column(binary.left()).zip(value).map_or(Scope::ALL, |(at, value)| comparison_scope(at, *op, value))])
+            Ok(vec![
+                column(binary.left()).zip(value).map_or(Scope::ALL, |(at, value)| comparison_scope(at, *op, value)),
+            ])
         }
     }
 }

@@ -190,7 +190,8 @@ impl Follower {
         let avro = self.program.layout.keys.clone().filter(|table| table.schema_type() == SchemaType::Avro);
         let Some(table) = avro else { return Ok(keys.clone()) };
         let fields = Vec::from_iter(0..if table.is_record() { table.fields().len() } else { 0 });
-        let decoded = Decoder::new(table, &fields, self.context.schemas.clone()).decode(keys).map_err(encoding_error)?;
+        let decoded =
+            Decoder::new(table, &fields, self.context.schemas.clone()).decode(keys).map_err(encoding_error)?;
         match decoded.bad.first() {
             Some(bad) => Err(Error::Schema { topic: self.topic().to_owned(), reason: bad.reason.clone() }),
             None => RowEncoder::Json.encode(&decoded.batch),

@@ -47,7 +47,7 @@ pub fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
     let is_copy =
         |one: &LocalSegment, other: &Segment| (one.base, one.next, one.size) == (other.base, other.end, other.bytes());
     let time = |largest: TimestampMs| (largest != TimestampMs::NONE).then_some(largest);
-    let of_cold = cold.iter().map(|segment| Row {
+    let cold_rows = cold.iter().map(|segment| Row {
         base: segment.base,
         next: segment.end,
         bytes: segment.bytes(),
@@ -56,7 +56,7 @@ pub fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
         cold: Some(segment),
     });
     let only_local = local.iter().filter(|one| !cold.iter().any(|segment| is_copy(one, segment)));
-    let of_local = only_local.map(|one| Row {
+    let local_rows = only_local.map(|one| Row {
         base: one.base,
         next: one.next,
         bytes: one.size,
@@ -64,7 +64,7 @@ pub fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
         state: State::Hot,
         cold: None,
     });
-    let mut rows: Vec<Row<'a>> = of_cold.chain(of_local).collect();
+    let mut rows: Vec<Row<'a>> = cold_rows.chain(local_rows).collect();
     rows.sort_by_key(|row| (row.base, row.next));
     rows
 }
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_on_both_sides_is_one_row() {
+    fn local_and_remote_copy_are_one_row() {
         let cold = [cold(0, 10), cold(10, 25)];
         let rows = merge(&[local(10, 25), local(25, 30)], &cold);
         let seen: Vec<_> = rows.iter().map(|row| (row.base.0, row.next.0, row.state, row.cold.is_some())).collect();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_that_were_cut_elsewhere_stay_apart() {
+    fn segments_with_other_boundaries_stay_separate() {
         let cold = [cold(0, 10)];
         let states: Vec<State> = merge(&[local(0, 8), local(8, 12)], &cold).iter().map(|row| row.state).collect();
         assert_eq!(states, [State::Hot, State::Cold, State::Hot]);

@@ -84,7 +84,6 @@ fn difference(rows: &[Blob], others: &[Blob], weight: i64) -> impl Iterator<Item
 
 fn remove_after(store: &mut Store, slot: Slot<'_>, last: &[u8]) {
     let Some(bucket) = store.bucket(slot) else { return };
-    let rows: Vec<Blob> =
-        bucket.range((Bound::Excluded(last), Bound::Unbounded)).map(|(row, _)| row.into()).collect();
+    let rows: Vec<Blob> = bucket.range((Bound::Excluded(last), Bound::Unbounded)).map(|(row, _)| row.into()).collect();
     rows.iter().for_each(|row| store.set(slot, row, None));
 }

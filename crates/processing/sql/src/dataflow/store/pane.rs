@@ -3,7 +3,7 @@
 use datafusion::common::HashMap;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
-use std::ops::{RangeBounds, Bound};
+use std::ops::{Bound, RangeBounds};
 
 /// Bytes that need no allocation when they are short.
 pub(crate) type Blob = SmallVec<[u8; 24]>;

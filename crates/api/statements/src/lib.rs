@@ -1,0 +1,22 @@
+//! Runs SQL statements for a caller: queries, `INSERT`, `CREATE` and `DROP`, with the caller's permissions.
+//!
+//! [`millstream_sql`] plans and runs queries. This crate makes the changes to topics, schemas, views and deployments,
+//! and fills the system tables. The HTTP API calls [`Statements`], and PostgreSQL's protocol a [`Connection`].
+
+mod connection;
+mod dispatch;
+mod materialized_views;
+mod metrics;
+mod permissions;
+mod ports;
+mod queries;
+mod requests;
+mod saved_views;
+mod streams;
+mod system;
+mod tables;
+mod writes;
+
+pub use connection::Connection;
+pub use dispatch::Statements;
+pub use ports::{LogTables, Ports};
