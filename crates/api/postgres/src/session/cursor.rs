@@ -3,7 +3,7 @@
 use crate::error::{Error, code};
 use crate::message::Formats;
 use crate::values::{Column, Values, types};
-use crate::wire::{Writer, without_zeros};
+use crate::wire::{Writer, replace_nul_bytes};
 use bytes::BytesMut;
 use futures::StreamExt;
 use millstream_sql::{LeftOut, Rows};
@@ -77,7 +77,7 @@ pub(super) fn description(columns: &[Column], formats: &Formats) -> Result<RowDe
     width(columns, formats)?;
     let field = |(index, Column { name, data_type, modifier }): (usize, &Column)| {
         let format = formats.is_binary(index).into();
-        FieldDescription::new(without_zeros(name), 0, 0, data_type.oid(), types::size(data_type), *modifier, format)
+        FieldDescription::new(replace_nul_bytes(name), 0, 0, data_type.oid(), types::size(data_type), *modifier, format)
     };
     Ok(RowDescription::new(columns.iter().enumerate().map(field).collect()))
 }

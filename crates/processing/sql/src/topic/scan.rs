@@ -116,6 +116,7 @@ struct ScanState {
 }
 
 /// Result of a read.
+#[expect(clippy::large_enum_variant, reason = "returned once per read and never stored")]
 enum ReadResult {
     Records(Columns),
     /// Number of records.
