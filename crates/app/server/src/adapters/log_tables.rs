@@ -2,7 +2,6 @@
 
 mod segments;
 
-use super::cluster::QuorumCluster;
 use super::topics::LogTopics;
 use crate::tier::Cold;
 use async_trait::async_trait;
@@ -14,7 +13,7 @@ use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 
 pub struct NodeLogTables {
-    pub cluster: Arc<QuorumCluster>,
+    pub cluster: Arc<dyn Cluster>,
     /// Source of the local segments.
     pub log: LogTopics,
     /// Source of the remote segments.

@@ -49,12 +49,27 @@ impl Parts {
         ConnectorHost { runtime: runtime.clone(), topics, types, environment: self.environment.clone(), folders }
     }
 
+    /// Starts SQL over the services of `api`, and adds it to that API and to the PostgreSQL listener.
     #[cfg(feature = "sql")]
-    fn start_sql(&self, ports: millstream_statements::Ports) -> Result<Arc<dyn millstream_admin::Sql>, Error> {
-        let sessions = Runtime { tasks: ports.query_tasks.clone(), ..ports.runtime.clone() };
+    fn with_sql(&self, api: Api, queries: &millstream_runtime::Tasks) -> Result<Api, Error> {
+        let log = self.core.topics(&api.runtime);
+        let ports = millstream_statements::Ports {
+            runtime: api.runtime.clone(),
+            query_tasks: queries.clone(),
+            metrics: api.metrics.clone(),
+            quorum: self.core.quorum.clone(),
+            topics: api.topics.clone(),
+            schemas: api.schemas.clone(),
+            lookup: api.lookup.clone(),
+            host: api.host.clone(),
+            cluster: api.cluster.clone(),
+            groups: api.groups.clone(),
+            connector_types: api.connector_types.clone(),
+            log_tables: Arc::new(NodeLogTables { cluster: api.cluster.clone(), log, cold: self.core.cold.clone() }),
+        };
         let statements = kinds::sql::start(&self.settings, ports)?;
-        self.postgres.replace(sessions, statements.clone());
-        Ok(Arc::new(kinds::sql::HttpSql(statements)))
+        self.postgres.replace(Runtime { tasks: queries.clone(), ..api.runtime.clone() }, statements.clone());
+        Ok(Api { sql: Some(Arc::new(kinds::sql::HttpSql(statements))), ..api })
     }
 
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
@@ -87,23 +102,6 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     };
     #[cfg(not(feature = "functions"))]
     let components = None;
-    #[cfg(feature = "sql")]
-    let sql = Some(parts.start_sql(millstream_statements::Ports {
-        runtime: runtime.clone(),
-        query_tasks: queries.clone(),
-        metrics: metrics.clone(),
-        quorum: core.quorum.clone(),
-        topics: topics.clone(),
-        schemas: schemas.clone(),
-        lookup: schemas.clone(),
-        host: host.clone(),
-        cluster: cluster.clone(),
-        groups: groups.clone(),
-        connector_types: core.connector_types.clone(),
-        log_tables: Arc::new(NodeLogTables { cluster: cluster.clone(), log: log.clone(), cold: core.cold.clone() }),
-    })?);
-    #[cfg(not(feature = "sql"))]
-    let sql = None;
     let api = Api {
         runtime: runtime.clone(),
         access: access.clone(),
@@ -121,10 +119,12 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         buses,
         tier: core.cold.clone().into_port(log),
         components,
-        sql,
+        sql: None,
         component_bytes_max: settings.component_bytes_max,
         home: home.clone(),
         hosts: super::http::hosts(settings),
     };
+    #[cfg(feature = "sql")]
+    let api = parts.with_sql(api, &queries)?;
     Ok(Workers { host, routers: Routers::new(&Arc::new(api)), tasks: runtime.tasks.clone(), queries })
 }
