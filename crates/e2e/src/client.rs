@@ -139,10 +139,10 @@ impl Family {
             topics.iter().flat_map(|(topic, count)| [(*topic).to_owned(), count.to_string()]).collect();
         let args = ["consume", bootstrap].into_iter().chain(args.iter().map(String::as_str));
         let mut records = self.run(&args.collect::<Vec<_>>(), "");
-        let place = |record: &Record| {
+        let position = |record: &Record| {
             (record["topic"].as_str().map(str::to_owned), record["partition"].as_i64(), record["offset"].as_i64())
         };
-        records.sort_by_cached_key(place);
+        records.sort_by_cached_key(position);
         records
     }
 

@@ -191,8 +191,8 @@ fn every_family_administers_topics() {
 
 /// Returns the partition and offset of each record that a member has read.
 fn positions(member: &Interactive) -> Vec<(i64, i64)> {
-    let place = |record: Record| (record["partition"].as_i64().unwrap(), record["offset"].as_i64().unwrap());
-    member.records().into_iter().map(place).collect()
+    let position = |record: Record| (record["partition"].as_i64().unwrap(), record["offset"].as_i64().unwrap());
+    member.records().into_iter().map(position).collect()
 }
 
 /// Two members share the partitions. One leaves, and the other takes over its partitions. A third member joins later

@@ -218,8 +218,8 @@ fn check_input(node: &Node, tap: &Tap, sent: &Sent) {
     };
     let mut by_partition: BTreeMap<i64, Vec<(i64, u64)>> = BTreeMap::new();
     for record in Family::FranzGo.consume(&tap.address, "input", count) {
-        let place = (record["offset"].as_i64().unwrap(), number(&record));
-        by_partition.entry(record["partition"].as_i64().unwrap()).or_default().push(place);
+        let position = (record["offset"].as_i64().unwrap(), number(&record));
+        by_partition.entry(record["partition"].as_i64().unwrap()).or_default().push(position);
     }
     let mut acked = sent.acked.clone();
     acked.sort_unstable();

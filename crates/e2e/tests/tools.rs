@@ -239,10 +239,10 @@ fn connect(settings: &[PathBuf]) -> JavaProgram {
 /// Returns the settings of a worker, of a source that reads `in` into the topic `lines`, and of a sink that writes the
 /// topic to `out`.
 fn settings(folder: &Path, bootstrap: &str) -> Vec<PathBuf> {
-    let place = folder.display();
+    let location = folder.display();
     let worker = format!(
         "bootstrap.servers={bootstrap}\nlisteners=HTTP://127.0.0.1:0\n\
-         offset.storage.file.filename={place}/offsets\noffset.flush.interval.ms=200\n\
+         offset.storage.file.filename={location}/offsets\noffset.flush.interval.ms=200\n\
          key.converter=org.apache.kafka.connect.storage.StringConverter\nvalue.converter=org.apache.kafka.connect.storage.StringConverter\n\
          plugin.discovery=SERVICE_LOAD\nconsumer.session.timeout.ms=6000\n"
     );
@@ -253,8 +253,8 @@ fn settings(folder: &Path, bootstrap: &str) -> Vec<PathBuf> {
     };
     let files = [
         ("worker", worker),
-        ("source", connector("Source", &format!("file={place}/in\ntopic=lines"))),
-        ("sink", connector("Sink", &format!("file={place}/out\ntopics=lines"))),
+        ("source", connector("Source", &format!("file={location}/in\ntopic=lines"))),
+        ("sink", connector("Sink", &format!("file={location}/out\ntopics=lines"))),
     ];
     files
         .into_iter()
@@ -276,7 +276,7 @@ fn kafka_connect_copies_a_file_across_kills() {
     let mut add = |numbers| input.write_all(lines(numbers).as_bytes()).unwrap();
     add(0..500);
     let settings = settings(&folder, &node.kafka);
-    let has_come = |count: u32| {
+    let wait_for_lines = |count: u32| {
         eventually("the sink has every line", Duration::from_secs(120), || {
             let out = std::fs::read_to_string(folder.join("out")).unwrap_or_default();
             // Delivery is at least once: a killed worker may write uncommitted lines again.
@@ -284,14 +284,14 @@ fn kafka_connect_copies_a_file_across_kills() {
         })
     };
     let worker = connect(&settings);
-    assert_eq!(has_come(500), lines(0..500), "in order, each once");
+    assert_eq!(wait_for_lines(500), lines(0..500), "in order, each once");
     node.kill_and_restart();
     add(500..1_000);
-    has_come(1_000);
+    wait_for_lines(1_000);
     drop(worker);
     add(1_000..1_500);
     let _worker = connect(&settings);
-    has_come(1_500);
+    wait_for_lines(1_500);
     let topic = node.ok(&["topic", "consume", "lines"]);
     let mut seen: Vec<u32> = topic.lines().map(|line| line.strip_prefix("line ").unwrap().parse().unwrap()).collect();
     seen.sort_unstable();

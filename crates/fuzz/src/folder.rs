@@ -142,7 +142,7 @@ fn forge_batch(content: &mut [u8], at: usize, piece: &[u8]) {
         let Some(batch) = content.get_mut(begin..end).filter(|batch| batch.len() > CRC_COVERS_FROM) else { return };
         if at < end {
             let from = CRC_COVERS_FROM.max(at - begin);
-            batch[from..].iter_mut().zip(piece).for_each(|(byte, lie)| *byte = *lie);
+            batch[from..].iter_mut().zip(piece).for_each(|(byte, forged)| *byte = *forged);
             let crc = crc32c(&[&batch[CRC_COVERS_FROM..]]);
             batch[CRC_COVERS_FROM - 4..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
             return;

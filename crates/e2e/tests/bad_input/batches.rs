@@ -174,8 +174,8 @@ fn a_malformed_compressed_batch_is_reported_by_its_readers() {
         node.ok(&["topic", "create", name]);
         let (code, _, message) = produced(&mut connection.ask(api::PRODUCE, 8, &produce(name, 0, &records)));
         assert_eq!(code, 0, "{message}");
-        let place = format!("partition 0 of {name:?}");
-        assert_refused(&node, &["topic", "consume", name], 1, &[&place, "offset 0"]);
+        let location = format!("partition 0 of {name:?}");
+        assert_refused(&node, &["topic", "consume", name], 1, &[&location, "offset 0"]);
         assert_refused(&node, &["sql", "-c", &format!("SELECT _value FROM {name}")], 1, &["the batch"]);
         // Consumers can still read the records that follow.
         let good = batch(Codec::None, &[b"fine"]);

@@ -22,9 +22,9 @@ fn malformed_line_follows_the_error_policy() {
     let from = format!("path={path}");
     let types = "types={\"n\":\"integer\"}";
     create(&node, "strict", &[&from, types]);
-    let place = format!("line 3 of {path}");
+    let location = format!("line 3 of {path}");
     let next = "Correct it and resume \"strict\", or set the connector's error policy to skip or dead-letter";
-    fails_with(&node, "connector", "strict", &[&place, "it has 3 values, expected 2 (n, name)", next]);
+    fails_with(&node, "connector", "strict", &[&location, "it has 3 values, expected 2 (n, name)", next]);
     assert_eq!(node.ok(&["topic", "consume", "strict"]), "{\"n\":1,\"name\":\"a\"}\n");
     create(&node, "lenient", &[&from, types, "--errors=skip"]);
     deployment(&node, "connector", "lenient", |row| row["state"] == "finished" && row["records_failed"] == 1);
@@ -35,7 +35,7 @@ fn malformed_line_follows_the_error_policy() {
     }
     let letters = rows(&node.ok(&["topic", "consume", "careful-dead-letters", "-o", "json"]));
     assert_eq!(letters[0]["value"], "2,b,EXTRA");
-    assert_contains(&letters[0]["headers"].to_string(), &[&place, "it has 3 values", "connector/careful"]);
+    assert_contains(&letters[0]["headers"].to_string(), &[&location, "it has 3 values", "connector/careful"]);
     bystander.wait_for_progress();
     // After the correction the connector resumes at that line.
     std::fs::write(&path, "n,name\n1,a\n2,b\n3,c\n").unwrap();

@@ -155,26 +155,26 @@ fn faulty_guest_stops_only_its_function() {
     let plain = function("hostile/hostile.wasm");
     node.ok(&["function", "deploy", "good", &plain, "--input", "input", "--to", "good-output"]);
     let before = resident_bytes(&node);
-    for (deed, words) in ACTIONS {
-        let component = match deed {
+    for (action, words) in ACTIONS {
+        let component = match action {
             "exit" => function("hostile/hostile-wasi.wasm"),
             "connect" => function("hostile/hostile-sockets.wasm"),
             _ => plain.clone(),
         };
-        let settings = format!("{{\"deed\":\"{deed}\"}}");
+        let settings = format!("{{\"deed\":\"{action}\"}}");
         let args =
-            ["function", "deploy", deed, &component, "--input", "input", "--to", "nowhere", "--settings", &settings];
-        if deed == "connect" {
+            ["function", "deploy", action, &component, "--input", "input", "--to", "nowhere", "--settings", &settings];
+        if action == "connect" {
             assert_refused(&node, &args, 1, words);
         } else {
             node.ok(&args);
         }
     }
     produce_one(&node, "input");
-    for (deed, words) in ACTIONS.iter().filter(|(deed, _)| *deed != "connect") {
-        fails_with(&node, "function", deed, words);
+    for (action, words) in ACTIONS.iter().filter(|(action, _)| *action != "connect") {
+        fails_with(&node, "function", action, words);
         let next = ["the record at offset 0 of input-0 can't be processed", "resume", "skip or dead-letter", "reset"];
-        fails_with(&node, "function", deed, &next);
+        fails_with(&node, "function", action, &next);
         bystander.wait_for_progress();
     }
     // The hostile guests have produced no output, and the function next to them has worked.

@@ -174,9 +174,9 @@ impl Writer<'_> {
     fn count(&mut self, count: i32, is_wide: bool) {
         let is_wrong = self.wrong_at == Some(self.places);
         self.places += 1;
-        let lies = [-1, -2, 0, count + 1, count - 1, 1_000_000, i32::MAX, i32::MIN];
-        let lie = lies[self.below(8) as usize];
-        let announced = if is_wrong { lie } else { count };
+        let wrong_counts = [-1, -2, 0, count + 1, count - 1, 1_000_000, i32::MAX, i32::MIN];
+        let wrong_count = wrong_counts[self.below(8) as usize];
+        let announced = if is_wrong { wrong_count } else { count };
         match (self.is_flexible, is_wide) {
             (true, _) if is_wrong && self.below(4) == 0 => self.out.extend([0xff; 6]),
             (true, _) => self.varint(announced.wrapping_add(1) as u32),

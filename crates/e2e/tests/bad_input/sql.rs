@@ -98,13 +98,13 @@ fn deeply_nested_statement_is_refused() {
         "IF 1 THEN ".repeat(900),
         format!("SELECT {}", "(".repeat(n)),
     ];
-    for (place, statement) in statements.iter().enumerate() {
+    for (index, statement) in statements.iter().enumerate() {
         let path = file(&node, "deep.sql", statement);
         let output = node.run(&["sql", "-f", &path]);
         let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "statement {place}: {error}");
+        assert_eq!(output.status.code(), Some(1), "statement {index}: {error}");
         let is_explained = error.contains("simplify it or split it") || error.contains("can't be parsed");
-        assert!(is_explained, "statement {place}: {error}");
+        assert!(is_explained, "statement {index}: {error}");
         bystander.wait_for_progress();
     }
     let stream = format!("CREATE STREAM s AS SELECT {} FROM raw", around("(", "1", ")"));

@@ -92,8 +92,8 @@ impl Acknowledged {
     }
 
     fn note(&mut self, member: &Interactive) {
-        let place = |record: &Value| (record["partition"].as_i64().unwrap(), record["offset"].as_i64().unwrap());
-        self.seen.extend(member.records().iter().map(place));
+        let position = |record: &Value| (record["partition"].as_i64().unwrap(), record["offset"].as_i64().unwrap());
+        self.seen.extend(member.records().iter().map(position));
     }
 
     /// Checks that acknowledged results still exist: created topics exist, function generations have only increased,

@@ -171,7 +171,7 @@ pub fn copies_are_exact(shell: &Shell<'_>) {
     };
     let lines: Vec<Value> = (0..300).map(|_| line()).collect();
     let text = |lines: &[Value]| lines.iter().map(Value::to_string).collect::<Vec<_>>().join("\n");
-    let without_place = |mut rows: Vec<Value>| {
+    let without_position = |mut rows: Vec<Value>| {
         for row in &mut rows {
             let row = row.as_object_mut().unwrap();
             row.remove("partition");
@@ -184,7 +184,7 @@ pub fn copies_are_exact(shell: &Shell<'_>) {
     }
     shell.ok_with_input(&["topic", "produce", "dead", "--json"], &text(&lines));
     let dead = shell.ok(&["topic", "consume", "dead", "-o", "json"]);
-    let read = without_place(dead.lines().map(|line| serde_json::from_str(line).unwrap()).collect());
+    let read = without_position(dead.lines().map(|line| serde_json::from_str(line).unwrap()).collect());
     let changed = lines.iter().zip(&read).find(|(written, read)| written != read);
     assert!(changed.is_none() && read.len() == lines.len(), "{changed:?}");
     shell.ok_with_input(&["topic", "produce", "again", "--json"], &dead);

@@ -25,8 +25,9 @@ fn under_load(http: &str, work: impl FnOnce()) {
     std::thread::scope(|scope| {
         let (_running, stopped) = channel::<()>();
         scope.spawn(move || {
-            let goes_on = |_: &u32| stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout);
-            for step in (0..).take_while(goes_on) {
+            let is_running =
+                |_: &u32| stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout);
+            for step in (0..).take_while(is_running) {
                 let orders = (step * 40..step * 40 + 40).map(|at| order(at % 23, at % 7, f64::from(at % 101)));
                 let moved = customer(step % 23, ["DE", "FR", "NO"][step as usize % 3]);
                 // Writes fail while the node is down. The queries see the same records as the views in any case.

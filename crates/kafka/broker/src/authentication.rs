@@ -138,8 +138,8 @@ impl Broker {
             return Some(self.respond(connection, verdict, &ResponseEncoding::Bare));
         }
         let api = frame.first_chunk().and_then(|key| ApiKey::try_from(i16::from_be_bytes(*key)).ok());
-        let asks_who = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
-        if is_known || api.is_some_and(|api| asks_who.contains(&api)) {
+        let login_apis = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+        if is_known || api.is_some_and(|api| login_apis.contains(&api)) {
             return None;
         }
         let name = api.map_or_else(|| "an unknown request".to_owned(), |api| format!("{api:?}"));

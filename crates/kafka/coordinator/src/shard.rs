@@ -67,7 +67,7 @@ pub(crate) trait QueuedWrite: Send + Sync + 'static {
     fn ticket(&self) -> Ticket;
     fn records(&self) -> &[StoredRecord];
     /// Returns whether this write needs its own append, because it belongs to a transactional producer
-    /// ([`Shard::Alone`]).
+    /// ([`Shard::TransactionalWrite`]).
     fn is_transactional(&self) -> bool;
 }
 

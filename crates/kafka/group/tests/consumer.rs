@@ -340,13 +340,13 @@ fn absent_static_member_expires() {
 fn most_requested_assignor_is_used() {
     let mut harness = harness();
     harness.test_cluster.create_topic("t", 1);
-    let asks = |member, assignor: &str| ConsumerHeartbeatRequest {
+    let with_assignor = |member, assignor: &str| ConsumerHeartbeatRequest {
         assignor: Some(assignor.into()),
         ..join_heartbeat(member, &["t"])
     };
     harness.consumer_heartbeat(join_heartbeat("a", &["t"])).unwrap();
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "uniform");
-    harness.consumer_heartbeat(asks("b", "range")).unwrap();
+    harness.consumer_heartbeat(with_assignor("b", "range")).unwrap();
     assert_eq!(harness.shard.describe_consumer(GROUP).unwrap().assignor, "range");
 }
 

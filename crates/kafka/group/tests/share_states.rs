@@ -136,8 +136,8 @@ fn old_leader_stays_fenced_after_reinitialization() {
     let mut states = states();
     let read = states.read(&key(), 5).unwrap().unwrap();
     states.replay(read);
-    let anew = states.initialize(&key(), 3, 100, NOW).unwrap();
-    states.replay(anew);
+    let reset = states.initialize(&key(), 3, 100, NOW).unwrap();
+    states.replay(reset);
     assert_eq!(states.read(&key(), 4), Err(Error::FencedShareLeader { sent: 4, current: 5 }));
     assert_eq!(states.read(&key(), 5), Ok(None), "that is known");
     assert_eq!(states.summary(&key()).leader_epoch, 0, "none has read the new one");
@@ -151,8 +151,8 @@ fn older_state_epoch_is_fenced_and_newer_one_resets() {
     assert_eq!(states.initialize(&key(), 1, 0, NOW), Err(Error::FencedStateEpoch { sent: 1, current: 2 }));
     let written = states.write(&key(), &write_of(1, 10, vec![batch(10, 11, Delivery::Acknowledged, 1)]), NOW).unwrap();
     states.replay(written);
-    let anew = states.initialize(&key(), 3, 100, NOW).unwrap();
-    states.replay(anew);
+    let reset = states.initialize(&key(), 3, 100, NOW).unwrap();
+    states.replay(reset);
     let state = states.get(&key()).unwrap();
     assert_eq!((state.snapshot_epoch, state.state_epoch, state.start, state.batches.len()), (1, 3, 100, 0));
 }
@@ -160,8 +160,8 @@ fn older_state_epoch_is_fenced_and_newer_one_resets() {
 #[test]
 fn initialization_without_an_epoch_keeps_the_fence() {
     let mut states = states();
-    let anew = states.initialize(&key(), -1, 0, NOW).unwrap();
-    states.replay(anew);
+    let reset = states.initialize(&key(), -1, 0, NOW).unwrap();
+    states.replay(reset);
     assert_eq!(states.summary(&key()).state_epoch, -1);
     let fenced = Error::FencedStateEpoch { sent: 1, current: 2 };
     assert_eq!(states.initialize(&key(), 1, 0, NOW), Err(fenced.clone()));

@@ -388,8 +388,8 @@ mod tests {
         assert_eq!(admit(0, 0), Throttled(Duration::from_millis(100)));
         assert_eq!([admit(0, 100), admit(0, 150)], [Admitted, Throttled(Duration::from_millis(50))]);
         assert_eq!(admit(1, 500), Admitted);
-        let come = (0..20).filter(|_| admit(0, 60_000) == Admitted).count();
-        assert_eq!(come, 10, "a quiet minute lets no more come at once than a second does");
+        let admitted_count = (0..20).filter(|_| admit(0, 60_000) == Admitted).count();
+        assert_eq!(admitted_count, 10, "a quiet minute lets no more come at once than a second does");
     }
 
     #[test]

@@ -217,8 +217,8 @@ mod tests {
 
     #[test]
     fn no_api_is_served_twice_and_each_has_versions() {
-        for (place, api) in SERVED.iter().enumerate() {
-            assert!(!SERVED[..place].contains(api), "{api:?}");
+        for (index, api) in SERVED.iter().enumerate() {
+            assert!(!SERVED[..index].contains(api), "{api:?}");
             assert!(supported(*api).is_some_and(|range| !range.is_empty()), "{api:?}");
         }
     }

@@ -73,9 +73,9 @@ fn skip_tags(frame: &mut Bytes) -> Option<()> {
 fn varint(frame: &mut Bytes) -> Option<u32> {
     const BYTES_MAX: u32 = 5;
     let mut value = 0;
-    for place in 0..BYTES_MAX {
+    for index in 0..BYTES_MAX {
         let byte = frame.try_get_u8().ok()?;
-        value |= u32::from(byte & 0x7f) << (7 * place);
+        value |= u32::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
             return Some(value);
         }

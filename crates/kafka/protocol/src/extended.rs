@@ -144,9 +144,9 @@ requests! {
 fn get_varint<B: ByteBuf>(buf: &mut B) -> Result<u32> {
     const BYTES_MAX: u32 = 5;
     let mut value = 0;
-    for place in 0..BYTES_MAX {
+    for index in 0..BYTES_MAX {
         let byte = buf.try_get_u8()?;
-        value |= u32::from(byte & 0x7f) << (7 * place);
+        value |= u32::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
             return Ok(value);
         }

@@ -171,9 +171,9 @@ fn fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], MalformedMetrics> 
 fn varint(rest: &mut &[u8]) -> Result<u64, MalformedMetrics> {
     const BYTES_MAX: u32 = 10;
     let mut value = 0_u64;
-    for place in 0..BYTES_MAX {
+    for index in 0..BYTES_MAX {
         let [byte] = fixed(rest)?;
-        value |= u64::from(byte & 0x7f).checked_shl(7 * place).unwrap_or(0);
+        value |= u64::from(byte & 0x7f).checked_shl(7 * index).unwrap_or(0);
         if byte < 0x80 {
             return Ok(value);
         }

@@ -43,7 +43,7 @@ fn assert_same(answer: &FetchAnswer, version: i16, read: &FetchResponse) {
     let session = if version >= 7 { (answer.error_code, answer.session_id) } else { (0, 0) };
     assert_eq!((read.error_code, read.session_id), session);
     assert_eq!(read.responses.len(), answer.topics.len());
-    for (place, (topic, expected)) in read.responses.iter().zip(&answer.topics).enumerate() {
+    for (index, (topic, expected)) in read.responses.iter().zip(&answer.topics).enumerate() {
         if version >= 13 {
             assert_eq!(topic.topic_id, expected.id.0);
         } else {
@@ -52,7 +52,7 @@ fn assert_same(answer: &FetchAnswer, version: i16, read: &FetchResponse) {
         assert_eq!(topic.partitions.len(), expected.partitions.len());
         for (within, (partition, expected)) in topic.partitions.iter().zip(&expected.partitions).enumerate() {
             assert_partition(expected, version, partition);
-            let stored = records(place, within, expected.records_len);
+            let stored = records(index, within, expected.records_len);
             assert_eq!(partition.records.as_deref(), Some(&stored[..]));
         }
     }

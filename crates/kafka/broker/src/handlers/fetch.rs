@@ -134,8 +134,8 @@ impl Broker {
                 false => image.topic_named(&topic.topic),
             };
             let found = found.filter(|topic| call.access.allows(Operation::Read, Resource::topic(&topic.name)));
-            let is_there = |index| found.is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some());
-            topic.partitions.iter().any(|partition| is_there(partition.partition))
+            let exists = |index| found.is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some());
+            topic.partitions.iter().any(|partition| exists(partition.partition))
         })
     }
 

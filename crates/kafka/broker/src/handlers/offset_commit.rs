@@ -78,7 +78,7 @@ impl Broker {
     async fn commit(&self, call: &Call<'_>, image: &Image, commit: CommitRequest, results: &mut TopicResults) {
         let requested: Vec<(String, Vec<i32>)> = commit.topics.iter().map(partitions_of).collect();
         let result = self.coordinator.commit(commit).await;
-        let place_of = |name: &str| image.topic_id(name).unwrap_or(TopicId::ZERO);
+        let id_of = |name: &str| image.topic_id(name).unwrap_or(TopicId::ZERO);
         match result {
             Err(error) => {
                 let code = match Failure::from(error).code {
@@ -88,7 +88,7 @@ impl Broker {
                     code => code,
                 };
                 for (name, partitions) in requested {
-                    let topic_index = results.index_of(&name, place_of(&name));
+                    let topic_index = results.index_of(&name, id_of(&name));
                     partitions
                         .into_iter()
                         .for_each(|partition| results.add_result(topic_index, partition, code.code()));
@@ -96,7 +96,7 @@ impl Broker {
             }
             Ok(committed) => {
                 for topic in committed {
-                    let topic_index = results.index_of(&topic.topic, place_of(&topic.topic));
+                    let topic_index = results.index_of(&topic.topic, id_of(&topic.topic));
                     for partition in topic.partitions {
                         let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
                         results.add_result(topic_index, partition.partition, code);

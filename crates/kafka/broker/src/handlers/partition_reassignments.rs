@@ -77,7 +77,7 @@ fn check(image: &Image, partition: &Partition, replicas: &[WireBroker]) -> Resul
             "the manual partition assignment includes broker {unknown}, but no such broker is registered"
         ));
     }
-    if let Some(duplicated) = wanted.iter().enumerate().find(|(place, id)| wanted[..*place].contains(id)) {
+    if let Some(duplicated) = wanted.iter().enumerate().find(|(index, id)| wanted[..*index].contains(id)) {
         return refuse(format!("the manual partition assignment includes the broker {} more than once", duplicated.1));
     }
     if wanted != partition.replicas {

@@ -46,12 +46,12 @@ impl<'a> DeadLetterWriter<'a> {
         archived: &DeadLetterRange,
     ) -> Outcome {
         let partition = self.opened.key.partition.to_string();
-        let (place, count) = (offset.to_string(), archived.count.to_string());
+        let (offset_text, count) = (offset.to_string(), archived.count.to_string());
         // Header names and values of Kafka 4.4.
         let origin: [(&str, &str); ORIGIN] = [
             ("__dlq.errors.topic", self.opened.log.topic()),
             ("__dlq.errors.partition", &partition),
-            ("__dlq.errors.offset", &place),
+            ("__dlq.errors.offset", &offset_text),
             ("__dlq.errors.group", &self.opened.key.group),
             ("__dlq.errors.delivery.count", &count),
             ("__dlq.errors.message", reason(archived.cause)),

@@ -108,12 +108,12 @@ impl Registry {
             let scanned = Scanned::new(read.records).await.map_err(failed)?;
             let (ranges, aborted) = (scanned.ranges(), scanned.aborted(&read.aborted));
             let shared = ShareRead { from: from.0, batches: &ranges, aborted: &aborted };
-            let (acquired, goes_on) = self.acquire(opened, acquire_limits, &shared);
+            let (acquired, can_continue) = self.acquire(opened, acquire_limits, &shared);
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let (chunks, len) = scanned.slice(first.first, last.last);
                 return Ok(AcquireResult::Records { chunks, len, acquired });
             }
-            if !goes_on {
+            if !can_continue {
                 return Ok(AcquireResult::Nothing);
             }
         }
@@ -135,11 +135,11 @@ impl Registry {
         };
         let mut state = opened.state.lock();
         let acquired = state.partition.acquire(&request, read, self.now_ms());
-        let goes_on = state.partition.has_room() && state.partition.next_fetch_offset() > read.from;
+        let can_continue = state.partition.has_room() && state.partition.next_fetch_offset() > read.from;
         let deadline = state.partition.next_deadline();
         drop(state);
         self.note_lock_expiry(deadline);
-        (acquired, goes_on)
+        (acquired, can_continue)
     }
 
     /// Returns the number of bytes that [`Self::take`] would read now.

@@ -87,11 +87,11 @@ async fn unknown_partition_is_always_reported() {
     let takes = one.request(&node, 0);
     assert_eq!(partition_codes(&one.ask(&node, &takes).await), [(0, 0, 0), (7, missing, 0)].into());
     // If the request acknowledges a record of an existing partition, the response contains every listed partition.
-    let says = one.request(&node, 0).with_topics(topic(vec![of(0, &[ACCEPT]), of(7, &[])]));
-    assert_eq!(partition_codes(&one.ask(&node, &says).await), [(0, 0, 0), (7, missing, missing)].into());
-    let deaf = one.request(&node, 0).with_topics(topic(vec![of(0, &[]), of(7, &[ACCEPT])]));
+    let with_ack = one.request(&node, 0).with_topics(topic(vec![of(0, &[ACCEPT]), of(7, &[])]));
+    assert_eq!(partition_codes(&one.ask(&node, &with_ack).await), [(0, 0, 0), (7, missing, missing)].into());
+    let ack_for_unknown = one.request(&node, 0).with_topics(topic(vec![of(0, &[]), of(7, &[ACCEPT])]));
     assert_eq!(
-        partition_codes(&one.ask(&node, &deaf).await),
+        partition_codes(&one.ask(&node, &ack_for_unknown).await),
         [(7, missing, missing)].into(),
         "nothing is said of a record that is there"
     );

@@ -142,7 +142,7 @@ async fn the_quorum_is_this_node() {
     };
     let request = DescribeQuorumRequest::default().with_topics(vec![topic("__cluster_metadata"), topic("a")]);
     let answer = node.ask(2, &request).await;
-    let [metadata, other] = [0, 1].map(|place| &answer.topics[place].partitions[0]);
+    let [metadata, other] = [0, 1].map(|index| &answer.topics[index].partitions[0]);
     assert_eq!((metadata.error_code, metadata.leader_id), (0, BrokerId(1)));
     assert!(metadata.high_watermark > 0 && metadata.leader_epoch > 0, "{metadata:?}");
     assert_eq!(metadata.current_voters.len(), 1);

@@ -185,8 +185,8 @@ impl Classic {
                 context.reply(waiter, Reply::Sync(Err(error.clone())));
             }
         }
-        let given_out = std::mem::take(&mut self.pending);
-        for id in ids.into_iter().chain(given_out) {
+        let pending_ids = std::mem::take(&mut self.pending);
+        for id in ids.into_iter().chain(pending_ids) {
             context.timers.cancel(&self.id, Timer::Session(id));
         }
         context.timers.cancel(&self.id, Timer::Join);

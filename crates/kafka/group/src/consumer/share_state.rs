@@ -300,11 +300,11 @@ impl ShareTopics {
         let mut partitions = Partitions::new();
         for topics in [&mut self.initializing, &mut self.initialized] {
             topics.retain(|id, shared| {
-                let goes = is_gone(&shared.name, *id);
-                if goes {
+                let is_deleted = is_gone(&shared.name, *id);
+                if is_deleted {
                     partitions.entry(*id).or_default().extend(&shared.partitions);
                 }
-                !goes
+                !is_deleted
             });
         }
         self.deleting.retain(|id, name| !is_gone(name, *id));

@@ -163,9 +163,9 @@ fn owned(value: &mut StoredReader<'_>, epoch: i32) -> Result<Owned, Malformed> {
             }
             Ok(())
         })?;
-        let given = |place: usize| epochs.get(place).copied().unwrap_or(epoch);
+        let given = |index: usize| epochs.get(index).copied().unwrap_or(epoch);
         let partitions: BTreeMap<i32, i32> =
-            partitions.into_iter().enumerate().map(|(place, one)| (one, given(place))).collect();
+            partitions.into_iter().enumerate().map(|(index, one)| (one, given(index))).collect();
         Ok((topic, partitions))
     })?;
     Ok(topics.into_iter().collect())

@@ -80,8 +80,8 @@ impl SharePartition {
         let lock = Lock { member: request.member.clone(), until: now_ms.saturating_add(self.limits.lock_ms) };
         let mut acquisition = Acquisition { request, read, lock, left, acquired: Vec::new() };
         let from = first.start.max(self.start);
-        let goes_on = self.acquire_in_flight(&(from..limit.min(self.end)), &mut acquisition);
-        if goes_on && acquisition.left > 0 && limit > self.end {
+        let can_continue = self.acquire_in_flight(&(from..limit.min(self.end)), &mut acquisition);
+        if can_continue && acquisition.left > 0 && limit > self.end {
             self.acquire_new(from.max(self.end)..limit, &mut acquisition);
         }
         let Acquisition { lock, mut acquired, .. } = acquisition;
@@ -122,8 +122,8 @@ impl SharePartition {
     fn acquire_in_flight(&mut self, range: &Range<i64>, acquisition: &mut Acquisition<'_>) -> bool {
         let mut at = range.start;
         for delivery_range in self.delivery_ranges.overlapping(range) {
-            let goes_on = self.acquire_skipped(at..delivery_range.start, acquisition);
-            if !goes_on || acquisition.left <= 0 || !self.reacquire(&delivery_range, range, acquisition) {
+            let can_continue = self.acquire_skipped(at..delivery_range.start, acquisition);
+            if !can_continue || acquisition.left <= 0 || !self.reacquire(&delivery_range, range, acquisition) {
                 return false;
             }
             at = delivery_range.end;

@@ -74,7 +74,7 @@ pub struct Simulation {
     pub writings: BTreeMap<PartitionKey, Writing>,
     /// Pending writes of former leaders.
     pub stale: Vec<(PartitionKey, millstream_group::share::WriteState)>,
-    pub stale_asked: Vec<Waiter>,
+    pub stale_waiters: Vec<Waiter>,
     pub seen: Coverage,
 }
 
@@ -101,7 +101,7 @@ impl Simulation {
             openings: BTreeMap::new(),
             writings: BTreeMap::new(),
             stale: Vec::new(),
-            stale_asked: Vec::new(),
+            stale_waiters: Vec::new(),
             seen: Coverage::default(),
         };
         for _ in 0..2 + simulation.rng.below(4) {

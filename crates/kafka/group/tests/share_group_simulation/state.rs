@@ -45,7 +45,7 @@ impl Simulation {
             self.finish_openings();
             self.finish_writes();
             self.start_writes();
-            self.stale_asked.retain(|waiter| match self.coordinator.answer(*waiter) {
+            self.stale_waiters.retain(|waiter| match self.coordinator.answer(*waiter) {
                 Some(StateReply::Stored(Err(Error::FencedShareLeader { .. }))) => {
                     self.seen.fenced_leaders += 1;
                     false
@@ -202,7 +202,7 @@ impl Simulation {
         self.seen.state_crashes += 1;
         self.coordinator.reload(self.harness.now());
         self.openings.clear();
-        self.stale_asked.clear();
+        self.stale_waiters.clear();
         for (partition_key, writing) in std::mem::take(&mut self.writings) {
             self.shared.get_mut(&partition_key).unwrap().written(&writing.writes, false, self.harness.now_ms);
         }
@@ -236,7 +236,7 @@ impl Simulation {
         let waiter = self
             .coordinator
             .ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
-        self.stale_asked.push(waiter);
+        self.stale_waiters.push(waiter);
     }
 }
 

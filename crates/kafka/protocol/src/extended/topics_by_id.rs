@@ -139,8 +139,8 @@ impl Encodable for OffsetFetchRequest {
             return self.message.encode(buf, version);
         }
         put_count(buf, Some(self.groups.len()))?;
-        for (place, group) in self.groups.iter().enumerate() {
-            put_group(buf, group, self.topic_ids.get(place).map_or(&[], Vec::as_slice))?;
+        for (index, group) in self.groups.iter().enumerate() {
+            put_group(buf, group, self.topic_ids.get(index).map_or(&[], Vec::as_slice))?;
         }
         put_bool(buf, self.require_stable);
         put_no_tags(buf);

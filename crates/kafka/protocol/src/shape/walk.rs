@@ -266,9 +266,9 @@ impl<'a> Walk<'a> {
     /// Reads an unsigned varint of at most 32 bits, least significant group first.
     fn varint(&mut self) -> Result<usize, Fault> {
         let mut value = 0u64;
-        for place in 0..5 {
+        for index in 0..5 {
             let [byte] = self.take()?;
-            value |= u64::from(byte & 0x7f) << (7 * place);
+            value |= u64::from(byte & 0x7f) << (7 * index);
             if byte < 0x80 {
                 let value = u32::try_from(value).map_err(|_| Fault::Varint)?;
                 return usize::try_from(value).map_err(|_| Fault::Varint);

@@ -79,8 +79,8 @@ async fn a_rejected_dead_letter_is_written_without_its_record() {
     let small = dead_letters(&node, "dlq.small").await;
     let values: Vec<Option<&str>> = small.iter().map(|(value, _)| value.as_deref()).collect();
     assert_eq!(values, [Some("a"), None, Some("b"), Some("c")]);
-    let places: Vec<[&str; 3]> = small.iter().map(|(_, acks)| [&*acks[0], &*acks[1], &*acks[2]]).collect();
-    assert_eq!(places, [["t", "0", "0"], ["t", "0", "1"], ["t", "0", "2"], ["t", "0", "3"]]);
+    let origins: Vec<[&str; 3]> = small.iter().map(|(_, headers)| [&*headers[0], &*headers[1], &*headers[2]]).collect();
+    assert_eq!(origins, [["t", "0", "0"], ["t", "0", "1"], ["t", "0", "2"], ["t", "0", "3"]]);
     assert_eq!(
         (dead_letters(&node, "dlq.tiny").await, dead_letters(&node, "dlq.keyed").await),
         (Vec::new(), Vec::new())

@@ -17,8 +17,8 @@ pub(super) fn assign(spec: &GroupSpec<'_>, assigned: &mut BTreeMap<Arc<str>, Par
         }
         let (each, more) = (partitions / count, partitions % count);
         let mut next = 0;
-        for (place, (member, _)) in (0..count).zip(members) {
-            let size = each + i32::from(place < more);
+        for (index, (member, _)) in (0..count).zip(members) {
+            let size = each + i32::from(index < more);
             (next..next + size).for_each(|partition| assign_partition(assigned, member, (*topic, partition)));
             next += size;
         }
