@@ -4,7 +4,7 @@
 //! the page cache, copied once by the `pwritev` of the partition's writer. A request with one batch makes 18
 //! allocations, including those of a simulated disk: the future of the request, which is the largest, the lists of the
 //! decoder and the response, the entry in the writer's queue with its result and its drain, and the batch's new header
-//! (12 bytes; 61 with LogAppendTime). `tests/handlers/costs.rs` checks both limits. Nothing is done per record except
+//! (12 bytes; 61 with LogAppendTime). `tests/handlers/allocations.rs` checks both limits. Nothing is done per record except
 //! the validation of uncompressed records.
 
 use crate::codes::Failure;
