@@ -7,6 +7,7 @@ mod concurrent;
 mod copies;
 mod faults;
 mod log_model;
+mod membership;
 mod network;
 mod read_index;
 mod rejections;

@@ -359,7 +359,12 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
         let sum = || cluster.nodes[..2].iter().map(|node| node.metric(series)).sum::<u64>();
         eventually(&format!("{series} is {expected}"), PATIENCE, || (sum() == expected).then_some(()));
     }
+    check_missing_majority_is_shown(&mut cluster);
+}
 
+/// Takes the majority from a cluster whose third node is paused.
+fn check_missing_majority_is_shown(cluster: &mut Cluster) {
+    let home = &cluster.nodes[0];
     cluster.nodes[1].signal("STOP");
     eventually("the status names the missing majority", PATIENCE, || {
         home.ok(&["cluster", "status", "-o", "json"]).contains("less than a majority of the voters").then_some(())

@@ -49,13 +49,7 @@ impl Links {
         let found = folder_identity(disk, &settings.data_dir).await;
         let joins = found.is_none() && !settings.cluster.join.is_empty();
         let mut credentials = Credentials { listener: Some(bound), former_cluster: None, ..stored.clone() };
-        let identity = match found {
-            Some(found) => Identity::member(
-                own_id(settings, found),
-                own_token(runtime, settings, Some(found.cluster_id), &stored)?,
-            ),
-            None => Identity::joining(settings.cluster.token.clone().or_else(|| stored.token.clone())),
-        };
+        let identity = initial_identity(runtime, settings, found, &stored)?;
         let client = Client::new(runtime, identity.clone());
         let served = listener.serve(runtime, identity.clone(), services.clone());
         served.map_err(|reason| Error::Part { what: "cluster", reason })?;
@@ -63,16 +57,7 @@ impl Links {
             if bound.ip().is_loopback() && settings.cluster.advertised.is_none() {
                 joining::check_members_are_local(settings).await?;
             }
-            let address = format!("{}:{}", advertised.host, advertised.port);
-            let directory = *credentials.directory.get_or_insert_with(|| DirectoryId(random_id(runtime)));
-            // Saved before the cluster knows the id, so that a repeated start gets the same node id.
-            credentials.write(disk, &settings.data_dir).await?;
-            if !joining::join(runtime, settings, &client, (directory, address)).await? {
-                let token = own_token(runtime, settings, None, &stored)?;
-                credentials = Credentials { token: Some(token.clone()), directory: None, ..credentials };
-                credentials.write(disk, &settings.data_dir).await?;
-                identity.formed(settings.node_id, token);
-            }
+            join_or_form(runtime, settings, &client, &advertised, &mut credentials).await?;
         } else if found.is_some() {
             joining::check_member(settings, &client, stored.directory.is_some()).await?;
         } else {
@@ -96,6 +81,43 @@ impl Links {
         forming::finish(disk, data_dir).await?;
         if self.is_saved { Ok(()) } else { self.credentials.write(disk, data_dir).await }
     }
+}
+
+/// Returns the identity of the member that has the data folder `found`, or of a node that has not joined yet.
+fn initial_identity(
+    runtime: &Runtime,
+    settings: &Settings,
+    found: Option<FolderIdentity>,
+    stored: &Credentials,
+) -> Result<Identity, Error> {
+    let Some(found) = found else {
+        return Ok(Identity::joining(settings.cluster.token.clone().or_else(|| stored.token.clone())));
+    };
+    let token = own_token(runtime, settings, Some(found.cluster_id), stored)?;
+    Ok(Identity::member(own_id(settings, found), token))
+}
+
+/// Joins the configured members, or forms the cluster if this node is the first of them and all are new.
+async fn join_or_form(
+    runtime: &Runtime,
+    settings: &Settings,
+    client: &Client,
+    advertised: &Advertised,
+    credentials: &mut Credentials,
+) -> Result<(), Error> {
+    let disk = &*runtime.disk;
+    let address = format!("{}:{}", advertised.host, advertised.port);
+    let directory = *credentials.directory.get_or_insert_with(|| DirectoryId(random_id(runtime)));
+    // Saved before the cluster knows the id, so that a repeated start gets the same node id.
+    credentials.write(disk, &settings.data_dir).await?;
+    if !joining::join(runtime, settings, client, (directory, address)).await? {
+        let token = own_token(runtime, settings, None, credentials)?;
+        credentials.token = Some(token.clone());
+        credentials.directory = None;
+        credentials.write(disk, &settings.data_dir).await?;
+        client.identity().formed(settings.node_id, token);
+    }
+    Ok(())
 }
 
 /// Binds the configured address. If none is configured, a restarted node keeps its last address, and a new node takes

@@ -74,12 +74,16 @@ pub async fn join(
         if is_first && joining == waits_for.len() {
             return Ok(None);
         }
-        let now = clock.elapsed();
-        if reported.is_none_or(|reported| now - reported >= REPORT_INTERVAL) {
-            tracing::info!(nodes = waits_for.join(", "), "waiting for a node of the cluster to join");
-            reported = Some(now);
-        }
+        report_waiting(&waits_for, clock.elapsed(), &mut reported);
         clock.sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Logs the awaited nodes, at most once per [`REPORT_INTERVAL`].
+fn report_waiting(nodes: &[String], now: Duration, reported: &mut Option<Duration>) {
+    if reported.is_none_or(|reported| now - reported >= REPORT_INTERVAL) {
+        tracing::info!(nodes = nodes.join(", "), "waiting for a node of the cluster to join");
+        *reported = Some(now);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::lifecycle::identity::{ExpectedIdentity, load_or_create, lock, renew};
 use crate::log::retrying_disk::{FreeSpace, RetryingDisk};
 use crate::log::state_machine::{Published, StateMachine};
 use crate::log::store::LogStore;
-use crate::raft_types::{RaftRuntime, TypeConfig};
+use crate::raft_types::{RaftRuntime, ReplicaId, TypeConfig};
 use crate::restore::copied_folder::{FolderCheck, StartRole};
 use crate::restore::member_check::{StartState, forked, has_data};
 use crate::rpc::network::Network;
@@ -105,22 +105,17 @@ async fn build(
 ) -> Result<Handle, Error> {
     let dir = config.data_dir.join(FOLDER);
     let free_space = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
-    let patient = Arc::new(RetryingDisk { disk: runtime.disk.clone(), free_space: free_space.clone() });
-    let runtime = &Runtime { disk: patient, ..runtime.clone() };
-    let empty = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
-    let published = Published { image: watch::Sender::new(Arc::new(empty)), progress: watch::Sender::default() };
+    let runtime = &with_retrying_disk(runtime, free_space.clone());
+    let published = empty_state(&config)?;
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
     check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
     let (log_commands, reader, hard_state) = (log.commands(), log.reader(), log.hard_state());
     let mut start_state = StartState::read(&config, stored, &log, &machine).await;
     store_boot_id(&config, &log).await?;
-    let identity = check_folder(FolderCheck { runtime, config: &config, log: &log }, stored, &mut start_state).await?;
+    let identity = check_folder(runtime, &config, &log, stored, &mut start_state).await?;
     config.form &= identity.directory == stored.directory;
-    let (settings, seed) = (Arc::new(raft_config(&config)?), runtime.random.next_u64());
-    let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
-    let raft = RaftRuntime::scope(seed, Raft::new(start_state.own, settings, network, log, machine)).await;
-    let raft: Raft<TypeConfig, StateMachine> = raft.map_err(|error| Error::Stopped { reason: error.to_string() })?;
+    let raft = start_raft(runtime, &config, start_state.own, (log, machine), &published).await?;
     let (proposals, queue) = mpsc::channel(QUEUE_LEN);
     tasks.spawn_until_stopped("metadata-clock", tick_while_needed(raft.clone()));
     let handle = Handle::new(Shared {
@@ -153,14 +148,40 @@ async fn build(
     Ok(handle)
 }
 
+fn with_retrying_disk(runtime: &Runtime, free_space: Arc<FreeSpace>) -> Runtime {
+    let disk = Arc::new(RetryingDisk { disk: runtime.disk.clone(), free_space });
+    Runtime { disk, ..runtime.clone() }
+}
+
+/// Returns the state before the first entry: an image that has only the options of this node.
+fn empty_state(config: &Config) -> Result<Published, Error> {
+    let image = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
+    Ok(Published { image: watch::Sender::new(Arc::new(image)), progress: watch::Sender::default() })
+}
+
+async fn start_raft(
+    runtime: &Runtime,
+    config: &Config,
+    own: ReplicaId,
+    (log, machine): (LogStore, StateMachine),
+    published: &Published,
+) -> Result<Raft<TypeConfig, StateMachine>, Error> {
+    let settings = Arc::new(raft_config(config)?);
+    let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
+    let raft = RaftRuntime::scope(runtime.random.next_u64(), Raft::new(own, settings, network, log, machine)).await;
+    raft.map_err(|error| Error::Stopped { reason: error.to_string() })
+}
+
 /// Returns the identity under which the node starts, and notes it in `start_state`. The identity is a new one if the folder may have
 /// forgotten something.
 async fn check_folder(
-    check: FolderCheck<'_>,
+    runtime: &Runtime,
+    config: &Config,
+    log: &LogStore,
     stored: FolderIdentity,
     start_state: &mut StartState,
 ) -> Result<FolderIdentity, Error> {
-    let FolderCheck { runtime, config, log } = check;
+    let check = FolderCheck { runtime, config, log };
     if log.hard_state().get().await.forked {
         return Err(forked(config));
     }
