@@ -1,5 +1,4 @@
-//! Classifies and parses statements. Queries run in the engine, the host creates and drops streams, and all other
-//! statements are rejected with an explanation.
+//! Classifies and parses statements. A statement that is not supported is rejected with an explanation.
 
 use crate::complexity::{PositionedToken, check_depth, check_tables, split_statements, tokens};
 use crate::grammar::Postgres;

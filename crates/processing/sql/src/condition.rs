@@ -101,15 +101,8 @@ fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> R
     projection.sort_unstable();
     let fields: Vec<_> = projection.iter().map(|index| layout.schema.fields()[*index].clone()).collect();
     let narrow = named(&Arc::new(Schema::new(fields)))?;
-    let simplifier = ExprSimplifier::new(
-        SimplifyContext::builder()
-            .with_schema(Arc::new(narrow.clone()))
-            .with_config_options(state.config_options().clone())
-            .with_query_execution_start_time(state.execution_props().query_execution_start_time)
-            .build(),
-    );
     let condition = apply_rewrites(&state, condition, &narrow).map_err(explain)?;
-    let condition = simplifier.coerce(condition, &narrow).and_then(|one| simplifier.simplify(one)).map_err(explain)?;
+    let condition = simplify(&state, condition, &narrow).map_err(explain)?;
     let kind = condition.get_type(&narrow).map_err(explain)?;
     if !matches!(kind, DataType::Boolean | DataType::Null) {
         let reason = format!("{text:?} is not a condition: its type is {kind}; expected a boolean, as in amount > 100");
@@ -117,6 +110,18 @@ fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> R
     }
     let predicate = state.create_physical_expr(condition, &narrow).map_err(explain)?;
     Ok(Program { layout, projection, predicate, schemas: context.schemas.clone() })
+}
+
+/// Coerces the types of a condition, and evaluates its constants.
+fn simplify(state: &SessionState, condition: Expr, schema: &DFSchema) -> Result<Expr, DataFusionError> {
+    let simplifier = ExprSimplifier::new(
+        SimplifyContext::builder()
+            .with_schema(Arc::new(schema.clone()))
+            .with_config_options(state.config_options().clone())
+            .with_query_execution_start_time(state.execution_props().query_execution_start_time)
+            .build(),
+    );
+    simplifier.simplify(simplifier.coerce(condition, schema)?)
 }
 
 /// Applies the rewrites that give a query PostgreSQL's semantics. They precede type coercion.

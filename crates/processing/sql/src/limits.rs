@@ -1,4 +1,4 @@
-//! Limits of statements and queries.
+//! Limits of running queries.
 
 use std::time::Duration;
 
