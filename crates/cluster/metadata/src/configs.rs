@@ -26,7 +26,7 @@ const LIMITED: [(&str, &str); 9] = [
     ("share", "delivery.count.limit"),
     ("share", "partition.max.record.locks"),
 ];
-const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 

@@ -59,21 +59,25 @@ impl<'a> Election<'a> {
         topic: &Topic,
         now: &Partition,
         replicas: Vec<BrokerId>,
-        mut isr: Vec<BrokerId>,
+        isr: Vec<BrokerId>,
     ) -> Partition {
-        let required = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1).min(replicas.len());
-        let offline: Vec<BrokerId> = now.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
+        let offline = now.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
+        let adding = now.adding_after(&replicas, &isr);
+        let mut next = Partition { replicas, isr, offline, adding, ..now.clone() };
+        let required = topic.min_isr(&next);
         // Offline replicas stay as far as the minimum needs them. Otherwise the high watermark would stop, and reads with it.
-        if isr.iter().filter(|one| !offline.contains(one)).count() >= required {
-            isr.retain(|one| !offline.contains(one));
+        if next.isr.iter().filter(|one| !next.offline.contains(one)).count() >= required {
+            next.isr.retain(|one| !next.offline.contains(one));
         }
         let former = now.isr.iter().chain(&now.elr).copied();
-        let elr = former.filter(|one| replicas.contains(one) && !isr.contains(one) && !self.lost.is_of(*one)).collect();
-        let mut next = Partition { replicas, isr, elr, offline, ..now.clone() };
+        let has_left = |one: &BrokerId| next.replicas.contains(one) && !next.isr.contains(one);
+        next.elr = former.filter(|one| has_left(one) && !self.lost.is_of(*one)).collect();
         if next.isr.is_empty() {
             self.keep_last(now, &mut next);
         }
         self.elect(topic, &mut next);
+        // The new leader can be a replica that was being added.
+        next.adding.retain(|one| !next.isr.contains(one));
         if next.isr.len() >= required {
             next.elr.clear();
         }
@@ -158,5 +162,10 @@ pub(crate) fn changes(topic: &Topic, index: PartitionIndex, now: &Partition, nex
         partition: index,
         replicas: next.offline,
     });
-    std::iter::once(change).chain(eligible).chain(reports).chain(offline).collect()
+    let adding = (next.adding != now.adding).then_some(Record::AddingReplicas {
+        topic: topic.id,
+        partition: index,
+        replicas: next.adding,
+    });
+    std::iter::once(change).chain(eligible).chain(reports).chain(offline).chain(adding).collect()
 }

@@ -151,6 +151,8 @@ pub struct Partition {
     pub log_reports: Vec<LogReport>,
     /// Replicas that take no writes because of their disks. They can't join the in-sync replicas.
     pub offline: Vec<BrokerId>,
+    /// Replicas that were added to the partition and have not been in sync yet (KIP-455).
+    pub adding: Vec<BrokerId>,
 }
 
 impl Partition {

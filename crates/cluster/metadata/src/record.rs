@@ -68,6 +68,9 @@ pub enum Record {
     /// Replaces the replicas of a partition that take no writes because of their disks.
     #[serde(rename = "offline-replicas.1")]
     OfflineReplicas { topic: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId> },
+    /// Replaces the replicas that were added to a partition and have not been in sync yet.
+    #[serde(rename = "adding-replicas.1")]
+    AddingReplicas { topic: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId> },
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },

@@ -20,7 +20,7 @@ const HISTORIES: u64 = 3_000;
 /// Crashes in the search through all histories. The environment variable `REPLICATION_CRASHES` sets another number.
 const CRASHES: u8 = 1;
 /// `min.insync.replicas` of the controller and of the brokers.
-const MIN_ISR: [(i32, i32); 3] = [(1, 1), (2, 2), (2, 1)];
+const MIN_ISR: [(usize, usize); 3] = [(1, 1), (2, 2), (2, 1)];
 
 fn setting<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
     #[expect(clippy::disallowed_methods, reason = "the long form of the tests runs more histories")]

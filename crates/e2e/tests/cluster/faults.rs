@@ -95,7 +95,7 @@ fn start_node(hosts: &Hosts, host: usize, token: &str) -> Node {
         format!("cluster.join.token={token}"),
     ];
     let mut settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-    settings.extend(["allow.unauthenticated.remote=true", "min.insync.replicas=2"]);
+    settings.push("allow.unauthenticated.remote=true");
     settings.extend(["offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4"]);
     let runner = hosts.command(host, "env");
     let words = std::iter::once(runner.get_program()).chain(runner.get_args());

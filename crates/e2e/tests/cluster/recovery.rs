@@ -198,6 +198,7 @@ fn init_when_asked(folder: &Path) {
 #[test]
 fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
     let mut cluster = node_with_a_record(&[]);
+    cluster.nodes[0].ok(&["topic", "alter", "numbers", "--config", "min.insync.replicas=1"]);
     cluster.grow(3, &[]);
     take_snapshot(&cluster.nodes[0]);
     cluster.until_in_sync(3);
@@ -228,6 +229,7 @@ fn a_single_node_grows_with_the_template_of_three() {
 #[test]
 fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
     let mut cluster = node_with_a_record(&[]);
+    cluster.nodes[0].ok(&["topic", "alter", "numbers", "--config", "min.insync.replicas=1"]);
     back_up(&mut cluster.nodes[0]);
     cluster.grow(3, &[]);
     assert!(cluster.nodes[1].stop());

@@ -1,8 +1,9 @@
 //! Options as DescribeConfigs and CreateTopics return them: effective value, source and synonyms.
 
 use crate::config::NodeOption;
-use millstream_metadata::Image;
 use millstream_metadata::client_metrics::OPTIONS;
+use millstream_metadata::configs::MIN_IN_SYNC;
+use millstream_metadata::{Image, automatic_factor, default_min_isr};
 use millstream_types::{
     BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigType, GROUP_CONFIGS, ListenerOption, TOPIC_CONFIGS,
 };
@@ -92,8 +93,8 @@ fn layers(image: &Image) -> [Layer<'_>; 3] {
     ]
 }
 
-/// Returns the options of a topic with these overrides.
-pub(crate) fn of_topic(image: &Image, overrides: &BTreeMap<String, String>) -> Vec<View> {
+/// Returns the options of a topic with these overrides and this replication factor.
+pub(crate) fn of_topic(image: &Image, overrides: &BTreeMap<String, String>, replicas: usize) -> Vec<View> {
     let layers = layers(image);
     let describe = |definition: &'static ConfigDef| {
         let own = overrides.get(definition.name);
@@ -108,7 +109,18 @@ pub(crate) fn of_topic(image: &Image, overrides: &BTreeMap<String, String>) -> V
         let source = synonyms.first().map_or(Source::Default, |(_, _, source)| *source);
         View { value, source, synonyms, ..unset }
     };
-    TOPIC_CONFIGS.iter().map(describe).collect()
+    with_min_isr_default(TOPIC_CONFIGS.iter().map(describe).collect(), replicas)
+}
+
+/// Replaces the default of `min.insync.replicas` by the one for this replication factor.
+fn with_min_isr_default(mut views: Vec<View>, replicas: usize) -> Vec<View> {
+    if let Some(view) = views.iter_mut().find(|view| view.definition_name == MIN_IN_SYNC) {
+        if let Some((_, value, Source::Default)) = view.synonyms.last_mut() {
+            *value = default_min_isr(replicas).to_string();
+        }
+        *view = view.clone().with_effective_value();
+    }
+    views
 }
 
 /// Returns the broker options that determine a topic option's default: first the values set in each layer, then the
@@ -191,7 +203,7 @@ pub(crate) fn of_broker(
     views.extend(of_node(node_options, &layers));
     views.sort_by(|a, b| a.definition_name.cmp(&b.definition_name));
     views.dedup_by(|a, b| a.definition_name == b.definition_name);
-    views
+    with_min_isr_default(views, automatic_factor(image))
 }
 
 /// Returns the node's options outside of the broker, which can be set only at startup, and the overrides of single
@@ -303,9 +315,21 @@ mod tests {
     }
 
     #[test]
+    fn the_default_minimum_depends_on_the_replicas() {
+        let described = |overrides: &BTreeMap<String, String>, replicas| {
+            let view = find(&of_topic(&Image::default(), overrides, replicas), MIN_IN_SYNC);
+            (view.value.unwrap(), view.source)
+        };
+        assert_eq!(described(&BTreeMap::new(), 2), ("1".to_owned(), Source::Default));
+        assert_eq!(described(&BTreeMap::new(), 3), ("2".to_owned(), Source::Default));
+        let explicit = BTreeMap::from([(MIN_IN_SYNC.to_owned(), "1".to_owned())]);
+        assert_eq!(described(&explicit, 3), ("1".to_owned(), Source::Topic));
+    }
+
+    #[test]
     fn a_topics_own_value_hides_the_default() {
         let overrides = BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]);
-        let views = of_topic(&Image::default(), &overrides);
+        let views = of_topic(&Image::default(), &overrides, 1);
         let view = find(&views, "retention.ms");
         assert_eq!((view.value.as_deref(), view.source), (Some("5"), Source::Topic));
         assert_eq!(
@@ -346,13 +370,13 @@ mod tests {
     fn topic_inherits_static_broker_synonyms() {
         let given = BTreeMap::from([("log.retention.ms".to_owned(), "1000".to_owned())]);
         let image = Image::default().on_node(None, std::sync::Arc::new(given)).unwrap();
-        let view = find(&of_topic(&image, &BTreeMap::new()), "retention.ms");
+        let view = find(&of_topic(&image, &BTreeMap::new(), 1), "retention.ms");
         assert_eq!((view.value.as_deref(), view.source), (Some("1000"), Source::Static));
         let given = ("log.retention.ms".into(), "1000".to_owned(), Source::Static);
         let default = ("log.retention.hours".into(), "168".to_owned(), Source::Default);
         assert_eq!(view.synonyms, [given.clone(), default.clone()]);
         let overrides = BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]);
-        let view = find(&of_topic(&image, &overrides), "retention.ms");
+        let view = find(&of_topic(&image, &overrides, 1), "retention.ms");
         assert_eq!(view.synonyms, [("retention.ms".into(), "5".to_owned(), Source::Topic), given, default]);
     }
 
@@ -360,7 +384,7 @@ mod tests {
     fn coarser_synonym_is_converted_to_the_topics_unit() {
         let given = BTreeMap::from([("log.roll.hours".to_owned(), "2".to_owned())]);
         let image = Image::default().on_node(None, std::sync::Arc::new(given)).unwrap();
-        let view = find(&of_topic(&image, &BTreeMap::new()), "segment.ms");
+        let view = find(&of_topic(&image, &BTreeMap::new(), 1), "segment.ms");
         assert_eq!((view.value.as_deref(), view.source), (Some("7200000"), Source::Default));
         assert_eq!(view.synonyms, []);
     }

@@ -106,8 +106,7 @@ impl PartitionHandle {
         {
             let replica = partition.replica.lock();
             replica.check_epoch(options.leader_epoch).map_err(|error| partition.refused(error))?;
-            let min_isr = partition.log.config().min_insync_replicas;
-            replica.check_append(options.acks, min_isr).map_err(|error| partition.refused(error))?;
+            replica.check_append(options.acks).map_err(|error| partition.refused(error))?;
         }
         Appending::begin(partition, batches, &options)
     }
@@ -136,14 +135,13 @@ impl PartitionHandle {
 
     /// Returns whether every in-sync replica has the appended records.
     pub(crate) fn is_committed(&self, appended: &Appended) -> Result<bool, Error> {
-        let min_isr = self.0.log.config().min_insync_replicas;
         let replica = self.0.replica.lock();
         let (local, leader, epoch) = (replica.local(), replica.assignment().leader, replica.leader_epoch());
         if epoch != appended.leader_epoch {
             // Even if this broker leads again, a leader in between may have replaced the records.
             return Err(self.0.refused(millstream_replica::Error::NotLeader { local, leader, epoch }));
         }
-        let committed = replica.committed(appended.next_offset, min_isr).map_err(|error| self.0.refused(error))?;
+        let committed = replica.committed(appended.next_offset).map_err(|error| self.0.refused(error))?;
         Ok(committed == Committed::Yes)
     }
 
@@ -314,9 +312,8 @@ impl PartitionHandle {
             partition.note_unstable(&producers);
         }
         let mut replica = partition.replica.lock();
-        let min_isr = partition.log.config().min_insync_replicas;
         replica.start_at(partition.log.log_start());
-        replica.appended(partition.log.log_end(), min_isr);
+        replica.appended(partition.log.log_end());
         partition.tell(&replica);
         Ok(())
     }

@@ -135,13 +135,13 @@ impl Partition {
             log_end: position.offset,
             is_eligible: self.isr_changes.is_eligible(broker, broker_epoch),
         };
-        let (rules, now) = (self.sync_rules(), self.runtime.clock.elapsed());
+        let now = self.runtime.clock.elapsed();
         let mut replica = self.replica.lock();
         let went_back = replica.followers().any(|(one, known)| one == broker && position.offset < known.log_end);
         let noted = replica
             .check_epoch(position.leader_epoch)
             .and_then(|()| replica.check_readable(position.offset))
-            .and_then(|()| replica.fetched(&fetched, rules, now));
+            .and_then(|()| replica.fetched(&fetched, self.isr_changes.lag_max, now));
         let progress = noted.map_err(|error| self.refused(error))?;
         if progress.is_advanced {
             self.tell(&replica);

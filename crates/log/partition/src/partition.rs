@@ -140,7 +140,7 @@ impl Partition {
     pub(crate) fn assign(&self, assignment: &Assignment, config: &Arc<TopicConfig>) -> Option<Change> {
         self.log.set_config(config.clone());
         let mut replica = self.replica.lock();
-        let change = replica.assign(assignment, config.min_insync_replicas).ok()?;
+        let change = replica.assign(assignment).ok()?;
         self.tell(&replica);
         self.tell_role(&replica, change);
         Some(change)

@@ -249,6 +249,7 @@ pub(crate) fn give_role(shared: &Shared, partition: &Arc<Partition>) -> bool {
         partition_epoch: state.partition_epoch,
         replicas: state.replicas.clone(),
         isr: state.isr.clone(),
+        min_isr: topic.min_isr(state),
         has_eligible: !state.elr.is_empty(),
         offline: state.offline.clone(),
     };

@@ -339,13 +339,12 @@ pub(crate) fn count(shared: &Shared) {
             continue;
         };
         failed += i64::from(handle.0.log.failure().is_some());
-        let min_isr = usize::try_from(handle.0.log.config().min_insync_replicas).unwrap_or(1);
         let replica = handle.0.replica.lock();
         let assignment = replica.assignment();
         if replica.is_leader() {
             leaders += 1;
             behind += i64::from(assignment.isr.len() < assignment.replicas.len());
-            below_min += i64::from(assignment.isr.len() < min_isr);
+            below_min += i64::from(assignment.isr.len() < assignment.min_isr);
         }
     }
     let all = i64::try_from(partitions.len()).unwrap_or(i64::MAX);

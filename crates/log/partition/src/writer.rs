@@ -332,9 +332,8 @@ impl Run {
 /// epoch for the batches.
 fn check_replica(partition: &Partition, entry: &Entry) -> Result<LeaderEpoch, Error> {
     partition.check_open()?;
-    let min_isr = partition.log.config().min_insync_replicas;
     let replica = partition.replica.lock();
-    let checked = replica.check_epoch(entry.leader_epoch).and_then(|()| replica.check_append(entry.acks, min_isr));
+    let checked = replica.check_epoch(entry.leader_epoch).and_then(|()| replica.check_append(entry.acks));
     checked.map_err(|error| partition.refused(error))
 }
 

@@ -45,10 +45,9 @@ impl Written<'_> {
         snapshots.into_iter().for_each(|(at, producers)| write_snapshot(partition, at, producers));
         sync_due(partition).await?;
         partition.last_write.succeeded();
-        let min_isr = partition.log.config().min_insync_replicas;
         {
             let mut replica = partition.replica.lock();
-            if replica.appended(self.placed.next_offset, min_isr) {
+            if replica.appended(self.placed.next_offset) {
                 partition.tell(&replica);
             }
         }

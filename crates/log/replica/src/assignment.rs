@@ -15,6 +15,8 @@ pub struct Assignment {
     pub replicas: Vec<BrokerId>,
     /// In-sync replicas.
     pub isr: Vec<BrokerId>,
+    /// Effective `min.insync.replicas`. It can change without a new partition epoch.
+    pub min_isr: usize,
     /// Set while there are eligible leader replicas (KIP-966): they are out of sync, but have all committed
     /// records. The high watermark must not move then.
     pub has_eligible: bool,

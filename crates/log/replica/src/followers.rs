@@ -16,15 +16,6 @@ pub struct Fetched {
     pub is_eligible: bool,
 }
 
-/// Settings that decide which followers are in sync.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SyncRules {
-    /// `min.insync.replicas` of the topic.
-    pub min_isr: i32,
-    /// `replica.lag.time.max.ms`.
-    pub lag_max: Duration,
-}
-
 /// Progress of one follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Follower {

@@ -15,6 +15,6 @@ mod state;
 
 pub use assignment::{Assignment, Change};
 pub use error::Error;
-pub use followers::{Fetched, Follower, SyncRules};
+pub use followers::{Fetched, Follower};
 pub use state::isr::{IsrRequest, Progress};
 pub use state::{Acks, Committed, Replica};

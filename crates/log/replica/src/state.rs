@@ -53,6 +53,7 @@ impl Replica {
             partition_epoch: -1,
             replicas: Vec::new(),
             isr: Vec::new(),
+            min_isr: 0,
             has_eligible: false,
             offline: Vec::new(),
         };
@@ -69,11 +70,11 @@ impl Replica {
         }
     }
 
-    /// Applies an assignment from the quorum. `min_isr` is the topic's `min.insync.replicas`.
+    /// Applies an assignment from the quorum.
     ///
     /// # Errors
     /// [`Error::StaleAssignment`] if a newer one was already applied.
-    pub fn assign(&mut self, assignment: &Assignment, min_isr: i32) -> Result<Change, Error> {
+    pub fn assign(&mut self, assignment: &Assignment) -> Result<Change, Error> {
         let (given, current) = (assignment.leader_epoch, self.assignment.leader_epoch);
         let is_older = assignment.partition_epoch < self.assignment.partition_epoch;
         if given < current || (given == current && is_older) {
@@ -82,13 +83,16 @@ impl Replica {
         if *assignment == self.assignment {
             return Ok(Change::None);
         }
+        // If only the minimum has changed, the quorum can still accept the requested change.
+        if given != current || assignment.partition_epoch != self.assignment.partition_epoch {
+            self.requested_isr = None;
+        }
         self.assignment = assignment.clone();
-        self.requested_isr = None;
         if given == current {
             if self.is_leader() {
                 self.followers.set(&assignment.replicas, self.local);
             }
-            self.advance(min_isr);
+            self.advance();
             return Ok(Change::Members);
         }
         self.followers = Followers::default();
@@ -98,7 +102,7 @@ impl Replica {
         self.epoch_start = self.log_end;
         // A follower holds back the high watermark until its first fetch.
         self.followers.set(&assignment.replicas, self.local);
-        self.advance(min_isr);
+        self.advance();
         Ok(Change::Leads { epoch: given, start: self.log_end })
     }
 
@@ -108,9 +112,9 @@ impl Replica {
     /// Replicas of a requested change count as in sync until the quorum has decided, because it may have committed the
     /// change already (KIP-497). Followers that keep up count too. Otherwise the high watermark would always be ahead of a
     /// follower, which could never join.
-    fn advance(&mut self, min_isr: i32) -> bool {
+    fn advance(&mut self) -> bool {
         // The controller decides with its own value of the minimum, so both conditions count.
-        let is_held = self.assignment.has_eligible || self.assignment.isr.len() < self.required(min_isr);
+        let is_held = self.assignment.has_eligible || self.assignment.isr.len() < self.assignment.min_isr;
         if !self.is_leader() || is_held {
             return false;
         }
@@ -133,19 +137,14 @@ impl Replica {
         requested || self.assignment.isr.contains(&broker)
     }
 
-    /// Kafka's effective `min.insync.replicas`: never more than the number of replicas.
-    fn required(&self, min_isr: i32) -> usize {
-        usize::try_from(min_isr).unwrap_or(1).min(self.assignment.replicas.len())
-    }
-
     /// Checks, before a write, that this broker leads and that enough replicas are in sync for `acks`. Returns the
     /// leader epoch for the batch.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::NotEnoughReplicas`].
-    pub fn check_append(&self, acks: Acks, min_isr: i32) -> Result<LeaderEpoch, Error> {
+    pub fn check_append(&self, acks: Acks) -> Result<LeaderEpoch, Error> {
         self.check_leader()?;
-        let (in_sync, required) = (self.assignment.isr.len(), self.required(min_isr));
+        let (in_sync, required) = (self.assignment.isr.len(), self.assignment.min_isr);
         if acks == Acks::All && in_sync < required {
             return Err(Error::NotEnoughReplicas { in_sync, required });
         }
@@ -193,9 +192,9 @@ impl Replica {
     }
 
     /// Updates the log end after a local append. Returns whether the high watermark moved.
-    pub fn appended(&mut self, log_end: Offset, min_isr: i32) -> bool {
+    pub fn appended(&mut self, log_end: Offset) -> bool {
         self.log_end = log_end;
-        self.advance(min_isr)
+        self.advance()
     }
 
     /// Updates the log end after a local truncation. If a replica lost its oldest records and fetches them again, the new end is below its
@@ -237,14 +236,14 @@ impl Replica {
     ///
     /// # Errors
     /// [`Error::NotLeader`] after a leader change, [`Error::NotEnoughReplicasAfterAppend`].
-    pub fn committed(&self, next: Offset, min_isr: i32) -> Result<Committed, Error> {
+    pub fn committed(&self, next: Offset) -> Result<Committed, Error> {
         self.check_leader()?;
         if self.high_watermark < next {
             return Ok(Committed::Waiting);
         }
         // As in Kafka, a replica that is about to join counts.
         let in_sync = self.assignment.isr.len().max(self.requested_isr.as_ref().map_or(0, Vec::len));
-        let required = self.required(min_isr);
+        let required = self.assignment.min_isr;
         if in_sync < required {
             return Err(Error::NotEnoughReplicasAfterAppend { in_sync, required });
         }

@@ -1,7 +1,7 @@
 //! Table tests of the replica state: state, event, expected result.
 
 use super::*;
-use crate::{Fetched, SyncRules};
+use crate::Fetched;
 use millstream_types::BrokerEpoch;
 use proptest::prelude::*;
 use std::time::Duration;
@@ -18,6 +18,7 @@ fn assignment(leader: BrokerId, epoch: i32, replicas: &[BrokerId], isr: &[Broker
         partition_epoch: epoch,
         replicas,
         isr,
+        min_isr: 1,
         has_eligible: false,
         offline: Vec::new(),
     }
@@ -26,12 +27,12 @@ fn assignment(leader: BrokerId, epoch: i32, replicas: &[BrokerId], isr: &[Broker
 fn replica(log_end: i64, assignments: &[Assignment]) -> Replica {
     let mut replica = Replica::new(ME, Offset(0), Offset(log_end), Offset(0));
     for assignment in assignments {
-        replica.assign(assignment, 1).unwrap();
+        replica.assign(assignment).unwrap();
     }
     replica
 }
 
-const RULES: SyncRules = SyncRules { min_isr: 1, lag_max: Duration::from_secs(30) };
+const LAG_MAX: Duration = Duration::from_secs(30);
 
 fn fetch(leader: &mut Replica, broker: BrokerId, log_end: i64) -> Result<bool, Error> {
     let fetched = Fetched {
@@ -41,7 +42,7 @@ fn fetch(leader: &mut Replica, broker: BrokerId, log_end: i64) -> Result<bool, E
         log_end: Offset(log_end),
         is_eligible: false,
     };
-    leader.fetched(&fetched, RULES, Duration::ZERO).map(|progress| progress.is_advanced)
+    leader.fetched(&fetched, LAG_MAX, Duration::ZERO).map(|progress| progress.is_advanced)
 }
 
 fn alone(epoch: i32) -> Assignment {
@@ -52,15 +53,15 @@ fn alone(epoch: i32) -> Assignment {
 fn a_single_replicas_high_watermark_is_its_log_end() {
     let mut replica = replica(7, &[alone(0)]);
     assert_eq!(replica.high_watermark(), Offset(7));
-    assert!(replica.appended(Offset(9), 1));
+    assert!(replica.appended(Offset(9)));
     assert_eq!((replica.log_end(), replica.high_watermark()), (Offset(9), Offset(9)));
 }
 
 #[test]
 fn leading_starts_the_epoch_at_the_log_end() {
     let mut replica = Replica::new(ME, Offset(0), Offset(5), Offset(3));
-    assert_eq!(replica.assign(&alone(4), 1), Ok(Change::Leads { epoch: LeaderEpoch(4), start: Offset(5) }));
-    assert_eq!(replica.assign(&alone(4), 1), Ok(Change::None));
+    assert_eq!(replica.assign(&alone(4)), Ok(Change::Leads { epoch: LeaderEpoch(4), start: Offset(5) }));
+    assert_eq!(replica.assign(&alone(4)), Ok(Change::None));
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn an_assignment_changes_what_it_says() {
         (alone(3), Change::Leads { epoch: LeaderEpoch(3), start: Offset(0) }),
     ];
     for (given, change) in table {
-        assert_eq!(replica(0, &[alone(1)]).assign(&given, 1), Ok(change), "{given:?}");
+        assert_eq!(replica(0, &[alone(1)]).assign(&given), Ok(change), "{given:?}");
     }
 }
 
@@ -83,7 +84,7 @@ fn an_assignment_changes_what_it_says() {
 fn a_stale_assignment_is_refused() {
     let mut replica = replica(0, &[alone(5)]);
     let (given, current) = (LeaderEpoch(4), LeaderEpoch(5));
-    assert_eq!(replica.assign(&alone(4), 1), Err(Error::StaleAssignment { given, current }));
+    assert_eq!(replica.assign(&alone(4)), Err(Error::StaleAssignment { given, current }));
     assert_eq!(replica.leader_epoch(), current);
 }
 
@@ -100,53 +101,54 @@ fn epochs_are_fenced_or_unknown() {
 #[test]
 fn only_the_leader_appends() {
     let unassigned = Replica::new(ME, Offset(0), Offset(0), Offset(0));
-    assert!(matches!(unassigned.check_append(Acks::Leader, 1), Err(Error::NotLeader { .. })));
+    assert!(matches!(unassigned.check_append(Acks::Leader), Err(Error::NotLeader { .. })));
     let follower = replica(0, &[assignment(OTHER, 1, &[ME, OTHER], &[OTHER])]);
     let refused = Error::NotLeader { local: ME, leader: OTHER, epoch: LeaderEpoch(1) };
-    assert_eq!(follower.check_append(Acks::None, 1), Err(refused));
-    assert_eq!(replica(0, &[alone(3)]).check_append(Acks::All, 1), Ok(LeaderEpoch(3)));
+    assert_eq!(follower.check_append(Acks::None), Err(refused));
+    assert_eq!(replica(0, &[alone(3)]).check_append(Acks::All), Ok(LeaderEpoch(3)));
 }
 
 #[test]
 fn acks_all_needs_the_minimum_in_sync() {
-    let lonely = replica(0, &[assignment(ME, 1, &[ME, OTHER, THIRD], &[ME])]);
-    assert_eq!(lonely.check_append(Acks::All, 2), Err(Error::NotEnoughReplicas { in_sync: 1, required: 2 }));
-    assert_eq!(lonely.check_append(Acks::Leader, 2), Ok(LeaderEpoch(1)));
-    // The minimum is capped at the number of replicas, so that a topic with one replica stays writable.
-    assert_eq!(replica(0, &[alone(1)]).check_append(Acks::All, 2), Ok(LeaderEpoch(1)));
+    let lonely = replica(0, &[Assignment { min_isr: 2, ..assignment(ME, 1, &[ME, OTHER, THIRD], &[ME]) }]);
+    assert_eq!(lonely.check_append(Acks::All), Err(Error::NotEnoughReplicas { in_sync: 1, required: 2 }));
+    assert_eq!(lonely.check_append(Acks::Leader), Ok(LeaderEpoch(1)));
 }
 
 #[test]
 fn the_slowest_in_sync_replica_holds_the_high_watermark() {
     let mut leader = replica(0, &[assignment(ME, 1, &[ME, OTHER, THIRD], &[ME, OTHER])]);
-    assert!(!leader.appended(Offset(10), 1));
+    assert!(!leader.appended(Offset(10)));
     assert_eq!(leader.high_watermark(), Offset(0));
     assert_eq!(fetch(&mut leader, THIRD, 10), Ok(false), "not in sync: it does not count");
     assert_eq!(fetch(&mut leader, OTHER, 4), Ok(true));
     assert_eq!(leader.high_watermark(), Offset(4));
-    assert_eq!(leader.committed(Offset(4), 1), Ok(Committed::Yes));
-    assert_eq!(leader.committed(Offset(5), 1), Ok(Committed::Waiting));
-    leader.assign(&assignment(ME, 1, &[ME, OTHER, THIRD], &[ME]), 1).unwrap();
+    assert_eq!(leader.committed(Offset(4)), Ok(Committed::Yes));
+    assert_eq!(leader.committed(Offset(5)), Ok(Committed::Waiting));
+    leader.assign(&assignment(ME, 1, &[ME, OTHER, THIRD], &[ME])).unwrap();
     assert_eq!(leader.high_watermark(), Offset(10), "the slow one left the in-sync set");
 }
 
 #[test]
 fn below_the_minimum_the_high_watermark_stands_still() {
-    let mut leader = replica(0, &[assignment(ME, 1, &[ME, OTHER], &[ME])]);
-    assert!(!leader.appended(Offset(3), 2));
-    assert_eq!(leader.committed(Offset(3), 2), Ok(Committed::Waiting));
-    assert!(leader.appended(Offset(3), 1));
+    let with_minimum = |min_isr| Assignment { min_isr, ..assignment(ME, 1, &[ME, OTHER], &[ME]) };
+    let mut leader = replica(0, &[with_minimum(2)]);
+    assert!(!leader.appended(Offset(3)));
+    assert_eq!(leader.committed(Offset(3)), Ok(Committed::Waiting));
+    leader.assign(&with_minimum(1)).unwrap();
+    assert_eq!(leader.high_watermark(), Offset(3));
+    leader.assign(&with_minimum(2)).unwrap();
     let too_few = Error::NotEnoughReplicasAfterAppend { in_sync: 1, required: 2 };
-    assert_eq!(leader.committed(Offset(3), 2), Err(too_few));
+    assert_eq!(leader.committed(Offset(3)), Err(too_few));
 }
 
 #[test]
 fn a_new_leader_knows_the_high_watermark_after_its_followers_have_fetched() {
     let mut leader = Replica::new(ME, Offset(0), Offset(9), Offset(4));
-    leader.assign(&assignment(ME, 3, &[ME, OTHER], &[ME, OTHER]), 1).unwrap();
+    leader.assign(&assignment(ME, 3, &[ME, OTHER], &[ME, OTHER])).unwrap();
     let unknown = Error::OffsetNotAvailable { high_watermark: Offset(4), needed: Offset(9) };
     assert_eq!(leader.check_high_watermark(), Err(unknown));
-    leader.appended(Offset(12), 1);
+    leader.appended(Offset(12));
     fetch(&mut leader, OTHER, 9).unwrap();
     assert_eq!(leader.check_high_watermark(), Ok(()), "later records do not count");
     assert_eq!(replica(7, &[alone(1)]).check_high_watermark(), Ok(()));
@@ -190,11 +192,11 @@ proptest! {
         for (event, by) in events {
             let before = leader.high_watermark();
             match event {
-                0 => drop(leader.appended(leader.log_end() + by, 1)),
+                0 => drop(leader.appended(leader.log_end() + by)),
                 1 => { let end = leader.log_end().0; fetch(&mut leader, OTHER, by.min(end)).unwrap(); }
                 2 => leader.start_at(Offset(by).min(leader.high_watermark())),
                 _ => { let isr: &[BrokerId] = if by % 2 == 0 { &[ME] } else { &[ME, OTHER] };
-                       leader.assign(&assignment(ME, 1, &[ME, OTHER], isr), 1).unwrap(); }
+                       leader.assign(&assignment(ME, 1, &[ME, OTHER], isr)).unwrap(); }
             }
             prop_assert!(leader.log_start() <= leader.high_watermark());
             prop_assert!(leader.high_watermark() <= leader.log_end());

@@ -7,7 +7,7 @@ use millstream_metadata::leaders::Elect;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, automatic_factor};
 use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
-use millstream_types::{BrokerId, TopicConfig, TopicPartition};
+use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 
 /// Number of elections that wait for the controller together.
@@ -136,7 +136,7 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         for partition in topic.partitions.iter().filter(|one| one.isr.contains(&node)) {
             match others(partition) {
                 0 => offline += 1,
-                left if left < needed(&topic.config) => read_only += 1,
+                left if left < topic.min_isr(partition) => read_only += 1,
                 _ => {}
             }
         }
@@ -157,8 +157,4 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         risks.push(format!("{risk}, so none could take over"));
     }
     if risks.is_empty() { String::new() } else { format!("without it: {}", risks.join("; ")) }
-}
-
-fn needed(config: &TopicConfig) -> usize {
-    usize::try_from(config.min_insync_replicas).unwrap_or(0)
 }

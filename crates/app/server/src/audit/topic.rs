@@ -4,10 +4,10 @@ use crate::adapters::topics::LogTopics;
 use crate::cluster::cluster_address;
 use crate::settings::AuditRetention;
 use bytes::Bytes;
-use millstream_metadata::Topic;
 use millstream_metadata::access::AUDIT_TOPIC;
 use millstream_metadata::configs::{Replace, Resource};
 use millstream_metadata::topics::TopicRef;
+use millstream_metadata::{Topic, automatic_factor, default_min_isr};
 use millstream_peer::Client;
 use millstream_record::Columns;
 use millstream_task::Topics;
@@ -43,7 +43,10 @@ impl AuditTopic {
     pub async fn append(&self, lines: &[u8]) -> Result<(), String> {
         let id = match self.topics.quorum.image().topic_named(AUDIT_TOPIC) {
             Some(topic) => self.configure(topic).await.map(|()| topic.id)?,
-            None => self.topics.create(AUDIT_TOPIC, 1, &self.options()).await.map_err(|error| error.to_string())?.id,
+            None => {
+                let options = self.options(automatic_factor(&self.topics.quorum.image()));
+                self.topics.create(AUDIT_TOPIC, 1, &options).await.map_err(|error| error.to_string())?.id
+            }
         };
         let (mut records, now) = (Columns::default(), self.topics.runtime.clock.now());
         lines.split(|byte| *byte == b'\n').for_each(|line| records.push(now.0, None, Some(line), []));
@@ -52,7 +55,7 @@ impl AuditTopic {
     }
 
     async fn configure(&self, topic: &Topic) -> Result<(), String> {
-        let options = self.options();
+        let options = self.options(topic.replication_factor());
         if topic.overrides == options {
             return Ok(());
         }
@@ -61,12 +64,12 @@ impl AuditTopic {
     }
 
     /// Options of the topic. They are set so that changed defaults of the brokers cannot erase or block the log.
-    fn options(&self) -> BTreeMap<String, String> {
+    fn options(&self, replicas: usize) -> BTreeMap<String, String> {
         let options = [
             ("cleanup.policy", "delete".to_owned()),
             ("max.message.bytes", (1 << 20).to_string()),
             ("message.timestamp.type", "LogAppendTime".to_owned()),
-            ("min.insync.replicas", "1".to_owned()),
+            ("min.insync.replicas", default_min_isr(replicas).to_string()),
             ("retention.bytes", self.retention.bytes.to_string()),
             ("retention.ms", self.retention.ms.to_string()),
             ("segment.bytes", (64 << 20).to_string()),

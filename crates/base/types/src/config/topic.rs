@@ -167,7 +167,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "min.insync.replicas",
         Int,
         "1",
-        "Minimum number of in-sync replicas for a write with acks=all. A higher value protects against more failures and refuses writes sooner.",
+        "Minimum number of in-sync replicas for a write with acks=all. Unless it is set, it is 2 for partitions with three or more replicas, and 1 for others. A higher value protects against more failures and refuses writes sooner.",
     )
     .min(1)
     .synonym("min.insync.replicas"),
@@ -264,7 +264,8 @@ pub struct TopicConfig {
     pub log_append_time: bool,
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: i64,
-    pub min_insync_replicas: i32,
+    /// `None` if the option is not set. Its default depends on the replicas of a partition.
+    pub min_insync_replicas: Option<usize>,
     pub preallocate: bool,
     pub remote_log_copy_disable: bool,
     pub remote_log_delete_on_disable: bool,
@@ -331,7 +332,7 @@ impl TopicConfig {
             log_append_time: values.text("message.timestamp.type")? == "LogAppendTime",
             min_cleanable_dirty_ratio: values.parsed("min.cleanable.dirty.ratio")?,
             min_compaction_lag_ms: values.parsed("min.compaction.lag.ms")?,
-            min_insync_replicas: values.parsed("min.insync.replicas")?,
+            min_insync_replicas: values.parsed_if_set("min.insync.replicas")?,
             preallocate: values.parsed("preallocate")?,
             remote_log_copy_disable: values.parsed("remote.log.copy.disable")?,
             remote_log_delete_on_disable: values.parsed("remote.log.delete.on.disable")?,
@@ -353,6 +354,10 @@ impl Values {
     fn text(&self, name: &str) -> Result<&str, ConfigError> {
         let def = TopicConfig::definition(name)?;
         Ok(self.0.get(name).map_or(def.default, String::as_str))
+    }
+
+    fn parsed_if_set<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ConfigError> {
+        self.0.contains_key(name).then(|| self.parsed(name)).transpose()
     }
 
     fn parsed<T: std::str::FromStr>(&self, name: &str) -> Result<T, ConfigError> {

@@ -46,6 +46,9 @@ impl Image {
             Record::OfflineReplicas { topic, partition, replicas } => {
                 self.partition_mut(*topic, *partition)?.offline.clone_from(replicas);
             }
+            Record::AddingReplicas { topic, partition, replicas } => {
+                self.partition_mut(*topic, *partition)?.adding.clone_from(replicas);
+            }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::Home { broker } => self.home = *broker,
             Record::Node { node, directory } => {
@@ -136,6 +139,7 @@ impl Image {
             elr: Vec::new(),
             log_reports: Vec::new(),
             offline: Vec::new(),
+            adding: Vec::new(),
         });
         Ok(())
     }

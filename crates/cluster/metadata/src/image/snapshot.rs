@@ -87,6 +87,7 @@ impl Image {
             let fixed = topic.fixed_replication.then_some(Record::FixedReplication { topic: topic.id });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
+                .chain(adding_records(topic))
                 .chain(crate::log_reports::records(topic))
                 .chain(crate::offline_replicas::records(topic));
             std::iter::once(head).chain(fixed).chain(partitions).chain(config_records(topic))
@@ -163,6 +164,15 @@ fn eligible_records(topic: &Topic) -> impl Iterator<Item = Record> {
     let some = topic.partitions().filter(|(_, partition)| !partition.elr.is_empty());
     some.map(|(index, partition)| {
         Record::EligibleLeaders(EligibleLeaders { topic: topic.id, partition: index, replicas: partition.elr.clone() })
+    })
+}
+
+fn adding_records(topic: &Topic) -> impl Iterator<Item = Record> {
+    let growing = topic.partitions().filter(|(_, state)| !state.adding.is_empty());
+    growing.map(|(partition, state)| Record::AddingReplicas {
+        topic: topic.id,
+        partition,
+        replicas: state.adding.clone(),
     })
 }
 

@@ -87,6 +87,10 @@ fn stored_texts_of_clusters_are_golden() {
             r#"[{"offline-replicas.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"replicas":[2]}}]"#,
         ),
         (
+            Record::AddingReplicas { topic: id, partition: PartitionIndex(0), replicas: vec![BrokerId(2)] },
+            r#"[{"adding-replicas.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"replicas":[2]}}]"#,
+        ),
+        (
             Record::FixedReplication { topic: id },
             r#"[{"fixed-replication.1":{"topic":"00000000-0000-0000-0000-000000000001"}}]"#,
         ),

@@ -1,5 +1,9 @@
 //! A cluster of several nodes: home, in-sync replicas, eligible leaders and the number of replicas.
 
+mod log_reports;
+mod min_isr;
+mod offline_replicas;
+
 use super::{assigned, commit, create};
 use crate::brokers::tests::{registration, unfence};
 use crate::brokers::{Register, fence, form_cluster, register, unregister};
@@ -17,6 +21,7 @@ use millstream_types::{
 use uuid::Uuid;
 
 const HOME: BrokerId = BrokerId(1);
+const MINIMUM_OF_ONE: &[(&str, &str)] = &[("min.insync.replicas", "1")];
 
 fn directory(id: i32) -> DirectoryId {
     registration(id, 1, None).directory
@@ -41,6 +46,14 @@ fn cluster(nodes: i32) -> Image {
         unfence(&mut image, id);
     }
     image
+}
+
+fn add_node(image: &mut Image, id: i32) {
+    let joined = join(image, &joining(id));
+    commit(image, joined);
+    let registered = register(image, &registration(id, 1, None));
+    commit(image, registered);
+    unfence(image, id);
 }
 
 fn topic(image: &mut Image, layout: Layout, options: &[(&str, &str)]) {
@@ -189,7 +202,7 @@ fn the_next_home_of_five_brokers_leads_every_partition() {
 #[test]
 fn a_home_broker_gets_the_replicas_that_it_lacks() {
     let mut image = cluster(4);
-    topic(&mut image, Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: 4 }, &[]);
+    topic(&mut image, Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: 4 }, MINIMUM_OF_ONE);
     // With these partitions, broker 4 stays the better home.
     let other = topics::create(&image, &Create { layout: assigned(&[&[4, 1], &[4, 2]]), ..create("other", 2) });
     commit(&mut image, other);
@@ -209,7 +222,7 @@ fn a_home_broker_gets_the_replicas_that_it_lacks() {
 #[test]
 fn a_home_broker_that_gets_in_sync_takes_over() {
     let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[2, 3, 1]]), &[]);
+    topic(&mut image, assigned(&[&[2, 3, 1]]), MINIMUM_OF_ONE);
     assert_eq!(seen(&image).0, 2, "an assignment decides the first leader");
     stop(&mut image, 3);
     assert_eq!(seen(&image).0, 1, "the next change moves the leadership home");
@@ -267,125 +280,10 @@ fn a_late_copy_of_a_refused_isr_change_is_refused() {
     assert!(matches!(alter_isr(&mut image, &both), Err(IsrRefused::StalePartitionEpoch { .. })));
 }
 
-/// Reports a log whose records up to `end` are committed.
-fn report(image: &mut Image, id: i32, end: i64, has_lost_records: bool) {
-    let (broker, log_end) = (BrokerId(id), Offset(end));
-    let (last_epoch, epochs) = (LeaderEpoch(0), Vec::new());
-    send(image, &LogReport { broker, last_epoch, log_end, high_watermark: log_end, has_lost_records, epochs });
-}
-
-/// First offsets of the epochs 0, 1, … of a log, its end and its high watermark.
-type Intact = (&'static [i64], i64, i64);
-
-fn report_intact(image: &mut Image, id: i32, (starts, end, committed): Intact) {
-    let epochs: Vec<_> = (0..).map(LeaderEpoch).zip(starts.iter().copied().map(Offset)).collect();
-    let last_epoch = epochs.last().map_or(LeaderEpoch::NONE, |(epoch, _)| *epoch);
-    let (broker, log_end, high_watermark) = (BrokerId(id), Offset(end), Offset(committed));
-    send(image, &LogReport { broker, last_epoch, log_end, high_watermark, has_lost_records: false, epochs });
-}
-
-fn send(image: &mut Image, log: &LogReport) {
-    let (broker, broker_epoch) = (log.broker, epoch(image, log.broker.0));
-    let of = |leader_epoch| ReportLogs { broker, broker_epoch, logs: vec![(first(), leader_epoch, log.clone())] };
-    let stale = of(LeaderEpoch::NONE).decide(image).unwrap();
-    assert!(!stale.answer && stale.records.is_empty());
-    let decided = of(state(image).leader_epoch).decide(image);
-    assert!(commit(image, decided));
-}
-
-#[test]
-fn only_a_complete_log_follows_the_last_in_sync_replica() {
-    for (ends, leader) in [([5, 7], 3), ([8, 7], 2), ([5, 6], -1)] {
-        let mut image = cluster(3);
-        topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
-        let alone = request(&image, &[1]);
-        alter_isr(&mut image, &alone).unwrap();
-        report(&mut image, 1, 7, true);
-        report(&mut image, 2, ends[0], false);
-        assert_eq!(seen(&image), (-1, vec![], vec![]), "broker 3 may have more");
-        let mut restored = Image::default();
-        restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
-        assert_eq!(restored, image, "a snapshot keeps the reports");
-        report(&mut image, 3, ends[1], false);
-        assert_eq!(seen(&image).0, leader, "{ends:?}");
-        report(&mut image, 1, 7, false);
-        assert_eq!(seen(&image).0, leader.max(1), "restored files count if nobody leads");
-        assert_eq!(state(&image).log_reports, []);
-    }
-}
-
-/// Cluster whose brokers have stopped in the order 3, 2, 1. The partition is in leader epoch 1.
-fn stopped_in_turn(min_isr: &str) -> Image {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", min_isr)]);
-    [3, 2, 1].into_iter().for_each(|id| stop(&mut image, id));
-    image
-}
-
-#[test]
-fn a_log_that_continues_the_last_in_sync_replica_takes_its_place() {
-    let cases: [(Intact, Intact, i32); 9] = [
-        ((&[0], 5, 5), (&[0], 6, 0), 2),
-        ((&[0], 5, 5), (&[0], 5, 5), 1),
-        ((&[0], 5, 0), (&[0, 5], 9, 0), 2),
-        ((&[], 0, 0), (&[0], 9, 0), 2),
-        ((&[], 5, 5), (&[5], 9, 5), 2),
-        // The logs differ from offset 4 on.
-        ((&[0], 5, 2), (&[0, 4], 9, 6), 2),
-        ((&[0], 5, 2), (&[0, 4], 9, 4), 1),
-        ((&[0, 3], 5, 5), (&[0], 9, 9), 1),
-        ((&[0], 5, 5), (&[0, 5, 6], 9, 9), 1),
-    ];
-    for (own, other, candidate) in cases {
-        for order in [[(1, own), (2, other)], [(2, other), (1, own)]] {
-            let mut image = stopped_in_turn("1");
-            order.into_iter().for_each(|(id, log)| report_intact(&mut image, id, log));
-            assert_eq!(seen(&image), (-1, vec![candidate], vec![]), "{order:?}");
-            [1, 2].into_iter().for_each(|id| unfence(&mut image, id));
-            assert_eq!((seen(&image).0, state(&image).log_reports.len()), (candidate, 0));
-        }
-    }
-}
-
-#[test]
-fn an_absent_eligible_replica_is_awaited_if_committed_records_are_missing() {
-    for (committed, expected) in [(5, (-1, vec![3], vec![2])), (6, (-1, vec![2], vec![]))] {
-        let mut image = stopped_in_turn("2");
-        report_intact(&mut image, 1, (&[0], 5, 5));
-        report_intact(&mut image, 3, (&[0], 7, committed));
-        assert_eq!(seen(&image), expected);
-    }
-}
-
-#[test]
-fn a_starting_candidate_waits_for_reports_of_the_current_processes() {
-    let mut image = stopped_in_turn("1");
-    let awaited =
-        |image: &Image, id| AwaitedBrokers::of(image, BrokerId(id)).reporters.iter().map(|id| id.0).collect::<Vec<_>>();
-    assert_eq!((awaited(&image, 1), awaited(&image, 2)), (vec![1, 2, 3], vec![]));
-    report_intact(&mut image, 2, (&[0], 9, 9));
-    assert_eq!(awaited(&image, 1), [1, 3]);
-    restart(&mut image, 2, |request| request.lost_writes = true);
-    assert_eq!(awaited(&image, 1), [1, 2, 3]);
-}
-
-#[test]
-fn reports_do_not_replace_a_last_in_sync_replica_with_a_new_disk() {
-    let mut image = stopped_in_turn("1");
-    (1..=3).for_each(|id| report_intact(&mut image, id, (&[0], 10 - i64::from(id), 0)));
-    restart(&mut image, 1, |request| request.directory = DirectoryId(Uuid::from_u128(77)));
-    (1..=3).for_each(|id| report_intact(&mut image, id, (&[0], i64::from(id), 0)));
-    [2, 3].into_iter().for_each(|id| unfence(&mut image, id));
-    assert_eq!(seen(&image), (-1, vec![], vec![]));
-    let elected = elect(&image, Elect { partition: first(), unclean: true });
-    commit(&mut image, elected);
-    assert_eq!(seen(&image), (3, vec![3], vec![]), "an unclean election takes the longest log");
-}
-
 #[test]
 fn replicas_that_leave_below_the_minimum_stay_eligible() {
     let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", "2")]);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     stop(&mut image, 3);
     assert_eq!(seen(&image), (1, vec![1, 2], vec![]), "the high watermark still moves, so broker 3 falls behind");
     stop(&mut image, 2);
@@ -469,11 +367,7 @@ fn topics_grow_with_the_cluster_unless_their_factor_is_fixed() {
     let mut image = cluster(1);
     topic(&mut image, Layout::Counts { partitions: 2, replication_factor: 1, draw: 1 }, &[]);
     for id in [2, 3, 4] {
-        let joined = join(&image, &joining(id));
-        commit(&mut image, joined);
-        let registered = register(&image, &registration(id, 1, None));
-        commit(&mut image, registered);
-        unfence(&mut image, id);
+        add_node(&mut image, id);
         if id == 2 {
             let fixed = Create { name: "fixed".into(), ..create("fixed", 2) };
             let created = topics::create(&image, &fixed);
@@ -491,7 +385,7 @@ fn topics_grow_with_the_cluster_unless_their_factor_is_fixed() {
 #[test]
 fn a_removed_broker_leaves_its_replicas_to_others() {
     let mut image = cluster(4);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), MINIMUM_OF_ONE);
     stop(&mut image, 3);
     let gone = unregister(&image, BrokerId(3));
     commit(&mut image, gone);
@@ -501,62 +395,4 @@ fn a_removed_broker_leaves_its_replicas_to_others() {
     stop(&mut image, 1);
     let refused = unregister(&image, HOME).unwrap_err().to_string();
     assert!(refused.contains("broker 1 has the only complete copy of t-0"), "{refused}");
-}
-
-fn report_disk(image: &mut Image, id: i32, health: ReplicaHealth) {
-    let (broker, broker_epoch) = (BrokerId(id), epoch(image, id));
-    let decided = ReportOffline { broker, broker_epoch, replicas: vec![(first(), health)] }.decide(image);
-    commit(image, decided);
-}
-
-#[test]
-fn an_offline_replica_gives_up_the_home_and_rejoins_only_when_it_works() {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
-    report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
-    assert_eq!((seen(&image), image.home(), image.is_alive(HOME)), ((2, vec![2, 3], vec![]), BrokerId(2), true));
-    let rejoin = |image: &mut Image| alter_isr(image, &request(image, &[2, 3, 1]));
-    assert_eq!(rejoin(&mut image), Err(IsrRefused::Ineligible { broker: HOME }));
-    report_disk(&mut image, 1, ReplicaHealth::Online);
-    assert_eq!((rejoin(&mut image), image.home()), (Ok(()), BrokerId(2)));
-}
-
-#[test]
-fn full_disks_on_all_nodes_keep_the_minimum_in_sync_until_others_have_room() {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", "2")]);
-    (1..=3).for_each(|id| report_disk(&mut image, id, ReplicaHealth::ReadOnly));
-    assert_eq!((seen(&image), image.home()), ((3, vec![2, 3], vec![]), BrokerId(3)));
-    report_disk(&mut image, 1, ReplicaHealth::Online);
-    let joins = request(&image, &[2, 3, 1]);
-    alter_isr(&mut image, &joins).unwrap();
-    assert_eq!((seen(&image), image.home()), ((1, vec![2, 3, 1], vec![]), HOME));
-    report_disk(&mut image, 2, ReplicaHealth::Online);
-    assert_eq!(seen(&image), (1, vec![2, 1], vec![]));
-}
-
-#[test]
-fn the_home_returns_to_the_node_with_the_unreplicated_topics_once_it_is_in_sync() {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
-    let single = topics::create(&image, &Create { layout: assigned(&[&[1]]), ..create("single", 2) });
-    commit(&mut image, single);
-    restart(&mut image, 1, |_| {});
-    assert_eq!(image.home(), BrokerId(2));
-    let joins = request(&image, &[2, 3, 1]);
-    alter_isr(&mut image, &joins).unwrap();
-    assert_eq!((image.home(), state(&image).leader), (HOME, HOME));
-}
-
-#[test]
-fn a_failed_replica_stays_eligible_only_if_no_other_is() {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[("min.insync.replicas", "2")]);
-    [3, 2].into_iter().for_each(|id| stop(&mut image, id));
-    unfence(&mut image, 2);
-    report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
-    assert_eq!(seen(&image), (1, vec![1], vec![2]));
-    report_disk(&mut image, 1, ReplicaHealth::Failed);
-    report_disk(&mut image, 2, ReplicaHealth::Failed);
-    assert_eq!(seen(&image), (2, vec![2], vec![]));
 }

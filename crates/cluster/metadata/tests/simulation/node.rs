@@ -66,13 +66,14 @@ pub struct Node {
     pub copy: Option<AlterIsr>,
 }
 
-pub fn assignment(partition: &Partition) -> Assignment {
+pub fn assignment(partition: &Partition, min_isr: usize) -> Assignment {
     Assignment {
         leader: partition.leader,
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
         replicas: partition.replicas.clone(),
         isr: partition.isr.clone(),
+        min_isr,
         has_eligible: !partition.elr.is_empty(),
         offline: partition.offline.clone(),
     }

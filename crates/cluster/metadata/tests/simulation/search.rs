@@ -9,7 +9,7 @@ const STEPS: usize = 80;
 const DEPTH_MAX: usize = 200;
 
 /// Runs a random history and returns the number of committed records. A failure names its seed and events.
-pub fn run(seed: u64, min_isr: (i32, i32)) -> u64 {
+pub fn run(seed: u64, min_isr: (usize, usize)) -> u64 {
     // With one replica in sync, a power failure can lose records for certain.
     let power_failures = if min_isr == (2, 2) { 3 } else { 0 };
     let faults = Faults { records: 12, crashes: 6, power_failures, lags: 12, delays: 12, reports: 12, disk_changes: 4 };
@@ -30,7 +30,7 @@ pub fn run(seed: u64, min_isr: (i32, i32)) -> u64 {
 }
 
 /// Visits every state that can be reached after the events of `prefix`. Returns their number.
-pub fn explore(min_isr: (i32, i32), faults: Faults, prefix: &[Event]) -> usize {
+pub fn explore(min_isr: (usize, usize), faults: Faults, prefix: &[Event]) -> usize {
     let mut start = Simulation::new(min_isr, faults);
     for event in prefix {
         assert!(start.events().contains(event) && start.step(*event), "{event:?} is not possible");
@@ -56,7 +56,7 @@ fn visit(world: &Simulation, seen: &mut BTreeSet<u64>, history: &mut History) {
 /// Events so far. A panic prints them.
 struct History {
     seed: u64,
-    min_isr: (i32, i32),
+    min_isr: (usize, usize),
     events: Vec<Event>,
 }
 

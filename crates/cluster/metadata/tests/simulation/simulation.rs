@@ -6,7 +6,7 @@ use millstream_metadata::topics::{Create, Layout};
 use millstream_metadata::{
     AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReplicaHealth, ReportLogs, ReportOffline,
 };
-use millstream_replica::{Acks, Change, Fetched, SyncRules};
+use millstream_replica::{Acks, Change, Fetched};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -79,7 +79,7 @@ pub struct Simulation {
     committed: Log,
     now: Duration,
     /// `min.insync.replicas` as the brokers know it.
-    min_isr: i32,
+    min_isr: usize,
     left: Faults,
     incarnation: u128,
 }
@@ -120,7 +120,7 @@ impl Event {
 impl Simulation {
     /// Creates a simulation where the controller and the brokers have these values of `min.insync.replicas`. They differ
     /// while a change of the option spreads, and if nodes were started with different options.
-    pub fn new((controllers, min_isr): (i32, i32), left: Faults) -> Self {
+    pub fn new((controllers, min_isr): (usize, usize), left: Faults) -> Self {
         let mut world = Self {
             image: Rc::default(),
             nodes: std::array::from_fn(|_| Node::default()),
@@ -152,10 +152,6 @@ impl Simulation {
 
     fn state(&self) -> &Partition {
         self.image.partition(partition()).unwrap()
-    }
-
-    const fn rules(&self) -> SyncRules {
-        SyncRules { min_isr: self.min_isr, lag_max: Duration::ZERO }
     }
 
     /// Events that are possible now and can change something.
@@ -272,13 +268,12 @@ impl Simulation {
     }
 
     fn produce(&mut self, node: usize) -> bool {
-        let min_isr = self.min_isr;
         let Node { process, log, .. } = &mut self.nodes[node];
         let replica = &mut process.as_mut().unwrap().replica;
-        let Ok(epoch) = replica.check_append(Acks::All, min_isr) else { return false };
+        let Ok(epoch) = replica.check_append(Acks::All) else { return false };
         self.left.records -= 1;
         log.0.push((epoch, self.left.records));
-        replica.appended(log.end(), min_isr);
+        replica.appended(log.end());
         self.check(node);
         true
     }
@@ -316,14 +311,13 @@ impl Simulation {
         let Node { process, log, .. } = &mut self.nodes[node];
         let replica = &mut process.as_mut().unwrap().replica;
         log.0.extend(next);
-        replica.appended(log.end(), 1);
+        replica.appended(log.end());
         replica.learn_high_watermark(high_watermark);
         self.check(node);
     }
 
     /// The leader's half of a fetch. If the logs differ, returns the offset to which the follower has to truncate.
     fn serve(&mut self, leader: usize, follower: usize, request: Fetch) -> Option<Offset> {
-        let rules = self.rules();
         let end = request.end;
         let (epoch, epoch_end) = self.nodes[leader].log.end_of(request.last_epoch);
         if request.last_epoch != LeaderEpoch::NONE && (epoch != request.last_epoch || epoch_end < end) {
@@ -337,7 +331,7 @@ impl Simulation {
             log_end: end,
             is_eligible: is_eligible(&process.brokers, id(follower), request.broker_epoch),
         };
-        let _ = process.replica.fetched(&fetched, rules, self.now);
+        let _ = process.replica.fetched(&fetched, Duration::ZERO, self.now);
         self.check(leader);
         None
     }
@@ -362,10 +356,10 @@ impl Simulation {
     }
 
     fn check_followers(&mut self, node: usize) {
-        let (rules, now) = (self.rules(), self.now);
+        let now = self.now;
         let process = self.nodes[node].process.as_mut().unwrap();
         let brokers = &process.brokers;
-        process.replica.check_followers(rules, now, |broker, epoch| is_eligible(brokers, broker, epoch));
+        process.replica.check_followers(Duration::ZERO, now, |broker, epoch| is_eligible(brokers, broker, epoch));
         self.check(node);
     }
 
@@ -401,12 +395,13 @@ impl Simulation {
     }
 
     fn apply(&mut self, node: usize) {
-        let min_isr = self.min_isr;
-        let Some(state) = self.image.partition(partition()).map(assignment) else { return };
+        let Some(state) = self.image.partition(partition()).map(|state| assignment(state, self.min_isr)) else {
+            return;
+        };
         let process = self.nodes[node].process.as_mut().unwrap();
         let current = if state.leader == id(node) { brokers(&self.image) } else { Brokers::default() };
         let have_brokers_changed = std::mem::replace(&mut process.brokers, current) != current;
-        let change = process.replica.assign(&state, min_isr).unwrap();
+        let change = process.replica.assign(&state).unwrap();
         if matches!(change, Change::Leads { .. }) {
             let log = &self.nodes[node].log.0;
             assert!(log.starts_with(&self.committed.0), "leader {} misses committed records", id(node));

@@ -75,7 +75,7 @@ impl Broker {
             let result = CreatableTopicResult::default().with_name(topic.name).with_topic_id(id.0);
             return Ok(result.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code()));
         }
-        let views = config_views::of_topic(&self.image(), &overrides);
+        let views = config_views::of_topic(&self.image(), &overrides, usize::from(replication_factor.unsigned_abs()));
         Ok(CreatableTopicResult::default()
             .with_name(topic.name)
             .with_topic_id(id.0)

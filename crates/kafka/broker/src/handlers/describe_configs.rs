@@ -54,7 +54,8 @@ impl Broker {
         match resource.resource_type {
             TOPIC => {
                 millstream_metadata::topics::check_name(name)?;
-                Ok(config_views::of_topic(&image, &topics::named(&image, name)?.overrides))
+                let topic = topics::named(&image, name)?;
+                Ok(config_views::of_topic(&image, &topic.overrides, topic.replication_factor()))
             }
             BROKER if name.is_empty() => Ok(config_views::of_all_brokers(&image)),
             BROKER => {

@@ -9,7 +9,7 @@ use crate::partition::Partition;
 use crate::port::{Controller, IsrChange};
 use crate::service::{Shared, Slot};
 use millstream_metadata::Image;
-use millstream_replica::{IsrRequest, SyncRules};
+use millstream_replica::IsrRequest;
 use millstream_telemetry::catalogue::{ISR_EXPANDS, ISR_SHRINKS};
 use millstream_types::{BrokerEpoch, BrokerId, TopicPartition};
 use parking_lot::Mutex;
@@ -216,22 +216,18 @@ impl Requested {
 impl Partition {
     /// Finds late followers of a leader.
     fn check_followers(&self, image: &Image) {
-        let rules = self.sync_rules();
         let mut replica = self.replica.lock();
         if !replica.has_followers() {
             return;
         }
         let now = self.runtime.clock.elapsed();
-        let progress = replica.check_followers(rules, now, |broker, epoch| is_eligible(image, broker, epoch));
+        let progress =
+            replica.check_followers(self.isr_changes.lag_max, now, |broker, epoch| is_eligible(image, broker, epoch));
         if progress.is_advanced {
             self.tell(&replica);
         }
         if progress.needs_isr_change {
             self.isr_changes.add(self.id);
         }
-    }
-
-    pub(crate) fn sync_rules(&self) -> SyncRules {
-        SyncRules { min_isr: self.log.config().min_insync_replicas, lag_max: self.isr_changes.lag_max }
     }
 }

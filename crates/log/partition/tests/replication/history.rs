@@ -102,7 +102,7 @@ async fn acknowledged_records_survive_kills_cut_links_and_changes_of_the_leader(
     let mut acknowledged = 0;
     let histories = std::env::var("MILLSTREAM_HISTORIES").map_or(4, |count| count.parse().unwrap());
     for seed in 0..histories {
-        let cluster = Cluster::start(&BROKERS, &[("segment.bytes", "2000")]).await;
+        let cluster = Cluster::start(&BROKERS, &[("segment.bytes", "2000"), ("min.insync.replicas", "1")]).await;
         let random = SeededRandom::new(seed);
         let mut history = History { seed, random, cluster, acknowledged: BTreeMap::new(), written: 0, sequence: 0 };
         for _ in 0..STEPS {

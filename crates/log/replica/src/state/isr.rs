@@ -5,7 +5,7 @@
 //!   timer, fenced broker --check_followers-+
 //! ```
 
-use crate::{Assignment, Error, Fetched, Follower, Replica, SyncRules};
+use crate::{Assignment, Error, Fetched, Follower, Replica};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use std::time::Duration;
 
@@ -32,13 +32,13 @@ impl Replica {
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::NotAReplica`].
-    pub fn fetched(&mut self, fetched: &Fetched, rules: SyncRules, now: Duration) -> Result<Progress, Error> {
+    pub fn fetched(&mut self, fetched: &Fetched, lag_max: Duration, now: Duration) -> Result<Progress, Error> {
         self.check_leader()?;
         let Fetched { broker, .. } = *fetched;
-        if !self.followers.fetched(fetched, rules.lag_max, (self.log_end, now)) {
+        if !self.followers.fetched(fetched, lag_max, (self.log_end, now)) {
             return Err(Error::NotAReplica { broker, epoch: self.assignment.leader_epoch });
         }
-        let is_advanced = self.advance(rules.min_isr);
+        let is_advanced = self.advance();
         let follower = self.followers.0.get(&broker);
         let changes = |follower| self.can_join(broker, follower) || self.must_leave(broker);
         let needs_isr_change = self.requested_isr.is_none() && follower.is_some_and(changes);
@@ -49,13 +49,13 @@ impl Replica {
     /// that epoch and not fenced. Must run more often than `replica.lag.time.max.ms`.
     pub fn check_followers(
         &mut self,
-        rules: SyncRules,
+        lag_max: Duration,
         now: Duration,
         is_eligible: impl Fn(BrokerId, BrokerEpoch) -> bool,
     ) -> Progress {
         let isr = &self.assignment.isr;
-        self.followers.check(rules.lag_max, (self.log_end, now), |broker| isr.contains(&broker), is_eligible);
-        let is_advanced = self.advance(rules.min_isr);
+        self.followers.check(lag_max, (self.log_end, now), |broker| isr.contains(&broker), is_eligible);
+        let is_advanced = self.advance();
         Progress { is_advanced, needs_isr_change: self.requested_isr.is_none() && self.next_isr().is_some() }
     }
 

@@ -30,14 +30,11 @@ impl Leader {
             partition_epoch: self.partition_epoch,
             replicas: vec![ME, B, C],
             isr: isr.to_vec(),
+            min_isr: 1,
             has_eligible: false,
             offline: Vec::new(),
         };
-        self.replica.assign(&assignment, 1).unwrap();
-    }
-
-    fn rules() -> SyncRules {
-        SyncRules { min_isr: 1, lag_max: Duration::from_secs(LAG_MAX) }
+        self.replica.assign(&assignment).unwrap();
     }
 
     fn fetch_as(&mut self, broker: BrokerId, broker_epoch: i64, log_end: i64) -> Result<Progress, Error> {
@@ -48,7 +45,7 @@ impl Leader {
             log_end: Offset(log_end),
             is_eligible: true,
         };
-        self.replica.fetched(&fetched, Self::rules(), Duration::from_secs(self.now))
+        self.replica.fetched(&fetched, Duration::from_secs(LAG_MAX), Duration::from_secs(self.now))
     }
 
     fn fetch(&mut self, broker: BrokerId, log_end: i64) -> Progress {
@@ -56,7 +53,7 @@ impl Leader {
     }
 
     fn append(&mut self, log_end: i64) -> bool {
-        self.replica.appended(Offset(log_end), 1)
+        self.replica.appended(Offset(log_end))
     }
 
     /// Lets time pass, with the checks that the partition makes.
@@ -65,7 +62,7 @@ impl Leader {
         for _ in 0..seconds {
             self.now += 1;
             let now = Duration::from_secs(self.now);
-            is_due |= self.replica.check_followers(Self::rules(), now, |_, _| true).needs_isr_change;
+            is_due |= self.replica.check_followers(Duration::from_secs(LAG_MAX), now, |_, _| true).needs_isr_change;
         }
         is_due
     }
@@ -187,7 +184,8 @@ fn fenced_brokers_do_not_join() {
     leader.fetch(B, 10);
     leader.append(20);
     let now = Duration::from_secs(leader.now);
-    let progress = leader.replica.check_followers(Leader::rules(), now, |broker, epoch| (broker, epoch.0) != (B, 7));
+    let progress =
+        leader.replica.check_followers(Duration::from_secs(LAG_MAX), now, |broker, epoch| (broker, epoch.0) != (B, 7));
     assert_eq!(progress, Progress { is_advanced: true, needs_isr_change: false });
     assert_eq!(leader.requested(), None);
 }
@@ -199,4 +197,14 @@ fn fetches_of_an_older_process_are_refused() {
     assert!(matches!(leader.fetch_as(B, 7, 3), Err(Error::NotAReplica { .. })));
     let (_, follower) = leader.replica.followers().next().unwrap();
     assert_eq!((follower.broker_epoch, follower.log_end), (BrokerEpoch(8), Offset(10)));
+}
+
+#[test]
+fn a_new_minimum_keeps_the_requested_change() {
+    let mut leader = Leader::new(&[ME]);
+    leader.fetch(B, 10);
+    assert_eq!(leader.requested(), Some(vec![ME, B]));
+    let stricter = Assignment { min_isr: 2, ..leader.replica.assignment().clone() };
+    leader.replica.assign(&stricter).unwrap();
+    assert_eq!(leader.requested(), None, "the first request is still open");
 }
