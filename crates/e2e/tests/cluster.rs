@@ -3,6 +3,7 @@
 mod faults;
 mod history;
 mod hosts;
+mod power_failure;
 mod reboot;
 mod recovery;
 

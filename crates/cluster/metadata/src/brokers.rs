@@ -3,9 +3,10 @@
 use crate::election::Lost;
 use crate::leaders::settled;
 use crate::record::{BrokerRecord, Listener};
-use crate::{Broker, Decision, Error, Image, Record, join, log_reports, replication};
-use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId};
+use crate::{Broker, Decision, Error, Image, Record, Topic, join, log_reports, replication};
+use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, TopicId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -28,6 +29,9 @@ pub struct Register {
     pub predecessor_alive: bool,
     /// Set if the broker's machine failed, so that the newest records of its logs may be missing (KIP-966).
     pub lost_writes: bool,
+    /// Topics that `lost_writes` does not apply to, because the broker has synced their records before they counted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub synced_topics: BTreeSet<TopicId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,9 +111,9 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
         fenced: true,
     }));
     records.extend(log_reports::forget(image, request.broker));
-    let lost = match previous {
+    let lost = |topic: &Topic| match previous {
         Some(previous) if previous.directory != request.directory => Lost::All(request.broker),
-        _ if request.lost_writes => Lost::Newest(request.broker),
+        _ if request.lost_writes && !request.synced_topics.contains(&topic.id) => Lost::Newest(request.broker),
         _ => Lost::None,
     };
     Ok(Decision::new(settled(image, records, lost)?, epoch))
@@ -124,7 +128,7 @@ pub fn heartbeat(image: &Image, request: Heartbeat) -> Result<Decision<bool>, Er
     match (broker.fenced, request.want_fence) {
         (true, false) => {
             let unfence = Record::UnfenceBroker { broker: request.broker, epoch: request.epoch };
-            Ok(Decision::new(settled(image, vec![unfence], Lost::None)?, false))
+            Ok(Decision::new(settled(image, vec![unfence], |_| Lost::None)?, false))
         }
         (false, true) => Ok(fence(image, request.broker, request.epoch)?.map(|()| true)),
         (fenced, _) => Ok(Decision::unchanged(fenced)),
@@ -140,7 +144,7 @@ pub fn fence(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Deci
         return Ok(Decision::unchanged(()));
     }
     let records = std::iter::once(Record::FenceBroker { broker, epoch }).chain(log_reports::forget(image, broker));
-    Ok(Decision::new(settled(image, records.collect(), Lost::None)?, ()))
+    Ok(Decision::new(settled(image, records.collect(), |_| Lost::None)?, ()))
 }
 
 /// Removes the registration and all replicas of a broker. The broker must be fenced, so that it does not lead a
@@ -221,6 +225,7 @@ pub(crate) mod tests {
             rack,
             predecessor_alive: false,
             lost_writes: false,
+            synced_topics: BTreeSet::new(),
         }
     }
 

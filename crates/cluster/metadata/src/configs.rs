@@ -433,7 +433,7 @@ fn partition_changes(image: &Image, changes: &[Record]) -> Result<Vec<Record>, E
     }
     let mut next = image.clone();
     next.replay_all(changes)?;
-    Ok(leaders::settle(&next, Lost::None))
+    Ok(leaders::settle(&next, |_| Lost::None))
 }
 
 fn settle(

@@ -72,7 +72,7 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
     }
     // A broker that gets in sync may be a better home.
     if !leaders::has_complete_home(image) {
-        records = leaders::settled(image, records, Lost::None)?;
+        records = leaders::settled(image, records, |_| Lost::None)?;
     }
     Ok(Decision::new(records, outcomes))
 }

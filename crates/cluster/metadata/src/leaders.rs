@@ -19,7 +19,11 @@ pub struct Elect {
 }
 
 /// Adds the changes of leaders and in-sync replicas that follow from records about brokers or replicas.
-pub(crate) fn settled(image: &Image, mut records: Vec<Record>, lost: Lost) -> Result<Vec<Record>, Error> {
+pub(crate) fn settled(
+    image: &Image,
+    mut records: Vec<Record>,
+    lost: impl Fn(&Topic) -> Lost,
+) -> Result<Vec<Record>, Error> {
     let mut next = image.clone();
     next.replay_all(&records)?;
     records.extend(settle(&next, lost));
@@ -27,13 +31,13 @@ pub(crate) fn settled(image: &Image, mut records: Vec<Record>, lost: Lost) -> Re
 }
 
 /// Changes of the home broker and of partitions that follow from the brokers' states in `image`.
-pub(crate) fn settle(image: &Image, lost: Lost) -> Vec<Record> {
+pub(crate) fn settle(image: &Image, lost: impl Fn(&Topic) -> Lost) -> Vec<Record> {
     let home = next_home(image);
     let moved = (home != image.home()).then_some(Record::Home { broker: home });
-    let election = Election { lost, ..Election::new(image, home) };
     let partitions = image.topics().flat_map(|topic| {
-        topic.partitions().flat_map(|(index, now)| {
-            let replicas = lost.replicas(now);
+        let election = Election { lost: lost(topic), ..Election::new(image, home) };
+        topic.partitions().flat_map(move |(index, now)| {
+            let replicas = election.lost.replicas(now);
             let isr = now.isr.iter().copied().filter(|broker| image.is_alive(*broker)).collect();
             changes(topic, index, now, election.next(topic, now, replicas, isr))
         })

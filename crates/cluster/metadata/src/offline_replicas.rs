@@ -53,7 +53,7 @@ pub fn report_offline(image: &Image, request: &ReportOffline) -> Result<Decision
             records.extend(changes(topic, id.partition, now, next(image, topic, now, (broker, *health))));
         }
     }
-    Ok(Decision::new(leaders::settled(image, records, Lost::None)?, ()))
+    Ok(Decision::new(leaders::settled(image, records, |_| Lost::None)?, ()))
 }
 
 fn next(image: &Image, topic: &Topic, now: &Partition, (broker, health): (BrokerId, ReplicaHealth)) -> Partition {

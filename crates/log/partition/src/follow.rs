@@ -3,7 +3,7 @@
 use crate::folder::Folder;
 use crate::partition::{Partition, Parts};
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, folder_scan, lost_records, roles};
+use crate::{Error, Meter, PartitionHandle, folder_scan, lost_records, roles, synced_topics};
 use futures::StreamExt;
 use millstream_metadata::Topic;
 use millstream_storage::{Error as LogError, Log, LogId, Recovery};
@@ -178,13 +178,14 @@ async fn open_partition(
         ShutdownState::New => Recovery::CLEAN,
         ShutdownState::Known(recovery) => recovery,
     };
-    let opened = Log::open(shared.runtime.clone(), id.clone(), topic.config.clone(), recovery).await;
+    let config = synced_topics::log_config(shared, topic);
+    let opened = Log::open(shared.runtime.clone(), id.clone(), config.clone(), recovery).await;
     let is_anew = matches!(opened, Err(LogError::WrongTopic { .. }));
     let log = match opened {
         // The topic was deleted and created again while this broker was offline. These files belong to the old topic.
         Err(LogError::WrongTopic { .. }) => {
             folder_scan::set_aside(shared, folder, &name).await?;
-            Log::open(shared.runtime.clone(), id, topic.config.clone(), Recovery::CLEAN).await.map_err(failed)?
+            Log::open(shared.runtime.clone(), id, config, Recovery::CLEAN).await.map_err(failed)?
         }
         opened => opened.map_err(failed)?,
     };

@@ -37,6 +37,7 @@ mod request;
 mod roles;
 mod scrub;
 mod service;
+mod synced_topics;
 mod transactions;
 mod upkeep;
 mod verified;

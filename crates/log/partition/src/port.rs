@@ -5,7 +5,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 pub use millstream_metadata::{IsrChange, IsrRefused};
 use millstream_metadata::{ReportLogs, ReportOffline};
-use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,15 @@ pub trait Controller: Send + Sync {
     /// # Errors
     /// The controller did not answer.
     async fn report_offline(&self, request: ReportOffline) -> Result<(), String>;
+
+    /// Returns the topics that this broker names as synced if it registers after a power failure.
+    async fn synced_topics(&self) -> BTreeSet<TopicId>;
+
+    /// Replaces [`Controller::synced_topics`] durably, on this node.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), String>;
 
     /// Epoch of this broker's registration.
     fn broker_epoch(&self) -> BrokerEpoch;

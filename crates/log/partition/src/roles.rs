@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::follow::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, folder_health, folder_scan, log_dir_moves, upkeep, writer};
+use crate::{Error, Meter, PartitionHandle, folder_health, folder_scan, log_dir_moves, synced_topics, upkeep, writer};
 use millstream_metadata::{Image, Topic};
 use millstream_replica::{Assignment, Change};
 use millstream_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -221,7 +221,7 @@ fn is_unchanged(before: &Topic, now: &Topic, index: PartitionIndex) -> bool {
     Arc::ptr_eq(&before.config, &now.config) && states.is_some_and(|(before, now)| std::ptr::eq(before, now))
 }
 
-fn ours<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + 'a {
+pub(crate) fn ours<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + 'a {
     topic.partitions().filter(|(_, partition)| partition.replicas.contains(&config.local)).map(|(index, _)| index)
 }
 
@@ -253,7 +253,7 @@ pub(crate) fn give_role(shared: &Shared, partition: &Arc<Partition>) -> bool {
         has_eligible: !state.elr.is_empty(),
         offline: state.offline.clone(),
     };
-    match partition.assign(&assignment, &topic.config) {
+    match partition.assign(&assignment, &synced_topics::log_config(shared, topic)) {
         Some(Change::Leads { epoch, .. }) => {
             shared.fetchers.forget(partition.id);
             begin_epoch(partition, epoch);

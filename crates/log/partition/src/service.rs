@@ -12,13 +12,13 @@ use crate::roles::{PendingLogChanges, Roles};
 use crate::scrub::Scrubber;
 use crate::{
     ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, log_dir_moves, lost_records,
-    meter, offline_replicas, reopen, roles, scrub, upkeep,
+    meter, offline_replicas, reopen, roles, scrub, synced_topics, upkeep,
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_telemetry::Metrics;
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) closed_logs: Mutex<BTreeMap<TopicPartition, reopen::ClosedLog>>,
     /// Replicas that have lost records. They get no role until the controller knows that.
     pub(crate) unreported_losses: Mutex<BTreeSet<TopicPartition>>,
+    /// Topics whose logs sync every write, because the stored list of `synced_topics.rs` may name them.
+    pub(crate) synced_topics: Mutex<BTreeSet<TopicId>>,
     pub(crate) cleaners: Cleaners,
     pub(crate) scrubber: Scrubber,
     pub(crate) moves: Moves,
@@ -115,6 +117,7 @@ impl Partitions {
             known_ends: Mutex::default(),
             closed_logs: Mutex::default(),
             unreported_losses: Mutex::default(),
+            synced_topics: Mutex::default(),
             cleaners,
             scrubber,
             moves,
@@ -133,6 +136,7 @@ impl Partitions {
                 status::read(&shared, readings);
             });
         });
+        synced_topics::load(&shared).await;
         let mut roles = Roles::new(shared.clone());
         roles.begin().await?;
         roles.open_all().await;
@@ -143,6 +147,7 @@ impl Partitions {
         isr_changes::spawn(&shared);
         lost_records::spawn(&shared);
         offline_replicas::spawn(&shared);
+        synced_topics::spawn(&shared);
         cleaner::spawn(&shared);
         scrub::spawn(&shared);
         Ok(Self(shared))

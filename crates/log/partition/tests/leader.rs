@@ -17,6 +17,7 @@ use millstream_types::{
     BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +71,14 @@ impl Controller for TestController {
     async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
         let decision = request.decide(&self.image.borrow().clone()).unwrap();
         self.decide(&decision.records);
+        Ok(())
+    }
+
+    async fn synced_topics(&self) -> BTreeSet<TopicId> {
+        BTreeSet::new()
+    }
+
+    async fn store_synced_topics(&self, _: BTreeSet<TopicId>) -> Result<(), String> {
         Ok(())
     }
 

@@ -7,7 +7,8 @@ use millstream_metadata::{AlterIsr, ReportLogs, ReportOffline};
 use millstream_partition::{ClusterPorts, Controller, IsrChange, IsrRefused};
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
-use millstream_types::{BrokerEpoch, TopicPartition};
+use millstream_types::{BrokerEpoch, TopicId, TopicPartition};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Creates the ports.
@@ -35,6 +36,14 @@ impl Controller for IsrController {
 
     async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
         self.0.ask(request).await.map_err(|error| error.to_string())
+    }
+
+    async fn synced_topics(&self) -> BTreeSet<TopicId> {
+        self.0.synced_topics().await
+    }
+
+    async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), String> {
+        self.0.store_synced_topics(topics).await.map_err(|error| error.to_string())
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

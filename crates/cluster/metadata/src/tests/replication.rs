@@ -330,6 +330,35 @@ fn a_broker_that_lost_records_is_not_eligible_while_another_one_is() {
 }
 
 #[test]
+fn a_synced_topic_continues_when_two_of_three_return_from_a_power_failure() {
+    for (is_synced, expected) in [(true, (2, vec![2], vec![3])), (false, (-1, vec![3], vec![]))] {
+        let mut image = cluster(3);
+        topic(&mut image, assigned(&[&[1, 2, 3]]), &[("flush.messages", "1")]);
+        for id in [1, 2] {
+            restart(&mut image, id, |request| {
+                request.lost_writes = true;
+                // The option alone does not count: the broker may have failed before it applied it.
+                request.synced_topics.extend(is_synced.then_some(first().topic));
+            });
+        }
+        stop(&mut image, 3);
+        assert_eq!(seen(&image), expected);
+    }
+}
+
+#[test]
+fn a_synced_topic_is_lost_with_its_disk() {
+    let mut image = cluster(2);
+    topic(&mut image, assigned(&[&[1, 2]]), &[("flush.messages", "1")]);
+    [2, 1].into_iter().for_each(|id| stop(&mut image, id));
+    restart(&mut image, 1, |request| {
+        request.directory = DirectoryId(Uuid::from_u128(77));
+        request.synced_topics.insert(first().topic);
+    });
+    assert_eq!(seen(&image), (-1, vec![], vec![]));
+}
+
+#[test]
 fn a_broker_with_a_new_disk_starts_without_records() {
     let mut image = cluster(2);
     topic(&mut image, assigned(&[&[1, 2]]), &[]);

@@ -59,6 +59,8 @@ pub struct Node {
     pub high_watermark: Offset,
     /// Set after a power failure until the next registration.
     pub lost_writes: bool,
+    /// Set after a power failure that lost no record, until the next registration.
+    pub is_synced: bool,
     pub process: Option<Process>,
     /// A fetch request that the network delivers late.
     pub delayed: Option<Fetch>,

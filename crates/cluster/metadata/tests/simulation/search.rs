@@ -12,7 +12,16 @@ const DEPTH_MAX: usize = 200;
 pub fn run(seed: u64, min_isr: (usize, usize)) -> u64 {
     // With one replica in sync, a power failure can lose records for certain.
     let power_failures = if min_isr == (2, 2) { 3 } else { 0 };
-    let faults = Faults { records: 12, crashes: 6, power_failures, lags: 12, delays: 12, reports: 12, disk_changes: 4 };
+    let faults = Faults {
+        records: 12,
+        crashes: 6,
+        power_failures,
+        synced_power_failures: 3,
+        lags: 12,
+        delays: 12,
+        reports: 12,
+        disk_changes: 4,
+    };
     let mut world = Simulation::new(min_isr, faults);
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut history = History { seed, min_isr, events: Vec::new() };

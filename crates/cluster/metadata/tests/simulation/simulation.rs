@@ -25,6 +25,8 @@ pub struct Faults {
     pub records: u8,
     pub crashes: u8,
     pub power_failures: u8,
+    /// Power failures of brokers that sync every record. They are not limited to one broker at a time.
+    pub synced_power_failures: u8,
     /// Checks that find followers late.
     pub lags: u8,
     /// Requests that the network delivers late.
@@ -65,6 +67,8 @@ pub enum Event {
     Crash(usize),
     /// The node crashes and loses its newest record.
     PowerFailure(usize),
+    /// The node crashes and forgets its high watermark, but has synced all records.
+    SyncedPowerFailure(usize),
     /// The controller fences a node that has crashed, or one whose heartbeats were late.
     Fence(usize),
     Restart(usize),
@@ -110,6 +114,7 @@ impl Event {
             Self::Lag(_)
                 | Self::Crash(_)
                 | Self::PowerFailure(_)
+                | Self::SyncedPowerFailure(_)
                 | Self::Fence(_)
                 | Self::Delay(_)
                 | Self::DiskChange(..)
@@ -187,6 +192,7 @@ impl Simulation {
                 (self.left.reports > 0 && is_current && state.needs_log_reports(), Event::Report(place)),
                 (self.left.crashes > 0, Event::Crash(place)),
                 (self.left.power_failures > 0 && self.has_other_copy(place), Event::PowerFailure(place)),
+                (self.left.synced_power_failures > 0, Event::SyncedPowerFailure(place)),
                 (self.left.crashes > 0 && !fenced, Event::Fence(place)),
                 (fenced, Event::Unfence(place)),
             ];
@@ -252,6 +258,11 @@ impl Simulation {
                 self.crash(node);
                 self.nodes[node].log.0.pop();
                 self.nodes[node].lost_writes = true;
+            }
+            Event::SyncedPowerFailure(node) => {
+                self.left.synced_power_failures -= 1;
+                self.nodes[node].process = None;
+                self.nodes[node].is_synced = true;
             }
             Event::Fence(node) => {
                 self.left.crashes -= u8::from(self.nodes[node].process.is_some());
@@ -440,6 +451,7 @@ impl Simulation {
 
     fn restart(&mut self, node: usize) {
         self.incarnation += 1;
+        let is_synced = std::mem::take(&mut self.nodes[node].is_synced);
         let register = Register {
             broker: id(node),
             incarnation: Uuid::from_u128(self.incarnation),
@@ -447,7 +459,8 @@ impl Simulation {
             listeners: vec![Listener { name: "A".into(), host: "a".into(), port: 1 }],
             rack: None,
             predecessor_alive: false,
-            lost_writes: std::mem::take(&mut self.nodes[node].lost_writes),
+            lost_writes: std::mem::take(&mut self.nodes[node].lost_writes) || is_synced,
+            synced_topics: is_synced.then_some(partition().topic).into_iter().collect(),
         };
         let epoch = commit(&mut self.image, &register);
         let Node { log, high_watermark, .. } = &mut self.nodes[node];

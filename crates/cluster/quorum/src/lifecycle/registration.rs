@@ -5,8 +5,8 @@ use crate::raft_types::{Peer, ReplicaId};
 use crate::rpc::network::listener_address;
 use crate::{Error, Handle, Unfence};
 use millstream_metadata::{Error as Refusal, brokers};
-use millstream_types::BrokerId;
-use std::collections::BTreeMap;
+use millstream_types::{BrokerId, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Builder;
 
@@ -59,6 +59,20 @@ impl Handle {
         Ok(())
     }
 
+    /// Returns the topics for which this node's replicas stay eligible as leaders if it registers after a power failure.
+    pub async fn synced_topics(&self) -> BTreeSet<TopicId> {
+        self.shared().hard.get().await.synced_topics
+    }
+
+    /// Replaces [`Handle::synced_topics`].
+    ///
+    /// # Errors
+    /// The state file can't be written.
+    pub async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), Error> {
+        let shared = self.shared();
+        shared.hard.update(|stored| stored.synced_topics = topics).await.while_at("write", &shared.config.data_dir)
+    }
+
     /// Returns the voters according to the log. The Raft library's metrics may not show them yet.
     async fn stored_voters(&self) -> Result<Vec<ReplicaId>, Error> {
         let voters = self
@@ -84,6 +98,7 @@ impl Handle {
             predecessor_alive: false,
             // A single node has no other replica to copy the missing records from.
             lost_writes: shared.lost_writes && (waits || self.image().has_several_brokers()),
+            synced_topics: self.synced_topics().await,
         };
         if waits {
             let process = Some(request.incarnation);

@@ -10,7 +10,9 @@ use crate::log::frame::{FORMAT, crc32c};
 use crate::raft_types::{LogId, Vote};
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode};
+use millstream_types::TopicId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -43,6 +45,9 @@ pub(crate) struct StoredState {
     /// Set from the first start after a power failure until the controller knows of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_writes: bool,
+    /// Topics whose replicas on this node lose no records in a power failure.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub synced_topics: BTreeSet<TopicId>,
     /// [`Disk::birth`] of the file that this state was written to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     birth: Option<u64>,
@@ -156,6 +161,7 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<StoredState, Err
             diverged: false,
             forked: false,
             lost_writes: false,
+            synced_topics: BTreeSet::new(),
             birth: None,
             copied: None,
             has_served_as_copy: false,

@@ -269,6 +269,8 @@ impl FolderCheck<'_> {
         self.store(|stored| {
             (stored.has_served_as_copy, stored.diverged) = (true, false);
             stored.lost_writes |= is_old;
+            // A copy can lack records that were synced.
+            stored.synced_topics.clear();
         })
         .await
     }

@@ -39,6 +39,7 @@ impl Pair {
             rack: None,
             predecessor_alive: false,
             lost_writes: false,
+            synced_topics: [].into(),
         };
         let epoch = node.quorum.decide(move |image| register(image, &registration)).await.unwrap();
         let beat = Heartbeat { broker: B, epoch, want_fence: false };

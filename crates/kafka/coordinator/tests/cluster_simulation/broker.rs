@@ -11,6 +11,7 @@ use millstream_partition::{ClusterPorts, Config, Controller, Deps, Folders, Layo
 use millstream_runtime::{Clock, Random, Runtime};
 use millstream_telemetry::Metrics;
 use millstream_types::{BrokerEpoch, DirectoryId, TopicId, TopicPartition};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -78,6 +79,7 @@ impl Process {
             rack: None,
             predecessor_alive: false,
             lost_writes: machine.lock().lost_writes,
+            synced_topics: BTreeSet::new(),
         };
         // Unlike other requests, a registration does not outlive its process.
         while !self.cluster.network.deliver(&self.host, &self.cluster.controller.host).await {
@@ -139,6 +141,14 @@ impl Controller for Process {
 
     async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
         self.ask(request).await
+    }
+
+    async fn synced_topics(&self) -> BTreeSet<TopicId> {
+        BTreeSet::new()
+    }
+
+    async fn store_synced_topics(&self, _: BTreeSet<TopicId>) -> Result<(), String> {
+        Ok(())
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

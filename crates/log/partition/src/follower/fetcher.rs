@@ -61,6 +61,8 @@ struct Followed {
     is_applying: bool,
     /// End of the pause after a failure, by the clock's `elapsed`.
     paused_to: Option<Duration>,
+    /// Set until the records below `position` are synced, if the topic requires that. The leader counts them at the next fetch.
+    awaits_sync: bool,
     /// Set after a failure was logged, until the next success.
     is_failing: bool,
 }
@@ -120,7 +122,15 @@ impl Fetcher {
         for (id, partition) in changes {
             let followed = partition.and_then(|partition| {
                 let position = position(&partition, self.leader)?;
-                Some(Followed { partition, position, is_applying: false, paused_to: None, is_failing: false })
+                let awaits_sync = awaits_sync(&partition);
+                Some(Followed {
+                    partition,
+                    position,
+                    is_applying: false,
+                    paused_to: None,
+                    awaits_sync,
+                    is_failing: false,
+                })
             });
             match followed {
                 Some(followed) => drop(self.followed.insert(id, followed)),
@@ -175,6 +185,11 @@ impl Fetcher {
                     continue;
                 }
                 followed.paused_to = None;
+            }
+            followed.awaits_sync = followed.awaits_sync && awaits_sync(&followed.partition);
+            if followed.awaits_sync {
+                followed.paused_to = Some(self.runtime.clock.elapsed() + ROLE_PAUSE);
+                continue;
             }
             positions.push(followed.position);
         }
@@ -250,6 +265,7 @@ impl Fetcher {
             return;
         };
         followed.position = position;
+        followed.awaits_sync = awaits_sync(&followed.partition);
         followed.is_applying = false;
         let pause = match outcome {
             Ok(()) => {
@@ -267,6 +283,11 @@ impl Fetcher {
         };
         followed.paused_to = Some(self.runtime.clock.elapsed() + pause);
     }
+}
+
+/// Returns whether a log with `flush.messages=1` has unsynced records: a write of its earlier role is still running, or a sync has failed.
+fn awaits_sync(partition: &Partition) -> bool {
+    partition.log.unflushed_records() > 0 && partition.log.config().flush_messages == 1
 }
 
 /// Returns whether the refusal is temporary and ends once both brokers agree on the leader.

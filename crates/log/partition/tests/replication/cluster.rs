@@ -50,6 +50,7 @@ pub struct SharedState {
     cut: Mutex<BTreeSet<(BrokerId, BrokerId)>>,
     /// Number of answers whose records will be damaged on their way.
     pub damaged_answers: Mutex<usize>,
+    pub synced_topics: Mutex<BTreeMap<BrokerId, BTreeSet<TopicId>>>,
 }
 
 #[derive(Clone)]
@@ -71,6 +72,7 @@ impl Cluster {
             running: Mutex::default(),
             cut: Mutex::default(),
             damaged_answers: Mutex::default(),
+            synced_topics: Mutex::default(),
         });
         let disks = brokers.iter().map(|broker| (*broker, Arc::new(SimDisk::new()))).collect();
         let mut cluster = Self { world, disks };
@@ -159,6 +161,12 @@ impl Cluster {
     /// Creates a topic with one partition, led by the first replica.
     pub fn create(&self, id: TopicPartition, name: &str, replicas: &[BrokerId]) {
         self.world.decide(&topic(id, name, &[], replicas));
+    }
+
+    /// Sets an option of a topic, or restores its default.
+    pub fn configure(&self, id: TopicPartition, name: &str, value: Option<&str>) {
+        let record = TopicConfigRecord { topic: id.topic, name: name.to_owned(), value: value.map(str::to_owned) };
+        self.world.decide(&[Record::TopicConfig(record)]);
     }
 
     /// Changes the replicas of a partition.
@@ -366,6 +374,15 @@ impl Controller for Link {
     async fn report_offline(&self, request: ReportOffline) -> Result<(), String> {
         let decision = request.decide(&self.world.image.borrow().clone()).unwrap();
         self.world.decide(&decision.records);
+        Ok(())
+    }
+
+    async fn synced_topics(&self) -> BTreeSet<TopicId> {
+        self.world.synced_topics.lock().get(&self.broker).cloned().unwrap_or_default()
+    }
+
+    async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), String> {
+        self.world.synced_topics.lock().insert(self.broker, topics);
         Ok(())
     }
 

@@ -144,3 +144,21 @@ async fn an_append_that_another_leader_replaced_is_not_acknowledged() {
     cluster.elect(A, &[A, B]).await;
     assert!(replaced.done().await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_counts_as_synced_only_while_its_records_are_on_disk() {
+    let cluster = filled(&[A, B], "1").await;
+    let is_listed =
+        |broker| cluster.world().synced_topics.lock().get(&broker).is_some_and(|all| all.contains(&T.topic));
+    let unsynced = || [A, B].map(|broker| cluster.on(broker, T).log().unflushed_records());
+    cluster.append(A, batch(&["before"]), Acks::All).await.unwrap();
+    assert!(!is_listed(A) && !is_listed(B));
+    cluster.configure(T, "flush.messages", Some("1"));
+    until("both brokers list the topic", || async { is_listed(A) && is_listed(B) }).await;
+    assert_eq!(unsynced(), [0, 0]);
+    cluster.append(A, batch(&["synced"]), Acks::All).await.unwrap();
+    assert_eq!(unsynced(), [0, 0]);
+    cluster.configure(T, "flush.messages", None);
+    until("no broker lists the topic", || async { !is_listed(A) && !is_listed(B) }).await;
+    assert_eq!(cluster.on(B, T).log().config().flush_messages, i64::MAX);
+}
