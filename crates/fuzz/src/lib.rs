@@ -44,8 +44,8 @@ pub const TARGETS: &[Target] = &[
     target!(
         checkpoints,
         [
-            "/partition/src/checkpoint.rs",
-            "/partition/src/kept.rs",
+            "/partition/src/maintenance/checkpoint_file.rs",
+            "/partition/src/producer_checkpoint.rs",
             "/storage/src/producer_snapshot.rs",
             "/storage/src/names.rs",
             "/types/src/folder_identity.rs"

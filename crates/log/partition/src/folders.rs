@@ -1,13 +1,18 @@
 //! Data folders of a node. The first one holds the metadata and is required. If another one fails, only its partitions
 //! go offline.
 
+pub(crate) mod folder;
+pub(crate) mod health;
 mod locations;
+pub(crate) mod log_dir_moves;
 mod record;
+pub(crate) mod reopen;
+pub(crate) mod scan;
 
 pub(crate) use locations::ReplicaLocation;
 
 use crate::Error;
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
 use bytes::Bytes;
 use locations::ReplicaLocations;
 use millstream_runtime::Runtime;

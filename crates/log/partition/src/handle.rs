@@ -2,7 +2,7 @@
 
 use crate::partition::Partition;
 use crate::writer::Appending;
-use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, producers, upkeep};
+use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, maintenance, producers};
 use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
 use millstream_storage::{ClosedSegment, Epochs, Log};
@@ -200,7 +200,7 @@ impl PartitionHandle {
         if before < Offset::ZERO || before > end {
             return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: before, start, end }));
         }
-        upkeep::delete_before(partition, before).await.map_err(|error| partition.failed(error))?;
+        maintenance::delete_before(partition, before).await.map_err(|error| partition.failed(error))?;
         Ok(partition.take_log_start())
     }
 

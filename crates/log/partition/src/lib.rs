@@ -9,52 +9,45 @@
 //!
 //! This crate does not depend on the wire protocol or on consumer groups.
 
-mod checkpoint;
-mod cleaner;
+mod after_append;
 mod cold;
 mod config;
 mod error;
-mod folder;
-mod folder_health;
-mod folder_scan;
 mod folders;
-mod follow;
 mod follower;
 mod handle;
-mod high_watermarks;
 mod leader;
-mod log_dir_moves;
 mod lost_records;
+mod maintenance;
 mod meter;
 mod offline_replicas;
+mod open;
 mod partition;
 mod port;
 mod producer_checkpoint;
 mod producers;
 mod read;
-mod reopen;
 mod request;
 mod roles;
-mod scrub;
 mod service;
 mod synced_topics;
 mod transactions;
-mod upkeep;
-mod verified;
+mod verified_reads;
 mod writer;
-mod written;
 
-pub use checkpoint::{Offsets as CheckpointOffsets, parse as parse_checkpoint, print as print_checkpoint};
 pub use cold::{ColdError, ColdReader};
 pub use config::{CleanerConfig, Config, ScrubConfig};
 pub use error::Error;
-pub use folder::boot_id;
+pub use folders::folder::boot_id;
+pub use folders::log_dir_moves::MovingReplica;
 pub use folders::{FolderStatus, Folders, Layout};
 pub use handle::PartitionHandle;
 pub use leader::changes::ChangedPartitions;
 pub use leader::status::FollowerStatus;
 pub use leader::{FollowerFetch, FollowerRead};
-pub use log_dir_moves::MovingReplica;
+pub use maintenance::checkpoint_file::{
+    Offsets as CheckpointOffsets, parse as parse_checkpoint, print as print_checkpoint,
+};
 pub use meter::Meter;
 pub use millstream_storage::AbortedTxn;
 pub use port::{

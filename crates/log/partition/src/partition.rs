@@ -1,6 +1,6 @@
 //! One partition of this broker: replica state, log, and the watchers of its high watermark.
 
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
 use crate::leader::changes::Observers;
 use crate::leader::isr_changes::IsrChanges;
 use crate::leader::waiting_appends::WaitingAppends;

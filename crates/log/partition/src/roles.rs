@@ -8,10 +8,11 @@
 //! ```
 
 use crate::config::Config;
-use crate::follow::{self, PartitionOperation, ShutdownState};
+use crate::folders::{health, log_dir_moves, scan};
+use crate::open::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, folder_health, folder_scan, log_dir_moves, synced_topics, upkeep, writer};
+use crate::{Error, Meter, PartitionHandle, maintenance, synced_topics, writer};
 use millstream_metadata::{Image, Topic};
 use millstream_replica::{Assignment, Change};
 use millstream_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -54,7 +55,7 @@ impl Roles {
         self.wait_for_registration().await;
         let (shared, image) = (&self.shared, self.image.borrow().clone());
         for folder in shared.folders.all().iter().filter(|folder| folder.is_online()) {
-            match folder_scan::begin(shared, &image, folder).await {
+            match scan::begin(shared, &image, folder).await {
                 Err(error) if folder.place == 0 => return Err(error),
                 Err(error) => drop(folder.fail(error.to_string())),
                 Ok(()) => {}
@@ -131,7 +132,7 @@ impl Roles {
             }
         }
         if changes.is_empty() || has_new_leaders {
-            upkeep::count(&shared);
+            maintenance::count(&shared);
             shared.changed();
         }
         changes
@@ -176,12 +177,12 @@ async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: ShutdownSt
     for (topic, index) in changes.removed {
         remove(shared, &topic, index).await;
     }
-    folder_health::check_others(shared).await;
+    health::check_others(shared).await;
     let mut assigned = changes.assigned;
     assigned.retain(|(topic, index)| is_assigned(shared, TopicPartition::new(topic.id, *index)));
     shared.folders.choose(assigned.iter().map(|(topic, index)| TopicPartition::new(topic.id, *index)), &[]).await;
-    follow::in_trips(shared, assigned, PartitionOperation::Settle(left)).await;
-    upkeep::count(shared);
+    open::in_trips(shared, assigned, PartitionOperation::Settle(left)).await;
+    maintenance::count(shared);
     shared.changed();
 }
 

@@ -1,18 +1,20 @@
 //! The service that owns every partition of this broker, from opening to a clean shutdown.
 
-use crate::checkpoint;
-use crate::cleaner::Cleaners;
 use crate::config::{CleanerConfig, Config};
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
+use crate::folders::log_dir_moves::Moves;
+use crate::folders::{log_dir_moves, reopen};
 use crate::follower::Fetchers;
 use crate::leader::isr_changes::{self, IsrChanges};
 use crate::leader::status;
-use crate::log_dir_moves::Moves;
+use crate::maintenance::checkpoint_file;
+use crate::maintenance::cleaner::Cleaners;
+use crate::maintenance::scrub::Scrubber;
+use crate::maintenance::{cleaner, scrub};
 use crate::roles::{PendingLogChanges, Roles};
-use crate::scrub::Scrubber;
 use crate::{
-    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, cleaner, log_dir_moves, lost_records,
-    meter, offline_replicas, reopen, roles, scrub, synced_topics, upkeep,
+    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, lost_records, maintenance, meter,
+    offline_replicas, roles, synced_topics,
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
@@ -56,9 +58,9 @@ pub(crate) struct Shared {
     pub(crate) image: watch::Receiver<Arc<Image>>,
     pub(crate) partitions: RwLock<BTreeMap<TopicPartition, Slot>>,
     /// High watermarks from the checkpoints of the last process. Entries are removed as logs are opened.
-    pub(crate) high_watermarks: Mutex<checkpoint::Offsets>,
+    pub(crate) high_watermarks: Mutex<checkpoint_file::Offsets>,
     /// Checkpointed high watermarks by topic id. A log never assigns an offset below its entry.
-    pub(crate) known_ends: Mutex<checkpoint::Offsets>,
+    pub(crate) known_ends: Mutex<checkpoint_file::Offsets>,
     /// Logs that were closed after a disk failure, until they are open again.
     pub(crate) closed_logs: Mutex<BTreeMap<TopicPartition, reopen::ClosedLog>>,
     /// Replicas that have lost records. They get no role until the controller knows that.
@@ -83,7 +85,7 @@ pub(crate) struct Shared {
 /// State of a partition that is assigned to this broker.
 pub(crate) enum Slot {
     Open(PartitionHandle),
-    /// The log could not be opened. `reopen.rs` retries after a disk error, and the next change of the metadata after other errors.
+    /// The log could not be opened. `folders/reopen.rs` retries after a disk error, and the next change of the metadata after other errors.
     Failed(Error),
 }
 
@@ -143,7 +145,7 @@ impl Partitions {
         log_dir_moves::begin_anew(&shared);
         shared.tasks.spawn("roles follow the image", roles.run());
         shared.tasks.spawn("logs follow the image", roles::run_log_changes(shared.clone()));
-        upkeep::spawn(&shared);
+        maintenance::spawn(&shared);
         isr_changes::spawn(&shared);
         lost_records::spawn(&shared);
         offline_replicas::spawn(&shared);
@@ -246,7 +248,7 @@ impl Partitions {
 
     /// Applies retention now instead of at the next interval.
     pub async fn retain_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| upkeep::retain(&self.0, folder))).await;
+        join_all(self.0.folders.all().iter().map(|folder| maintenance::retain(&self.0, folder))).await;
     }
 
     /// Reopens logs now that were closed after a disk failure. Returns the number of reopened logs.
@@ -281,12 +283,12 @@ impl Partitions {
 
     /// Syncs all logs now.
     pub async fn flush_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| upkeep::flush(&self.0, folder))).await;
+        join_all(self.0.folders.all().iter().map(|folder| maintenance::flush(&self.0, folder))).await;
     }
 
     /// Writes checkpoints now: recovery points and producer state.
     pub async fn checkpoint_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| upkeep::checkpoint_now(&self.0, folder))).await;
+        join_all(self.0.folders.all().iter().map(|folder| maintenance::checkpoint_now(&self.0, folder))).await;
     }
 
     /// Stops the service. Syncs and closes every log, and marks each data folder as cleanly shut down if it had no
@@ -296,7 +298,7 @@ impl Partitions {
     /// The first error. The next start recovers the logs of that data folder.
     pub async fn close(&self) -> Result<(), Error> {
         let in_time = self.0.tasks.stop_and_wait(STOP_LIMIT).await;
-        let closing = self.0.folders.all().iter().map(|folder| upkeep::close_folder(&self.0, folder, in_time));
+        let closing = self.0.folders.all().iter().map(|folder| maintenance::close_folder(&self.0, folder, in_time));
         join_all(closing).await.into_iter().collect()
     }
 }

@@ -12,12 +12,13 @@
 //!
 //! Dropping a caller's future loses no append: a drain that blocks never belongs to that future.
 
+use crate::after_append::{Written, note, sync_due};
 use crate::config::{APPENDS_QUEUED_MAX, WRITE_BYTES_MAX};
+use crate::folders::health;
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;
 use crate::producers::{marker, sequenced};
-use crate::written::{Written, note, sync_due};
-use crate::{AppendOptions, Appended, Error, folder_health};
+use crate::{AppendOptions, Appended, Error};
 use millstream_record::Batch;
 use millstream_replica::Acks;
 use millstream_storage::Appended as Placed;
@@ -435,7 +436,7 @@ async fn write_each(partition: &Arc<Partition>, entries: Vec<Entry>) {
 
 fn refuse(partition: &Partition, entries: Vec<Entry>, error: millstream_storage::Error) {
     let bytes = entries.iter().map(|entry| entry.bytes).sum();
-    folder_health::note_failed_write(partition, &error, bytes);
+    health::note_failed_write(partition, &error, bytes);
     let error = partition.failed(error);
     for entry in entries {
         // The caller may be gone.

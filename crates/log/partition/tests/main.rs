@@ -4,10 +4,10 @@
 
 mod folders;
 mod leader;
+mod maintenance;
 mod missing;
 mod node;
 mod partitions;
 mod recovery;
 mod replication;
 mod transactions;
-mod upkeep;

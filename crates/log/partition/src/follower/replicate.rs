@@ -1,10 +1,11 @@
 //! Applies the answer of a leader to the log of one partition.
 
 use super::truncation::end_after;
+use crate::after_append::Written;
+use crate::folders::health;
 use crate::partition::Partition;
 use crate::port::{FetchPosition, ReplicaRecords, ReplicaRefused};
-use crate::written::Written;
-use crate::{Error, folder_health, producers, upkeep, writer};
+use crate::{Error, maintenance, producers, writer};
 use millstream_record::{Batch, check_stored};
 use millstream_runtime::{release_for_deletion, restore_reserve};
 use millstream_storage::{EpochEnd, Error as LogError};
@@ -131,7 +132,7 @@ async fn append(partition: &Arc<Partition>, position: FetchPosition, batches: &[
 }
 
 fn failed(partition: &Partition, error: LogError, bytes: usize) -> Failure {
-    folder_health::note_failed_write(partition, &error, bytes);
+    health::note_failed_write(partition, &error, bytes);
     partition.failed(error).into()
 }
 
@@ -152,7 +153,7 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
     // After a failed deletion, the log has the new offset but still has its segments.
     let deleted_to = partition.replica.lock().log_start();
     if start > deleted_to {
-        upkeep::delete_before(partition, start).await?;
+        maintenance::delete_before(partition, start).await?;
         partition.take_log_start();
     }
     partition.leader_local_start.store(local_start.0, Ordering::Release);

@@ -1,9 +1,9 @@
 //! Compaction, like Kafka's log cleaner: worker tasks compact the dirtiest of the eligible logs, one after another,
 //! outside of the I/O threads.
 
-use crate::checkpoint::{self, CLEANED, Offsets};
 use crate::config::CleanerConfig;
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
+use crate::maintenance::checkpoint_file::{self, CLEANED, Offsets};
 use crate::partition::Partition;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle};
@@ -354,5 +354,5 @@ pub(crate) async fn write_checkpoint(shared: &Arc<Shared>, folder: &Arc<Folder>)
             offsets.insert(key, to);
         }
     }
-    checkpoint::write(&*shared.runtime.disk, &folder.path.join(CLEANED), &offsets).await
+    checkpoint_file::write(&*shared.runtime.disk, &folder.path.join(CLEANED), &offsets).await
 }

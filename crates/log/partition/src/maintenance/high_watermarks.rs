@@ -4,10 +4,10 @@
 //! `min.insync.replicas` are in sync, so it would hide the records of that minute. It would not notice their loss either.
 //! The file is never synced: it counts only if the machine has kept running.
 
-use crate::checkpoint::{self, Offsets};
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
+use crate::maintenance::checkpoint_file::{self, Offsets};
 use crate::service::Shared;
-use crate::{Error, upkeep};
+use crate::{Error, maintenance};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const PAUSE_PER_PARTITION: Duration = Duration::from_micros(500);
 pub(crate) async fn read(shared: &Shared, folder: &Folder) -> Result<Offsets, Error> {
     let (disk, path, recovery) = (&*shared.runtime.disk, folder.path.join(FILE), folder.recovery());
     if recovery.same_boot && !recovery.clean {
-        return Ok(checkpoint::read_if_usable(disk, &path, "high watermarks start at their last checkpoint").await);
+        return Ok(checkpoint_file::read_if_usable(disk, &path, "high watermarks start at their last checkpoint").await);
     }
     if disk.exists(&path).await.map_err(|error| Error::io(&path, error))? {
         disk.remove_file(&path).await.map_err(|error| Error::io(&path, error))?;
@@ -38,9 +38,10 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Arc<Folder>) {
             continue;
         }
         let offsets = current(&shared, &folder);
-        let (disk, path, content) = (shared.runtime.disk.clone(), folder.path.join(FILE), checkpoint::print(&offsets));
+        let (disk, path, content) =
+            (shared.runtime.disk.clone(), folder.path.join(FILE), checkpoint_file::print(&offsets));
         let write = async move { disk.rename(&disk.write_temporary(&path, content).await?, &path).await };
-        if let Some(Err(error)) = upkeep::on_disk(&shared, write).await {
+        if let Some(Err(error)) = maintenance::on_disk(&shared, write).await {
             tracing::debug!(folder = %folder.path.display(), %error, "could not write the recent high watermarks");
         }
         let count = u32::try_from(offsets.len()).unwrap_or(u32::MAX);

@@ -14,7 +14,7 @@ mod traces;
 
 pub(crate) use remains::{begin_anew, note, resolve};
 
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle, Partitions};
 use millstream_runtime::{Runtime, Tasks};

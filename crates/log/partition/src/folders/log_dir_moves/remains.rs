@@ -3,10 +3,11 @@
 
 use super::ask;
 use super::traces::{Copy, CopyDecision, OldFolder, fate};
-use crate::folder::Folder;
+use crate::Error;
+use crate::folders::folder::Folder;
+use crate::folders::scan;
 use crate::roles::is_ours;
 use crate::service::Shared;
-use crate::{Error, folder_scan};
 use millstream_metadata::Image;
 use millstream_runtime::EntryKind;
 use millstream_storage::{
@@ -59,7 +60,7 @@ async fn note_copy(
             shared.moves.traces.lock().add_copy(Copy { replica, folder: folder.place, path, is_whole });
             Ok(())
         }
-        None if is_whole => folder_scan::set_aside(shared, folder, name).await,
+        None if is_whole => scan::set_aside(shared, folder, name).await,
         None => discard_copy(disk, &path).await.map_err(|error| storage(name, error)),
     }
 }
@@ -78,7 +79,7 @@ async fn of(
     let Some(topic) = image.topic_named(topic).filter(|topic| is_ours(&shared.config, topic, index)) else {
         return Ok(None);
     };
-    let is_another = folder_scan::topic_in(shared, folder, name).await?.is_some_and(|found| found != topic.id);
+    let is_another = scan::topic_in(shared, folder, name).await?.is_some_and(|found| found != topic.id);
     Ok((!is_another).then(|| TopicPartition::new(topic.id, index)))
 }
 

@@ -2,12 +2,13 @@
 //! this broker, reads the checkpoints, and records which replicas the folder holds.
 
 use crate::Error;
-use crate::checkpoint::{self, CLEANED, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID};
-use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
+use crate::folders::folder::Folder;
+use crate::folders::log_dir_moves;
+use crate::maintenance::checkpoint_file::{self, CLEANED, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID};
+use crate::maintenance::high_watermarks;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
-use crate::{high_watermarks, log_dir_moves};
 use millstream_metadata::Image;
 use millstream_runtime::EntryKind;
 use millstream_storage::{folder_name, parse_folder_name, parse_future_folder_name, remove_deleted, topic_of};
@@ -23,10 +24,10 @@ pub(crate) async fn begin(shared: &Arc<Shared>, image: &Image, folder: &Arc<Fold
     folder.clear_clean().await?;
     let (disk, path) = (&*shared.runtime.disk, &folder.path);
     let consequence = "high watermarks start at the log start offset";
-    let stored = checkpoint::read_if_usable(disk, &path.join(HIGH_WATERMARKS), consequence).await;
+    let stored = checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS), consequence).await;
     shared.high_watermarks.lock().extend(stored);
     let consequence = "partitions whose folder is missing are created again, empty";
-    let mut by_id = checkpoint::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
+    let mut by_id = checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
     by_id.extend(high_watermarks::read(shared, folder).await?);
     for (replica, offset) in by_id {
         let mut known = shared.known_ends.lock();
@@ -34,7 +35,7 @@ pub(crate) async fn begin(shared: &Arc<Shared>, image: &Image, folder: &Arc<Fold
         *end = offset.max(*end);
     }
     let consequence = "logs are compacted from their start";
-    let cleaned = checkpoint::read_if_usable(disk, &path.join(CLEANED), consequence).await;
+    let cleaned = checkpoint_file::read_if_usable(disk, &path.join(CLEANED), consequence).await;
     shared.cleaners.remember(folder, cleaned);
     look(shared, image, folder).await
 }

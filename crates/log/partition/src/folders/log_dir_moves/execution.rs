@@ -1,12 +1,12 @@
 //! Execution of one move: the copy, the swap while appends wait, and the cleanup.
 
 use super::{Move, remains};
-use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
-use crate::follow::{self, PartitionOperation, ShutdownState};
+use crate::folders::folder::Folder;
+use crate::open::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::Shared;
-use crate::{Error, PartitionHandle, Partitions, producers, upkeep, writer};
+use crate::{Error, PartitionHandle, Partitions, maintenance, producers, writer};
 use millstream_storage::{CopyProgress, LogCopy, Recovery, copy_folder};
 use millstream_types::TopicPartition;
 use std::io;
@@ -167,7 +167,7 @@ async fn swap(
     let paused = writer::pause(partition).await;
     let producers = producers::known(partition);
     partition.is_leaving.store(true, Ordering::Release);
-    let finished = upkeep::on_disk(shared, async move { copy.finish(producers).await }).await;
+    let finished = maintenance::on_disk(shared, async move { copy.finish(producers).await }).await;
     let left = match finished {
         Some(Ok(left)) => left,
         outcome => {
@@ -184,13 +184,13 @@ async fn swap(
     shared.cleaners.keep(partition, goal);
     shared.partitions.write().remove(&id);
     partition.close();
-    follow::in_trips(shared, vec![(topic, index)], PartitionOperation::Settle(ShutdownState::Known(Recovery::CLEAN)))
+    open::in_trips(shared, vec![(topic, index)], PartitionOperation::Settle(ShutdownState::Known(Recovery::CLEAN)))
         .await;
     if is_doubtful && let Ok(moved) = Partitions(shared.clone()).get(id) {
         moved.0.log.doubt();
     }
     drop(paused);
-    upkeep::count(shared);
+    maintenance::count(shared);
     shared.changed();
     Ok(Outcome::Moved(left))
 }
@@ -204,6 +204,6 @@ async fn tidy(shared: &Arc<Shared>, id: TopicPartition, (from, to): (&Arc<Folder
     }
     remains::forget(shared, &[left]).await;
     for folder in [from, to] {
-        upkeep::note_partitions(shared, folder).await;
+        maintenance::note_partitions(shared, folder).await;
     }
 }

@@ -1,13 +1,13 @@
 //! Recovery from disk failures without a restart. As soon as the disk accepts writes, the log is closed and reopened
 //! like after a crash, and its users are redirected to the new one.
 
-use crate::folder::Folder;
-use crate::folder_health::{self, HealthCheck};
 use crate::folders::ReplicaLocation;
-use crate::follow::{self, is_of_the_disk};
+use crate::folders::folder::Folder;
+use crate::folders::health::{self, HealthCheck};
+use crate::open::{self, is_of_the_disk};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{lost_records, upkeep};
+use crate::{lost_records, maintenance};
 use millstream_storage::Recovery;
 use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
@@ -24,14 +24,14 @@ pub(crate) struct ClosedLog {
 /// logs.
 pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize {
     if !folder.is_online() {
-        return folder_health::come_back(shared, folder).await.unwrap_or(0);
+        return health::come_back(shared, folder).await.unwrap_or(0);
     }
     fail_unwritable_replicas(shared, folder);
     let offline = offline(shared, folder);
     if folder.offline.swap(offline.len(), Ordering::Relaxed) != offline.len() {
-        upkeep::count(shared);
+        maintenance::count(shared);
     }
-    if folder_health::look_at(shared, folder, !offline.is_empty()).await != HealthCheck::Well || offline.is_empty() {
+    if health::look_at(shared, folder, !offline.is_empty()).await != HealthCheck::Well || offline.is_empty() {
         return 0;
     }
     // The lock prevents concurrent opening and assignment of partitions.
@@ -43,7 +43,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     lost_records::report_losses(shared).await;
     if back > 0 {
         folder.offline.fetch_sub(back.min(folder.offline.load(Ordering::Relaxed)), Ordering::Relaxed);
-        upkeep::count(shared);
+        maintenance::count(shared);
         shared.changed();
     }
     back
@@ -100,7 +100,7 @@ async fn reopen_one(shared: &Arc<Shared>, folder: &Folder, id: TopicPartition) -
     // After an error, the page cache may have dropped unsynced records.
     let was_open = shared.closed_logs.lock().contains_key(&id);
     let recovery = Recovery { clean: false, same_boot: !was_open && folder.recovery().same_boot };
-    let is_back = follow::reopen(shared, &topic, id.partition, recovery).await;
+    let is_back = open::reopen(shared, &topic, id.partition, recovery).await;
     if is_back {
         tracing::info!(topic = %topic.name, partition = id.partition.0, "reopened a log after a disk failure");
     }

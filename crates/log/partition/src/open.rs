@@ -1,9 +1,10 @@
 //! Opens the logs of partitions, at the start of the node, after their creation, and after a disk failure.
 
-use crate::folder::Folder;
+use crate::folders::folder::Folder;
+use crate::folders::scan;
 use crate::partition::{Partition, Parts};
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, folder_scan, lost_records, roles, synced_topics};
+use crate::{Error, Meter, PartitionHandle, lost_records, roles, synced_topics};
 use futures::StreamExt;
 use millstream_metadata::Topic;
 use millstream_storage::{Error as LogError, Log, LogId, Recovery};
@@ -90,7 +91,7 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
     let id = TopicPartition::new(topic.id, index);
     let open = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => Some(handle.clone()),
-        // The log may have files that need a recovery, which only `reopen.rs` runs.
+        // The log may have files that need a recovery, which only `folders/reopen.rs` runs.
         Some(Slot::Failed(error)) if matches!(left, ShutdownState::New) && is_of_the_disk(error) => return false,
         Some(Slot::Failed(_)) | None => None,
     };
@@ -147,7 +148,7 @@ async fn open_somewhere(
         avoid.push(folder.place);
         let has_others = shared.folders.all().iter().any(|other| other.is_online() && !avoid.contains(&other.place));
         let goes_elsewhere = matches!(left, ShutdownState::New) && is_of_the_disk(&error) && has_others;
-        if !goes_elsewhere || !folder_scan::unmake(shared, &folder, (&topic.name, id)).await {
+        if !goes_elsewhere || !scan::unmake(shared, &folder, (&topic.name, id)).await {
             return Err(error);
         }
         tracing::warn!(partition = name, folder = %folder.path.display(), %error, "could not create a partition in a data folder; trying another one");
@@ -184,7 +185,7 @@ async fn open_partition(
     let log = match opened {
         // The topic was deleted and created again while this broker was offline. These files belong to the old topic.
         Err(LogError::WrongTopic { .. }) => {
-            folder_scan::set_aside(shared, folder, &name).await?;
+            scan::set_aside(shared, folder, &name).await?;
             Log::open(shared.runtime.clone(), id, config, Recovery::CLEAN).await.map_err(failed)?
         }
         opened => opened.map_err(failed)?,

@@ -2,13 +2,14 @@
 //! whether it accepts writes. If not, all of its partitions are offline until it does. In a cluster every check writes, so that
 //! another node can take over from a disk that hangs.
 
-use crate::folder::Folder;
 use crate::folders::ReplicaLocation;
-use crate::follow::{self, PartitionOperation};
+use crate::folders::folder::Folder;
+use crate::folders::{log_dir_moves, reopen, scan};
+use crate::maintenance;
+use crate::open::{self, PartitionOperation};
 use crate::partition::Partition;
 use crate::roles::is_ours;
 use crate::service::{Shared, Slot};
-use crate::{folder_scan, log_dir_moves, reopen, upkeep};
 use millstream_runtime::{RESERVE_FREE_BYTES_MIN, Runtime};
 use millstream_storage::{Error as LogError, Recovery, probe_folder};
 use millstream_types::TopicPartition;
@@ -48,15 +49,15 @@ pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspe
             }
             if folder.end_refusal() {
                 tracing::info!(folder = %folder.path.display(), "the data folder accepts writes again");
-                upkeep::refill(shared, folder).await;
-                upkeep::count(shared);
+                maintenance::refill(shared, folder).await;
+                maintenance::count(shared);
             }
             HealthCheck::Well
         }
         Err(error) if is_full(&error) => {
             folder.note_full();
             note_refusal(&shared.runtime, folder, error.to_string());
-            upkeep::count(shared);
+            maintenance::count(shared);
             HealthCheck::Full
         }
         Err(error) => {
@@ -108,7 +109,7 @@ fn take_offline(shared: &Arc<Shared>, folder: &Arc<Folder>, cause: String) {
     open.iter().for_each(|handle| handle.0.log.take_offline(&text));
     tracing::error!(folder = %folder.path.display(), partitions = open.len(), cause, "a data folder is offline, and the partitions in it");
     folder.fail(cause);
-    upkeep::count(shared);
+    maintenance::count(shared);
 }
 
 /// Reopens an offline folder and its partitions. Returns the number of reopened partitions, or `None` while the folder
@@ -122,7 +123,7 @@ pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Opt
         probe_folder(&*shared.runtime.disk, &folder.path)
             .await
             .map_err(|error| crate::Error::io(&folder.path, error))?;
-        folder_scan::begin(shared, &image, folder).await
+        scan::begin(shared, &image, folder).await
     };
     if let Err(error) = opened.await {
         let cause = error.to_string();
@@ -144,12 +145,12 @@ pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Opt
         }
     }
     // The disk may have been disconnected, so only synced data is trusted.
-    let back = follow::in_trips(shared, work, PartitionOperation::Reopen(Recovery::POWER_LOST)).await;
+    let back = open::in_trips(shared, work, PartitionOperation::Reopen(Recovery::POWER_LOST)).await;
     if let Err(error) = shared.folders.store().await {
         tracing::warn!(%error, "could not write the list of partitions per data folder; trying again");
     }
     tracing::info!(folder = %folder.path.display(), partitions = back, "a data folder that was offline is used again");
-    upkeep::count(shared);
+    maintenance::count(shared);
     shared.changed();
     Some(back)
 }

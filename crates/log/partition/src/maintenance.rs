@@ -1,11 +1,17 @@
 //! Periodic maintenance of partitions: retention, flushes, checkpoints, producer expiration and gauges.
 
-use crate::checkpoint::{self, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS};
-use crate::folder::Folder;
+pub(crate) mod checkpoint_file;
+pub(crate) mod cleaner;
+pub(crate) mod high_watermarks;
+pub(crate) mod scrub;
+
+use crate::folders::folder::Folder;
+use crate::folders::reopen;
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Bounds, Error, PartitionHandle, cleaner, high_watermarks, producers, reopen};
+use crate::{Bounds, Error, PartitionHandle, producers};
 use bytes::Bytes;
+use checkpoint_file::{HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS};
 use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
 use millstream_storage::{Error as LogError, Log};
 use millstream_telemetry::catalogue::{
@@ -322,7 +328,7 @@ async fn write_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result
         (HIGH_WATERMARKS_BY_ID, high_by_id),
         (LOG_STARTS, starts),
     ] {
-        checkpoint::write(&*shared.runtime.disk, &folder.path.join(name), &offsets).await?;
+        checkpoint_file::write(&*shared.runtime.disk, &folder.path.join(name), &offsets).await?;
     }
     cleaner::write_checkpoint(shared, folder).await
 }
